@@ -32,12 +32,12 @@ impl TableClock {
 
     /// The node's own clock, which its verifier goes by.
     pub(crate) fn own(&self) -> Unix {
-        self.own.now().wall
+        self.own.exactly().wall
     }
 
     /// Takes the time of the database, and by how many seconds the own clock is ahead of that of Redis.
     pub(crate) fn compare(&self, database: Unix, ahead: i64) {
-        let now = self.own.now();
+        let now = self.own.exactly();
         let mut clocks = [now.wall, database, now.wall.saturating_add_signed(-ahead)];
         clocks.sort_unstable();
         *self.compared.write().unwrap_or_else(PoisonError::into_inner) = Some((now.boot, clocks[1]));
@@ -65,7 +65,7 @@ impl TableClock {
 
 impl Clock for TableClock {
     fn now(&self) -> Now {
-        let now = self.own.now();
+        let now = self.own.exactly();
         let middle = self
             .compared()
             .map(|(at, wall)| wall.saturating_add(now.boot.since(at).as_secs()));
@@ -86,6 +86,32 @@ mod tests {
     use authmesh::clock::ManualClock;
 
     use super::*;
+
+    /// A token that is signed in the second after a revocation must not carry the second before.
+    #[test]
+    fn records_go_by_the_exact_clock() {
+        #[derive(Debug)]
+        struct Lagging;
+
+        impl Clock for Lagging {
+            fn now(&self) -> Now {
+                Now {
+                    wall: 99,
+                    ..self.exactly()
+                }
+            }
+
+            fn exactly(&self) -> Now {
+                Now {
+                    boot: Moment::ORIGIN,
+                    wall: 100,
+                }
+            }
+        }
+
+        let clock = TableClock::new(Arc::new(Lagging));
+        assert_eq!((clock.now().wall, clock.own()), (100, 100));
+    }
 
     #[test]
     fn no_single_wrong_clock_counts() {

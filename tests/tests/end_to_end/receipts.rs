@@ -58,7 +58,6 @@ async fn no_node_accepts_a_token_after_its_receipt() {
     let (world, idp) = (World::start().await, IdpDouble::start().await);
     let count = std::env::var("AUTHMESH_REVOCATIONS").map_or(REVOCATIONS, |count| count.parse().unwrap());
     let users: Vec<String> = (0..count).map(|user| format!("user-{user}")).collect();
-    // Made now, because a token of this very second can be ahead of a node's clock.
     let tokens: Vec<String> = users.iter().map(|user| idp.token(user)).collect();
     let start = async |name| world.node(&idp.issuer(), name, "", "").await;
     let mut nodes = [start("a").await, start("b").await, start("c").await];

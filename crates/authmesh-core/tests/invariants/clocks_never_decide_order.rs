@@ -10,7 +10,8 @@ use authmesh::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    START, TestIssuer, builder, builder_with, cache, clocked, eventually, is_revoked, join, load, manual_clock, node,
+    Lagging, START, TestIssuer, accepted, builder, builder_with, cache, clocked, eventually, is_revoked, join, load,
+    manual_clock, node, refused,
 };
 
 const HOUR: u64 = 3600;
@@ -231,5 +232,26 @@ async fn a_revocation_covers_the_second_in_which_it_is_made() {
         if !covered {
             assert_eq!(mesh.verifier().answer(&token).await.unwrap().outcome, Outcome::Hit);
         }
+    }
+}
+
+/// Only a hit may read the coarse clock, and it leaves a token that seems too new to the exact one.
+#[tokio::test]
+async fn a_token_of_this_second_needs_no_leeway() {
+    let (clock, cluster, issuer) = clocked();
+    let mut rules = issuer.rules();
+    rules.leeway = Duration::ZERO;
+    let node = builder_with(&issuer, TestIssuer::eager_keys(), rules).clock(Arc::new(Lagging(clock)));
+    let mesh = join(node, &cluster).await;
+    for claim in ["iat", "nbf"] {
+        let token = issuer.token_with(json!({claim: START}));
+        for _ in 0..2 {
+            assert_eq!(accepted(&mesh, &token).await.subject(), Some("alice"));
+        }
+        let error = refused(&mesh, issuer.token_with(json!({claim: START + 1}))).await;
+        assert_eq!(
+            error.to_string(),
+            format!("the token is not valid yet: its {claim} is 1s in the future")
+        );
     }
 }

@@ -51,6 +51,6 @@ impl Clock for HookedClock {
         if let Some(hook) = self.due() {
             hook();
         }
-        SystemClock.now()
+        SystemClock.exactly()
     }
 }

@@ -2,6 +2,7 @@
 
 mod holder;
 mod hooked;
+mod lagging;
 mod sites;
 
 use std::pin::pin;
@@ -27,6 +28,7 @@ pub(crate) use authmesh_testkit::forge::es256_twin as twin;
 pub(crate) use authmesh_testkit::{TestIssuer, eventually, key_ring as ring, quick, soon};
 pub(crate) use holder::{Holder, Request};
 pub(crate) use hooked::HookedClock;
+pub(crate) use lagging::Lagging;
 pub(crate) use sites::{Place, Site, pass};
 
 /// Where manual clocks start.

@@ -21,7 +21,7 @@ struct Ahead(Arc<dyn Clock>, u64);
 
 impl Clock for Ahead {
     fn now(&self) -> Now {
-        let now = self.0.now();
+        let now = self.0.exactly();
         Now {
             wall: now.wall + self.1,
             ..now

@@ -1,12 +1,13 @@
 //! What an answer of the provider contains, and how long it counts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::ports::UpstreamFault;
 use authmesh::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedBy};
 use serde_json::json;
 
-use crate::support::{START, accepted, pass, policy, refused};
+use crate::support::{Lagging, START, accepted, pass, policy, refused};
 use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, answer, outcome, with};
 
 #[tokio::test(start_paused = true)]
@@ -34,6 +35,21 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
     assert_eq!((&claims["active"], &claims["sub"]), (&json!(true), &json!("alice")));
     let counts = mesh.stats().counts;
     assert_eq!((counts.verified, counts.hits, counts.upstream_active), (1, 2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_about_a_token_of_this_second_needs_no_leeway() {
+    let world = World::new();
+    let rules = with(|rules| rules.tokens.leeway = Duration::ZERO);
+    let mesh = world
+        .builder("a")
+        .clock(Arc::new(Lagging(Arc::clone(&world.clock) as _)))
+        .upstream(ISSUER, Arc::clone(&world.provider) as _, rules);
+    let mesh = mesh.start().await.unwrap();
+    world.provider.says_active("new", json!({"iat": START, "nbf": START}));
+    assert_eq!(outcome(&mesh, "new").await, "verified");
+    assert_eq!(outcome(&mesh, "new").await, "hit");
+    assert_eq!(world.provider.calls(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -192,7 +192,7 @@ impl Introspection {
         let (endpoint, metadata) = (&located.endpoint, located.metadata.as_deref());
         let credentials = self
             .auth()
-            .credentials(self.location.issuer(), metadata, self.clock.now().wall)
+            .credentials(self.location.issuer(), metadata, self.clock.exactly().wall)
             .map_err(|error| Failure::from(configuration(error.to_string())))?;
         let http = &self.location.http.inner;
         let fields = vec![("token", token), ("token_type_hint", "access_token")];
@@ -211,7 +211,7 @@ impl Introspection {
         };
 
         // Read the clock now, because the request may have taken a while.
-        let now = self.clock.now();
+        let now = self.clock.exactly();
         let members = match &self.signed {
             None => json::parse_object(&json::document(&body)).map_err(|error| invalid(error.to_string()))?,
             Some(answers) => answers.open(&body, endpoint, now).await?,

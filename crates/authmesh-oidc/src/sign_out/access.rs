@@ -116,7 +116,7 @@ impl Client {
             return Ok(value.clone());
         }
         let located = self.location.find(false).await?;
-        let now = SystemClock.now().wall;
+        let now = SystemClock.exactly().wall;
         let credentials = self
             .auth()
             .credentials(self.location.issuer(), located.metadata.as_deref(), now);

@@ -6,11 +6,11 @@ use authmesh_proto::time::{Moment, Now};
 
 /// Reads both clocks.
 pub trait Clock: fmt::Debug + Send + Sync {
-    /// The present reading. `boot` never goes back and counts suspend; `wall` may jump.
+    /// The present reading. `boot` never goes back and counts suspend; `wall` may jump, and may be a few milliseconds old.
     fn now(&self) -> Now;
 
-    /// The present reading, for what is right or wrong by a moment: a revocation voids what was issued up to this second. Where
-    /// [`Clock::now`] tells civil time from the last tick, this does not.
+    /// The present reading, with a `wall` that is never old. Everything but a hit uses it: otherwise, a token from the first
+    /// milliseconds of a second would seem to be from the future, or escape a revocation.
     fn exactly(&self) -> Now {
         self.now()
     }

@@ -184,7 +184,7 @@ impl TestIssuer {
     /// The current time of its clock.
     #[must_use]
     pub fn now(&self) -> Unix {
-        self.0.clock.now().wall
+        self.0.clock.exactly().wall
     }
 
     /// Rules that its tokens satisfy: its audience, and the defaults.

@@ -64,7 +64,7 @@ impl fmt::Debug for OpaqueTokens {
 
 impl TokenSource for OpaqueTokens {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
-        let now = self.clock.now().wall;
+        let now = self.clock.exactly().wall;
         let state = self.lock();
         let answer = state
             .tokens

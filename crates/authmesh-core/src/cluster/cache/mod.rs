@@ -505,7 +505,7 @@ impl CacheState {
             alias: OnceLock::new(),
             value: Arc::clone(&filled.value),
             stamps: stamps.unwrap_or_default(),
-            until: self.node.now().boot.plus(filled.lifetime),
+            until: self.node.boot().plus(filled.lifetime),
             bytes: filled.encoded.len(),
             seen: self.seen(name, filled),
             hits: AtomicU32::new(0),

@@ -193,7 +193,7 @@ pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, asked: Asked) {
 /// The most frequently served entries of a namespace.
 fn hottest(node: &Node, caches: &Caches, question: &HotQuestion) -> HotAnswer {
     let most = usize::from(question.most);
-    let now = node.now().boot;
+    let now = node.boot();
     let mut heap = BinaryHeap::with_capacity(most + 1);
     for entry in caches.entries.rows() {
         let counts = entry.seen.whole == question.space && now < entry.until && entry.is_current(&node.validity);

@@ -63,7 +63,7 @@ impl Node {
         if !self.ports.has_log || self.boot().since(asked) > 2 * CALL_TIMEOUT {
             return;
         }
-        match self.ports.shared_clock.saw(shown, asked, self.ports.clock.exactly()) {
+        match self.ports.shared_clock.saw(shown, asked, self.now()) {
             Some(ahead) if is_apart(ahead) => tracing::warn!(
                 target: "authmesh::node::members",
                 ahead_seconds = ahead,

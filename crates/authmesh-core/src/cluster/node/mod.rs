@@ -156,7 +156,7 @@ impl Node {
     pub(crate) fn new(parts: NodeParts) -> Arc<Self> {
         let mut origin = [0; 16];
         parts.ports.entropy.fill(&mut origin);
-        let now = parts.ports.clock.now();
+        let now = parts.ports.clock.exactly();
         let origin = Origin(origin);
         let lease = parts.follower.lease;
         let config = NodeConfig {
@@ -196,6 +196,11 @@ impl Node {
     }
 
     pub(crate) fn now(&self) -> Now {
+        self.ports.clock.exactly()
+    }
+
+    /// [`Node::now`] for a hit. The civil time can be a few milliseconds old, so it must not refuse a token as too new.
+    pub(crate) fn now_coarsely(&self) -> Now {
         self.ports.clock.now()
     }
 
@@ -329,7 +334,7 @@ impl Node {
 
     /// By how many seconds its civil time is ahead of the clock that all nodes share.
     pub(crate) fn clock_ahead(&self) -> Option<i64> {
-        self.ports.shared_clock.offset(self.ports.clock.exactly())
+        self.ports.shared_clock.offset(self.now())
     }
 
     /// Calls L2, for at most [`L2_TIMEOUT`]. `None`: L2 did not answer, which counts as a miss.
@@ -546,12 +551,12 @@ impl Node {
     }
 
     pub(crate) fn coherence(&self) -> Coherence {
-        self.coherence_at(self.now().boot)
+        self.coherence_at(self.boot())
     }
 
     /// How long the node has been blind. Zero while it is coherent, and counted from its start if it never was.
     pub(crate) fn blind_for(&self) -> Duration {
-        let now = self.now().boot;
+        let now = self.boot();
         match self.coherence_at(now) {
             Coherence::Coherent => Duration::ZERO,
             Coherence::Blind(since) => since,

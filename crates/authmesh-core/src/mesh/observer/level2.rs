@@ -33,7 +33,7 @@ enum Comparison {
 
 /// Whether memory serves this entry.
 pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
-    node.now().boot < entry.until && entry.is_current(&node.validity)
+    node.boot() < entry.until && entry.is_current(&node.validity)
 }
 
 /// Whether memory still serves this very entry under its name.

@@ -79,11 +79,10 @@ impl Revoker {
     /// tokens, or have expired on the other nodes. So the clocks of Redis and the issuer replace ours if both say that it is.
     fn now(&self, issuer: &str) -> Now {
         let shared = &self.verifier.shared;
-        let ports = &shared.node.ports;
-        let now = ports.clock.exactly();
+        let now = shared.node.now();
         let of_issuer = shared.issuer(issuer).and_then(|issuer| issuer.date(now));
         let agreed = of_issuer
-            .zip(ports.shared_clock.least(now))
+            .zip(shared.node.ports.shared_clock.least(now))
             .filter(|(one, other)| one.abs_diff(*other) <= AGREE)
             .map(|(one, other)| one.max(other))
             .filter(|agreed| *agreed > now.wall.saturating_add(FURTHEST_AHEAD.as_secs()));

@@ -218,7 +218,7 @@ impl Upstream {
             }
             Err(error) => {
                 let jitter = u32::from_ne_bytes(node.random());
-                turn.failed(&error, node.now().boot, jitter);
+                turn.failed(&error, node.boot(), jitter);
                 node.counters.upstream_failed.add();
                 tracing::debug!(target: "authmesh::upstream::ask", issuer = self.issuer(), %error, "no usable answer about a token");
                 // A single failure is not an outage.
@@ -272,7 +272,7 @@ impl Asking {
             self.upstream.drop_everywhere(&self.node, self.name);
         }
         let stamp = self.node.validity.versions.capture(self.name.slot());
-        self.upstream.inactive.add(self.name, self.node.now().boot, stamp);
+        self.upstream.inactive.add(self.name, self.node.boot(), stamp);
     }
 }
 
@@ -290,7 +290,7 @@ impl Loader<ProviderAnswer, NotActive> for Asking {
 
     async fn admit(&mut self) -> Result<Turn, NotActive> {
         let node = &self.node;
-        let turn = self.upstream.gate.enter(self.known, || node.now().boot);
+        let turn = self.upstream.gate.enter(self.known, || node.boot());
         // After that the callers have given up.
         let turn = tokio::time::timeout(self.upstream.rules.hard_timeout, turn).await;
         let closed = match turn.unwrap_or(Err(Closed::Full)) {

@@ -197,7 +197,7 @@ impl Issuer {
 
     /// The trusted set, which this call uses. Waits if there is none.
     pub(crate) async fn in_use(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
-        let now = node.now().boot;
+        let now = node.boot();
         let Some(keys) = self.trusted(now) else {
             return self.any_keys(node).await;
         };
@@ -211,7 +211,7 @@ impl Issuer {
     /// Waits until there is a trusted set.
     pub(crate) async fn any_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
         let landed = self.next(node, 0, true, |machine, now| machine.want_set(now)).await;
-        match self.trusted(node.now().boot) {
+        match self.trusted(node.boot()) {
             Some(keys) => Ok(keys),
             None => Err(landed.err().unwrap_or_else(|| self.could_not_ask(node, Duration::ZERO))),
         }
@@ -228,7 +228,7 @@ impl Issuer {
         ask_members: bool,
         holds: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Keys>, VerifyError> {
-        let found = || self.trusted(node.now().boot).filter(|keys| holds(&keys.set));
+        let found = || self.trusted(node.boot()).filter(|keys| holds(&keys.set));
         let mut before = 0;
         for _ in 0..2 {
             if let Some(keys) = found() {
@@ -240,7 +240,7 @@ impl Issuer {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
                 (None, Ok(next)) if next.proof => {
-                    self.machine().is_absent(node.now().boot, kid);
+                    self.machine().is_absent(node.boot(), kid);
                     return Err(VerifyError::UnknownKey);
                 }
                 // The next refresh begins after this call.
@@ -285,10 +285,7 @@ impl Issuer {
         let mut landed = self.landed.subscribe();
         let (need, longest) = {
             let mut machine = self.machine();
-            (
-                want(&mut machine, node.now().boot),
-                machine.policy().deadline + LEASE_WAIT,
-            )
+            (want(&mut machine, node.boot()), machine.policy().deadline + LEASE_WAIT)
         };
         let (number, proves) = match need {
             Need::Absent => return Err(VerifyError::UnknownKey),
@@ -344,7 +341,7 @@ impl Issuer {
     /// Waits until there is a trusted set, however many refreshes fail.
     pub(crate) async fn wait_until_trusted(&self, node: &Node) {
         let mut landed = self.landed.subscribe();
-        while !self.is_trusted(node.now().boot) {
+        while !self.is_trusted(node.boot()) {
             // The sender lives as long as `self`.
             let _ = landed.changed().await;
         }
@@ -355,7 +352,7 @@ impl Issuer {
             || "the budget for unknown keys is spent".to_owned(),
             |trouble| trouble.what.clone(),
         );
-        let until = self.machine().retry_at().since(node.now().boot);
+        let until = self.machine().retry_at().since(node.boot());
         VerifyError::CouldNotAsk {
             what,
             retry_after: retry_after.max(until).max(Duration::from_secs(1)),
@@ -413,7 +410,7 @@ impl Issuer {
         *lock(&self.trouble) = trouble;
         let retry_at = {
             let mut machine = self.machine();
-            machine.ended(node.now().boot, end, jitter);
+            machine.ended(node.boot(), end, jitter);
             self.trusted_until
                 .store(machine.trusted_until().as_nanos(), Ordering::SeqCst);
             if self.retired.load(Ordering::SeqCst) {
@@ -447,7 +444,7 @@ impl Issuer {
             // Listens before it looks, so that no change is missed.
             let mut stated = node.validity.wakes.listen(&scopes);
             let Some(this) = issuer.upgrade() else { return };
-            let now = node.now().boot;
+            let now = node.boot();
             let newest = this.stated(&node);
             let (refresh, next) = {
                 let mut machine = this.machine();
@@ -608,7 +605,7 @@ impl Issuer {
                     "a signing key was removed; tokens signed by it are invalid");
                 if let Some(kid) = key.kid() {
                     // Two fetches have shown this. Tokens that still name it are refused without a third one.
-                    self.machine().is_absent(node.now().boot, kid);
+                    self.machine().is_absent(node.boot(), kid);
                 }
             }
         }
@@ -633,7 +630,7 @@ impl Issuer {
             tracing::error!(target: "authmesh::audit", issuer = &*self.url, stated,
                 "L2 had an outdated key set; it is not trusted");
         }
-        self.machine().heard(node.now().boot, stated);
+        self.machine().heard(node.boot(), stated);
         self.moved.notify_one();
     }
 }
@@ -800,7 +797,7 @@ impl Issuer {
         store: &dyn KeyStore,
         copied: &mut BTreeSet<Arc<str>>,
     ) -> Result<(), PortError> {
-        let now = node.now().boot;
+        let now = node.boot();
         let Some(keys) = self.trusted(now) else { return Ok(()) };
         let lifetime = self.trusted_until().since(now);
         // The node that fetched the set writes it for all. The others only add what is missing.

@@ -255,7 +255,7 @@ impl Template {
     /// # Errors
     /// [`VerifyError::CouldNotAsk`]: the budget is spent, the issuer has recently failed, or has no source.
     pub(crate) fn learn(self: &Arc<Self>, node: &Arc<Node>, issuer: &str) -> Result<Arc<Issuer>, VerifyError> {
-        let now = node.now().boot;
+        let now = node.boot();
         {
             let mut state = lock(&self.state);
             if let Some(entry) = state.learned.get(issuer) {
@@ -339,7 +339,7 @@ impl Template {
             return;
         }
         if let Some(error) = failed {
-            self.remember(&mut state, node.now().boot, &issuer.url, error);
+            self.remember(&mut state, node.boot(), &issuer.url, error);
             node.counters.issuers_failed.add();
         }
         state.remove(&Arc::clone(&issuer.url));
@@ -347,7 +347,7 @@ impl Template {
 
     /// Forgets an issuer that is gone, such as the tenant of a former customer. Otherwise its keys would fail for ever.
     fn forget_if_left(&self, node: &Node, issuer: &Issuer) {
-        let now = node.now().boot;
+        let now = node.boot();
         let mut state = lock(&self.state);
         let is_unused = now.since(Moment::from_nanos(issuer.used())) >= LEFT;
         if is_unused && !issuer.is_trusted(now) && state.has(issuer) {
@@ -420,7 +420,7 @@ async fn keep(template: Weak<Template>, issuer: Weak<Issuer>, node: Arc<Node>, e
             return;
         }
         let learned = issuer.upgrade();
-        let has_keys = learned.is_some_and(|issuer| issuer.is_trusted(node.now().boot));
+        let has_keys = learned.is_some_and(|issuer| issuer.is_trusted(node.boot()));
         if has_keys {
             tokio::time::sleep(TRIAL).await;
         }
@@ -461,7 +461,7 @@ impl Issuer {
     /// A token of it was accepted.
     pub(crate) fn has_verified(&self, node: &Node) {
         let Some(learned) = &self.learned else { return };
-        learned.used.store(node.now().boot.as_nanos(), Ordering::Relaxed);
+        learned.used.store(node.boot().as_nanos(), Ordering::Relaxed);
         if !learned.verified.swap(true, Ordering::AcqRel)
             && let Some(template) = learned.template.upgrade()
         {

@@ -302,7 +302,7 @@ impl Verifier {
             return Some(answer);
         }
         // First, because reading the clock stalls the processor, which can then work on the rest in parallel.
-        let now = self.shared.node.now();
+        let now = self.shared.node.now_coarsely();
         let digest = self.digest(token);
         self.shared.verdicts.hit(&digest, |entry, _| {
             let answer = match self.check_hit(token, entry, now) {
@@ -381,7 +381,7 @@ impl Verifier {
         if entry.key_edition.load(Ordering::Acquire) == edition {
             return true;
         }
-        let (Some(keys), Some(key)) = (issuer.trusted(self.shared.node.now().boot), entry.verdict.key()) else {
+        let (Some(keys), Some(key)) = (issuer.trusted(self.shared.node.boot()), entry.verdict.key()) else {
             return false;
         };
         let has_key = keys.set.contains(key);

@@ -287,7 +287,7 @@ impl Verifier {
 
     /// Whether a stale verdict may be used: within its limit, and not on a route that demands a fresh check.
     fn may_stand_in(&self, entry: &VerdictEntry) -> bool {
-        let now = self.shared.node.now().boot;
+        let now = self.shared.node.boot();
         let demanded = self.max_age < self.policy.policy.max_verdict_age;
         self.when_blind != WhenBlind::Deny
             && !self.sensitive

@@ -76,7 +76,7 @@ impl Kept {
             // Without the node, revocations are unknown.
             return Err(VerifyError::Blind { blind_for: None });
         };
-        let now = node.now().boot;
+        let now = node.boot();
         answer.age = answer.age.saturating_add(now.since(self.at));
         answer.blind_for = match node.coherence_at(now) {
             Coherence::Blind(since) => Some(since),

@@ -158,6 +158,6 @@ impl Shared {
     }
 
     pub(crate) fn now(&self) -> Moment {
-        self.node.now().boot
+        self.node.boot()
     }
 }

@@ -106,7 +106,7 @@ async fn one(app: &App, ask: Ask, receipt: Receipt, wait: Wait, deadline: Instan
     };
     let mut again_at = None;
     if !settles.is_zero() {
-        again_at = Some(SystemClock.now().wall + settles.as_secs());
+        again_at = Some(SystemClock.exactly().wall + settles.as_secs());
         repeat_later(app, vec![(*again).clone()], settles);
     }
     match wait.of(app.mesh.revoke_all([*again])).await {

@@ -50,7 +50,7 @@ impl Records {
             if matches!(self.named, Named::Jti(_)) && !is_of_keys {
                 return None;
             }
-            let now = SystemClock.now().wall;
+            let now = SystemClock.exactly().wall;
             return match Elsewhere::of(&app.mesh, self.issuer.as_deref(), self.revoked(), now).await? {
                 Elsewhere::Ends => Some(Ended::Pending),
                 Elsewhere::Lacks(arguments) => Some(Ended::Not(arguments)),

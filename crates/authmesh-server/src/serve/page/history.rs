@@ -130,7 +130,7 @@ impl Past {
             Some(took.as_nanos() as f64 / 1000.0)
         };
         let sample = Sample {
-            at: SystemClock.now().wall,
+            at: SystemClock.exactly().wall,
             hits: counts.hits + counts.blind_hits,
             verified: counts.verified + counts.blind_verified,
             l2: counts.l2,

@@ -47,7 +47,7 @@ impl Entry {
         }
         let severity = *event.metadata().level();
         Some(Self {
-            at: SystemClock.now().wall,
+            at: SystemClock.exactly().wall,
             kind,
             level: severity.as_str(),
             message: fields.message,

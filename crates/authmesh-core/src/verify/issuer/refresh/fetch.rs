@@ -66,7 +66,7 @@ impl Issuer {
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
         if let Some(date) = fetched.date {
-            lock(&self.clock).saw_date(date, node.now().boot);
+            lock(&self.clock).saw_date(date, node.boot());
         }
         let max_age = fetched.max_age;
         let shared = |document: Vec<u8>, etag: Option<String>| keys::KeySet {

@@ -159,7 +159,7 @@ impl Issuer {
     /// Answers as the owner, from memory or after a refresh that waits for no other member.
     pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &KeyQuestion) -> KeyAnswer {
         if question.have == KeyQuestion::HELD {
-            let held = self.trusted(node.now().boot);
+            let held = self.trusted(node.boot());
             return held.map_or(KeyAnswer::Nothing, |keys| KeyAnswer::Set {
                 set: (*keys.shared).clone(),
                 proof: false,
@@ -172,7 +172,7 @@ impl Issuer {
             keys.generation() >= question.generation && named && (newer || kid.is_some() || question.generation > 0)
         };
         let held = |proof| {
-            let keys = self.trusted(node.now().boot)?;
+            let keys = self.trusted(node.boot())?;
             let set = (*keys.shared).clone();
             Some((is_enough(&keys), KeyAnswer::Set { set, proof }))
         };
@@ -183,7 +183,7 @@ impl Issuer {
         }
         // Whether the issuer was asked after the question came. A set with the wanted key needs no such proof.
         let landed = match kid {
-            _ if !self.is_trusted(node.now().boot) => self.any_keys_alone(node).await,
+            _ if !self.is_trusted(node.boot()) => self.any_keys_alone(node).await,
             Some(kid) => match self.keys_with(node, kid, false, |set| set.names(kid)).await {
                 Ok(_) => Ok(false),
                 Err(VerifyError::UnknownKey) => Ok(true),

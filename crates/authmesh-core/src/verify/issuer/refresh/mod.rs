@@ -237,7 +237,7 @@ impl Refresh {
             Action::Settle { failed } => {
                 let place = self.place?;
                 let ttl = match failed {
-                    true => self.retry_at.since(node.now().boot),
+                    true => self.retry_at.since(node.boot()),
                     false => self.config.min_interval,
                 };
                 Box::pin(async move {
@@ -402,7 +402,7 @@ fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, ask_members: bool
     let config = RefreshConfig::of(issuer.machine().policy());
     let owners = if ask_members { issuer.owners(node) } else { Vec::new() };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
-    let searches = node.gossip().is_some() && !issuer.is_trusted(node.now().boot);
+    let searches = node.gossip().is_some() && !issuer.is_trusted(node.boot());
     let refresh = KeyRefresh::among(config, request, nonce, owners.len(), searches, has_l2, Moment::ORIGIN);
     (owners, refresh)
 }

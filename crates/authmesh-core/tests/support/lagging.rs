@@ -1,0 +1,24 @@
+//! The system's clock in the first milliseconds of a second, in slow motion.
+
+use std::sync::Arc;
+
+use authmesh::ports::Clock;
+use authmesh::proto::time::Now;
+
+/// A clock whose coarse reading still shows the second before.
+#[derive(Debug)]
+pub(crate) struct Lagging(pub(crate) Arc<dyn Clock>);
+
+impl Clock for Lagging {
+    fn now(&self) -> Now {
+        let now = self.exactly();
+        Now {
+            wall: now.wall - 1,
+            ..now
+        }
+    }
+
+    fn exactly(&self) -> Now {
+        self.0.exactly()
+    }
+}
