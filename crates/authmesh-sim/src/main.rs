@@ -40,9 +40,9 @@ Usage: authmesh-sim [OPTIONS]
 
 Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments are invalid.";
 
-/// How many seeds run before the progress line is updated. Months take longer.
-const PROGRESS: u64 = 200;
-const PROGRESS_OF_MONTHS: u64 = 2;
+/// How many seeds each thread runs before the progress line is updated. Months take longer.
+const PROGRESS: u64 = 100;
+const PROGRESS_OF_MONTHS: u64 = 5;
 
 /// The rule that is left out, in each of the two worlds.
 #[derive(Default, Clone, Copy)]
@@ -242,7 +242,7 @@ fn run<T: Default + Debug + Send>(
         } else {
             PROGRESS
         };
-        let batch = most.min(options.seeds - done);
+        let batch = (most * options.threads).min(options.seeds - done);
         let first = options.from.wrapping_add(done);
         let outcomes: Vec<Outcome<T>> = std::thread::scope(|scope| {
             let threads: Vec<_> = (0..options.threads)
@@ -275,7 +275,7 @@ fn run<T: Default + Debug + Send>(
         done += batch;
         let rate = done as f64 / began.elapsed().as_secs_f64().max(0.001);
         print!(
-            "\r{done} of {} seeds, {failed} violations, {rate:.0} seeds/s",
+            "\r{done} of {} seeds, {failed} violations, {rate:.1} seeds/s",
             options.seeds
         );
         let _ = std::io::stdout().flush();
