@@ -82,9 +82,9 @@ pub struct Tally {
     pub lost_statements: u64,
     /// Tokens refused because they live for too long.
     pub too_long: u64,
-    /// In runs of a month: how often something happened, and how many nodes were started for it.
+    /// In runs of a month: how often something happened.
     pub windows: u64,
-    /// See above.
+    /// How many nodes were started in these windows.
     pub starts: u64,
     /// How often operators had to forget members, because as many were silent as were left after Redis had lost its data.
     pub silent_majorities: u64,
@@ -94,6 +94,8 @@ pub struct Tally {
     pub keys_of_backups: u64,
     /// How many tokens were refused because a clock that was ahead had revoked others for too short a time.
     pub revoked_ahead: u64,
+    /// In how many windows a clock was wrong, or had just been set, so that nodes could keep and compare what had expired.
+    pub wrong_clocks: u64,
 }
 
 impl Tally {
@@ -122,6 +124,7 @@ impl Tally {
         self.unheard_leaves += other.unheard_leaves;
         self.keys_of_backups += other.keys_of_backups;
         self.revoked_ahead += other.revoked_ahead;
+        self.wrong_clocks += other.wrong_clocks;
     }
 }
 

@@ -31,6 +31,8 @@ fn every_invariant_holds_for_a_month() {
     for often in [accepted, revoked, marks, drops, too_long, starts, windows] {
         assert!(often > 100 * SEEDS, "{tally:?}");
     }
+    // Clocks are wrong for one day of each month. An excuse for many more windows would hide faults.
+    assert!((SEEDS..windows / 10).contains(&tally.wrong_clocks), "{tally:?}");
 }
 
 #[test]

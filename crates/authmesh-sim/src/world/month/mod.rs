@@ -123,6 +123,7 @@ impl World {
         self.heal();
         self.try_new_node();
         self.check_window();
+        self.tally.wrong_clocks += u64::from(!self.agrees_on_time());
     }
 
     fn run_for(&mut self, time: True) {
@@ -165,7 +166,8 @@ impl World {
         }
     }
 
-    /// Whether no clock is wrong, or was a few hours ago. Nodes keep what has expired by one clock alone, be it that of a member.
+    /// Whether no clock is wrong, or was a few hours ago. A known hole: nodes keep what has expired by one clock alone, be it that of a
+    /// member.
     pub(super) fn agrees_on_time(&self) -> bool {
         self.life.wrong.is_empty() && self.civil() > self.life.clocks_set + CLOCKS_DOUBTED
     }
