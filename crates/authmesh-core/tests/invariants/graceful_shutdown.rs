@@ -6,7 +6,7 @@ use authmesh::{CacheError, RevokeError, Subject, VerifyError};
 use authmesh_testkit::Op;
 use serde_json::json;
 
-use crate::support::{cache, clocked, eventually, held_load, is_revoked, node, poll_once, soon, wired_node};
+use crate::support::{cache, clocked, eventually, held_load, is_revoked, node, one_node, poll_once, soon, wired_node};
 
 #[tokio::test]
 async fn shutdown_commits_pending_statements_and_takes_no_more() {
@@ -82,4 +82,20 @@ async fn shutdown_does_not_wait_for_ever() {
         tokio::runtime::Handle::current().metrics().num_alive_tasks() == 0
     })
     .await;
+}
+
+/// A runtime that is ending drops a new task inside of `spawn`, and the task then cleans up after itself.
+#[tokio::test]
+async fn a_load_on_a_runtime_that_has_ended_does_not_hang() {
+    let (_, _, mesh) = one_node().await;
+    let cache = cache(&mesh);
+    let (sender, polled) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let ended = runtime.unwrap().handle().clone();
+        let loaded = ended.block_on(cache.get_or_load("key", || async { Ok::<_, ()>("value".to_owned()) }));
+        sender.send(loaded).unwrap();
+    });
+    let loaded = polled.recv_timeout(Duration::from_secs(10)).unwrap();
+    assert!(matches!(loaded, Err(CacheError::NoAnswer)), "{loaded:?}");
 }

@@ -100,6 +100,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     };
                     let (sender, receiver) = watch::channel(None);
                     flights.insert(key, receiver.clone());
+                    // A runtime that is ending drops the task inside of `spawn`, and `OffTheTable` takes this lock.
+                    drop(flights);
                     let off_the_table = OffTheTable(Arc::clone(&shared.caches), key);
                     let cache = self.clone();
                     let shutdown = shared.node.tasks.shutdown.clone();
