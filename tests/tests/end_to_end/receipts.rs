@@ -57,22 +57,22 @@ async fn revoke(node: &Authmesh, subject: &str) -> Value {
 async fn no_node_accepts_a_token_after_its_receipt() {
     let (world, idp) = (World::start().await, IdpDouble::start().await);
     let count = std::env::var("AUTHMESH_REVOCATIONS").map_or(REVOCATIONS, |count| count.parse().unwrap());
-    let users: Vec<String> = (0..count).map(|user| format!("user-{user}")).collect();
-    let tokens: Vec<String> = users.iter().map(|user| idp.token(user)).collect();
     let start = async |name| world.node(&idp.issuer(), name, "", "").await;
     let mut nodes = [start("a").await, start("b").await, start("c").await];
     eventually("the nodes know each other", async || {
         missing(&revoke(&nodes[0], "nobody").await).is_empty()
     })
     .await;
-    for (user, token) in users.iter().zip(&tokens) {
+    for number in 0..count {
+        let user = format!("user-{number}");
+        let token = idp.token(&user);
         for node in &nodes {
-            node.verify(token).await.expect(200, "before");
+            node.verify(&token).await.expect(200, "before");
         }
-        let receipt = revoke(&nodes[0], user).await;
+        let receipt = revoke(&nodes[0], &user).await;
         assert!(missing(&receipt).is_empty(), "{receipt}");
         for node in &nodes {
-            node.verify(token).await.expect(401, user);
+            node.verify(&token).await.expect(401, &user);
         }
     }
 
