@@ -134,7 +134,7 @@ impl SwimGossip {
             times,
             Arc::clone(&seal),
             Arc::clone(&counters),
-            SystemClock.now().boot,
+            SystemClock.boot(),
         );
         // Without seeds there is nothing to look up.
         let (named, names) = watch::channel(GossipSeeds {

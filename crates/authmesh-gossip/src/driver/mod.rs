@@ -293,5 +293,5 @@ impl Driver {
 }
 
 fn now() -> Moment {
-    SystemClock.now().boot
+    SystemClock.boot()
 }

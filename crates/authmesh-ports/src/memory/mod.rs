@@ -238,7 +238,7 @@ impl Cluster {
     }
 
     fn now(&self) -> Moment {
-        self.0.clock.now().boot
+        self.0.clock.boot()
     }
 
     fn publish(&self, entry: &LogEntry) {

@@ -26,7 +26,7 @@ impl Tokens {
         if let Err(error) = self.read_keys().await {
             tracing::warn!(target: "authmesh::tokens", %error, "the signing keys cannot be read; the next try is in a second");
         }
-        let (tokens, started) = (self.clone(), self.0.table.clock.now().boot);
+        let (tokens, started) = (self.clone(), self.0.table.clock.boot());
         tokio::spawn(async move {
             let mesh = tokens.0.mesh.clone();
             let work = async { tokio::join!(tokens.work(started), tokens.follow_revocations()) };
@@ -68,7 +68,7 @@ impl Tokens {
                 views.announce(issuer, self.now()).await;
                 announce_at = now + READ;
             }
-            if now < sweep_at || (is_alone && clock.now().boot.since(started) < SWEEP) {
+            if now < sweep_at || (is_alone && clock.boot().since(started) < SWEEP) {
                 continue;
             }
             sweep_at = now + SWEEP / 10;

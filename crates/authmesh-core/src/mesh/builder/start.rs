@@ -83,7 +83,7 @@ impl Builder {
             let own = Arc::new(own);
             (own.clone() as _, own.clone() as _, own.clone() as _, own as _)
         });
-        let now = self.clock.now().boot;
+        let now = self.clock.boot();
         let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
         let caches = Caches::new(&entries, self.warm_from_peers, &codec.namer, &*self.entropy);
         let (caches, registry) = (Arc::new(caches), Arc::new(Registry::default()));
