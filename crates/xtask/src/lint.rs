@@ -5,7 +5,7 @@ use crate::shell::{capture, run as call};
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Need, Tools, install_components};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, addresses, layers, pages, probe, python, rules};
+use crate::{Error, Exit, Result, addresses, features, layers, pages, probe, python, rules};
 
 /// Runs every check; a failed one does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
@@ -25,6 +25,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     );
     steps.run("lock files", "they fit the manifests", || {
         check_lock_files(workspace, &tools).into()
+    });
+    steps.run("features", "the tests reuse the build of `cargo run`", || {
+        features::check(workspace, &tools).into()
     });
     check_dependencies(workspace, &tools, &mut steps);
     steps.run("purity", "authmesh-proto needs no std", || {

@@ -8,6 +8,7 @@
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
 //! | [`deny`], [`probe`], [`rules`] | dependencies; `authmesh-proto` without std; rules for the repository's files |
+//! | [`features`] | the tests reuse the build of `cargo run` |
 //! | [`addresses`] | no file names an address that another project owns |
 //! | [`soak`] | checks that take hours or need an idle machine |
 //! | [`previous`] | the last release: its binary and its API |
@@ -26,6 +27,7 @@ mod bench;
 mod chaos;
 mod deny;
 mod dist;
+mod features;
 mod instructions;
 mod kubernetes;
 mod layers;

@@ -118,13 +118,14 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
 }
 
-const EXCLUDE_UNPUBLISHED: [&str; 8] = [
+const EXCLUDE_UNPUBLISHED: [&str; 9] = [
     "--exclude=authmesh-chaos",
     "--exclude=authmesh-costs",
     "--exclude=authmesh-dist",
     "--exclude=authmesh-examples",
     "--exclude=authmesh-old-programs",
     "--exclude=authmesh-sim",
+    "--exclude=authmesh-test-features",
     "--exclude=authmesh-tests",
     "--exclude=xtask",
 ];

@@ -1,0 +1,67 @@
+//! Checks that the tests can reuse what `cargo run` and `cargo xtask` have compiled.
+//!
+//! Cargo compiles a dependency again, with everything above it, if the tests enable another feature of it.
+
+use std::collections::BTreeSet;
+
+use crate::shell::capture;
+use crate::tools::Tools;
+use crate::workspace::Workspace;
+use crate::{Error, Result};
+
+/// The package that evens out the features. It has no code, so its own features do not matter.
+const FEATURES_PACKAGE: &str = "authmesh-test-features ";
+
+pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    let list = |selection: &[&str]| {
+        let mut tree = tools.cargo(workspace);
+        tree.args(["tree", "--locked", "--prefix=none", "--format={p} with [{f}]"]);
+        let output = capture(tree.args(selection))?;
+        match output.ok {
+            true => Ok(output.stdout),
+            false => Err(Error(format!("`cargo tree` failed:\n{}", output.stderr))),
+        }
+    };
+    let programs = list(&["--edges=no-dev"])? + &list(&["--edges=no-dev", "--package=xtask"])?;
+    let differences = find_differences(&programs, &list(&["--workspace"])?);
+    match differences.is_empty() {
+        true => Ok(()),
+        false => Err(Error(format!(
+            "add the missing features to tests/features/Cargo.toml:\n{}",
+            differences.join("\n")
+        ))),
+    }
+}
+
+/// Describes each package of `programs` that `tests` has only with other features. Both are lists from `cargo tree`.
+fn find_differences(programs: &str, tests: &str) -> Vec<String> {
+    fn builds(list: &str) -> BTreeSet<(&str, &str)> {
+        let lines = list.lines().filter(|line| !line.starts_with(FEATURES_PACKAGE));
+        // `(*)` marks a package that was listed before.
+        lines
+            .filter_map(|line| line.trim_end_matches(" (*)").split_once(" with "))
+            .collect()
+    }
+    let (programs, tests) = (builds(programs), builds(tests));
+    let describe = |&(package, features): &(&str, &str)| {
+        let in_tests = tests.iter().filter(|(other, _)| *other == package);
+        let in_tests: Vec<&str> = in_tests.map(|(_, features)| *features).collect();
+        format!("{package} has {features}, but in the tests {}", in_tests.join(" and "))
+    };
+    programs.difference(&tests).map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feature_that_only_tests_enable_is_named() {
+        let programs = "a v1 with [std]\nb v1 with [rt]\nb v1 with [rt] (*)\nauthmesh-test-features v0 with []\n";
+        let tests = "a v1 with [] (*)\na v1 with [std] (*)\nb v1 with [rt,test-util]\nc v1 with []\n";
+        assert_eq!(
+            find_differences(programs, tests),
+            ["b v1 has [rt], but in the tests [rt,test-util]"]
+        );
+    }
+}

@@ -1,0 +1,1 @@
+//! Empty on purpose: this package only selects features of dependencies. See its `Cargo.toml`.
