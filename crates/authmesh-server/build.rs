@@ -1,11 +1,16 @@
 //! Tells the program its commit, which `authmesh --version` prints. Without git, it prints only the version.
 
+use std::env;
 use std::path::Path;
 use std::process::Command;
-use std::{env, fs};
 
 /// Where this package is in the repository. Elsewhere, the commit would be that of someone else's project.
 const HERE: &str = "crates/authmesh-server/";
+
+/// The crates of this repository that the program is made of.
+const LINKED_CRATES: [&str; 10] = [
+    "core", "gossip", "jose", "oidc", "ports", "proto", "redis", "server", "tokens", "tower",
+];
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -17,12 +22,9 @@ fn main() {
     if commit.is_none() {
         return;
     }
-    // Their changes compile the program anyway.
-    for folder in fs::read_dir("..").into_iter().flatten().flatten() {
-        let source = folder.path().join("src");
-        if source.is_dir() {
-            println!("cargo::rerun-if-changed={}", source.display());
-        }
+    // A change to these compiles the program anyway, so it may as well get the current commit.
+    for name in LINKED_CRATES {
+        println!("cargo::rerun-if-changed=../authmesh-{name}/src");
     }
     // Each commit changes this file. Only a release is worth compiling everything again.
     if env::var("PROFILE").is_ok_and(|profile| profile == "release")
