@@ -5,9 +5,9 @@
 use std::fs;
 use std::path::Path;
 
+use crate::artifacts::BuildArtifacts;
 use crate::shell::{CommandOutput, capture};
 use crate::steps::Outcome;
-use crate::suite::BuildArtifacts;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};

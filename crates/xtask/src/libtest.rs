@@ -4,9 +4,14 @@ use crate::steps::Outcome;
 
 /// Marks a test that could not run. The rest of the line names what is missing.
 ///
-/// `authmesh_tests::tools::missing` panics with it, so plain `cargo test` fails and says why.
-pub(crate) const SKIP_MARKER: &str = "cannot run here: ";
+/// Rust's test harness cannot skip a test that has started, so `authmesh_tests::tools::missing` panics with this text.
+/// For plain `cargo test`, `.cargo/runner` recognizes it.
+const SKIP_MARKER: &str = "cannot run here: ";
 
+/// Follows [`SKIP_MARKER`] if the test lacks an input that cannot be installed, such as files outside the repository.
+pub(crate) const OPTIONAL_INPUT_MARKER: &str = "optional input: ";
+
+/// A test that failed or was skipped, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TestProblem {
     pub(crate) test: String,
@@ -16,8 +21,6 @@ pub(crate) struct TestProblem {
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) passed: u64,
-    /// Tests that passed in an earlier run and were not repeated.
-    pub(crate) cached: u64,
     pub(crate) failed: Vec<TestProblem>,
     /// Tests that lack a program or a privilege. The text names it.
     pub(crate) skipped: Vec<TestProblem>,
@@ -69,10 +72,6 @@ impl Counts {
         }
     }
 
-    pub(crate) fn all_passed(&self) -> bool {
-        self.failed.is_empty() && self.skipped.is_empty()
-    }
-
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed.extend(other.failed);
@@ -94,9 +93,23 @@ fn started_test(line: &str) -> Option<(&str, bool)> {
     ))
 }
 
-pub(crate) fn finished(output: &str) -> usize {
-    let tests = test_lines(output).filter_map(started_test);
-    tests.filter(|(_, has_finished)| *has_finished).count()
+/// How far a test program has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(crate) finished: usize,
+    pub(crate) total: usize,
+}
+
+impl Progress {
+    /// Reads the output of a test program that may still be running.
+    pub(crate) fn parse(output: &str) -> Self {
+        let tests = test_lines(output).filter_map(started_test);
+        let announced = |line: &str| line.strip_prefix("running ")?.split(' ').next()?.parse().ok();
+        Self {
+            finished: tests.filter(|(_, has_finished)| *has_finished).count(),
+            total: output.lines().find_map(announced).unwrap_or(0),
+        }
+    }
 }
 
 /// The tests that are still running. With one thread, libtest prints a name before the test runs. With more, it reports
@@ -169,7 +182,8 @@ mod tests {
     fn slow_tests_count_as_running_until_they_finish() {
         let output = "running 3 tests\ntest a ... ok\ntest b has been running for over 60 seconds\n\
             test c has been running for over 60 seconds\ntest b ... FAILED\n";
-        assert_eq!((finished(output), unfinished(output)), (2, vec!["c"]));
+        assert_eq!(Progress::parse(output), Progress { finished: 2, total: 3 });
+        assert_eq!(unfinished(output), ["c"]);
     }
 
     #[test]

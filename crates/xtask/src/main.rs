@@ -4,7 +4,8 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`mod@test`], [`peers`] | run tests |
-//! | [`suite`], [`libtest`] | build test programs, run them in parallel, read their output |
+//! | [`artifacts`], [`suite`] | build test programs, and run them in parallel |
+//! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
 //! | [`deny`], [`probe`], [`rules`] | dependencies; `authmesh-proto` without std; rules for the repository's files |
@@ -23,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 mod addresses;
+mod artifacts;
 mod bench;
 mod chaos;
 mod deny;
@@ -36,7 +38,6 @@ mod lint;
 mod machine;
 mod manual;
 mod pages;
-mod passed;
 mod peers;
 mod plot;
 mod previous;
@@ -73,7 +74,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Build and run the tests that need no external program except Redis.
+    /// Build and run the tests that need no external program except Redis, PostgreSQL and PgBouncer.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
     Test(test::Options),

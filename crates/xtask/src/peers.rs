@@ -1,6 +1,7 @@
 //! `cargo xtask peers`: runs the tests that need external programs such as nginx, and counts a hit's instructions.
 
-use crate::suite::{self, BuildArtifacts, RunOptions, Selection};
+use crate::artifacts::BuildArtifacts;
+use crate::suite::{self, RunOptions, Selection};
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
@@ -22,7 +23,7 @@ pub(crate) const TARGETS: [&str; 11] = [
 
 pub(crate) fn run(workspace: &Workspace, selection: &Selection) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Need::Peers)?;
-    let build = BuildArtifacts::build(workspace, &tools, &TARGETS)?;
+    let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
         parallel_programs: 1,
@@ -33,7 +34,7 @@ pub(crate) fn run(workspace: &Workspace, selection: &Selection) -> Result<Exit> 
         hang_timeout: suite::HANG_TIMEOUT,
         seed: None,
     };
-    let mut counts = suite::run(&tools, &build, run_options, None)?;
+    let mut counts = suite::run(&tools, build.tests(), run_options)?;
     if selection.filter.is_none() {
         counts.add_check("instructions of a hit", instructions::run(workspace, &tools, &build));
     }

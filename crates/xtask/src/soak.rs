@@ -1,5 +1,6 @@
 //! `cargo xtask soak`: checks that take hours or need an idle machine.
 
+use crate::artifacts::BuildArtifacts;
 use crate::bench;
 use crate::chaos;
 use crate::dist;
@@ -9,7 +10,7 @@ use crate::providers;
 use crate::shell::run as call;
 use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
-use crate::suite::{self, BuildArtifacts, RunOptions};
+use crate::suite::{self, RunOptions};
 use crate::test;
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
@@ -160,7 +161,7 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
 /// Runs one program at a time, because each starts many processes.
 fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
     let targets = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
-    let result = BuildArtifacts::build(workspace, tools, &targets).and_then(|artifacts| {
+    let result = BuildArtifacts::build(workspace, tools, &targets, |_| {}).and_then(|artifacts| {
         let previous = previous::program(workspace, tools)?;
         let run_options = RunOptions {
             filter: None,
@@ -171,7 +172,7 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
             hang_timeout: 12 * suite::HANG_TIMEOUT,
             seed: None,
         };
-        suite::run(tools, &artifacts, run_options, None)
+        suite::run(tools, artifacts.tests(), run_options)
     });
     let counts = match result {
         Ok(counts) => counts,

@@ -1,99 +1,24 @@
-//! Builds test programs with one cargo call and runs them in parallel.
+//! Runs test programs in parallel, and reports their progress and results.
 //!
-//! `cargo test` runs one program at a time. Many of ours wait for servers and timers, so running several uses the
-//! machine better.
+//! `cargo test` runs one program at a time, after it has built all of them. Many of ours wait for servers and timers,
+//! so running them beside each other and beside the compiler uses the machine better.
 
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use parking_lot::Mutex;
-use serde_json::Value;
 
-use crate::libtest::Counts;
-use crate::passed::PassCache;
-use crate::shell;
+use crate::artifacts::Program;
+use crate::libtest::{Counts, OPTIONAL_INPUT_MARKER, Progress, TestProblem};
 use crate::steps::format_duration;
 use crate::tools::Tools;
 use crate::watchdog;
-use crate::workspace::Workspace;
 use crate::{Error, Exit, Result};
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Program {
-    /// Package folder and target, such as `authmesh-redis/redis`.
-    pub(crate) name: String,
-    cargo_target: String,
-    path: PathBuf,
-    /// The working directory that cargo would use.
-    folder: PathBuf,
-    is_test: bool,
-}
-
-#[derive(Debug)]
-pub(crate) struct BuildArtifacts(Vec<Program>);
-
-impl BuildArtifacts {
-    /// Runs `cargo build` with `arguments`. One call for everything, so that each crate is compiled with one set of
-    /// features.
-    pub(crate) fn build(workspace: &Workspace, tools: &Tools, arguments: &[&str]) -> Result<Self> {
-        let mut build = tools.cargo(workspace);
-        build
-            .arg("build")
-            .args(arguments)
-            .args(["--message-format", "json-render-diagnostics"]);
-        println!("    $ {}", shell::command_line(&build));
-        // Progress and diagnostics go to the user. We read only the list of built programs.
-        build.stdin(Stdio::null()).stderr(Stdio::inherit());
-        let output = build
-            .output()
-            .map_err(|e| Error(format!("could not start cargo: {e}")))?;
-        if !output.status.success() {
-            return Err(Error(format!("the build failed: {}", output.status)));
-        }
-        Ok(Self::read(&String::from_utf8_lossy(&output.stdout)))
-    }
-
-    /// Reads cargo's messages, one JSON object per line.
-    fn read(messages: &str) -> Self {
-        let program = |line: &str| {
-            let artifact: Value = serde_json::from_str(line).ok()?;
-            let folder = Path::new(artifact["manifest_path"].as_str()?).parent()?;
-            let package = folder.file_name().unwrap_or(folder.as_os_str()).to_string_lossy();
-            let cargo_target = artifact["target"]["name"].as_str()?;
-            Some(Program {
-                name: format!("{package}/{cargo_target}"),
-                cargo_target: cargo_target.to_owned(),
-                path: artifact["executable"].as_str()?.into(),
-                folder: folder.to_owned(),
-                is_test: artifact["profile"]["test"] == true,
-            })
-        };
-        Self(messages.lines().filter_map(program).collect())
-    }
-
-    /// A program that is not a test.
-    pub(crate) fn program(&self, cargo_target: &str) -> Result<&Path> {
-        let artifact = self
-            .0
-            .iter()
-            .find(|program| program.cargo_target == cargo_target && !program.is_test);
-        artifact
-            .map(|program| program.path.as_path())
-            .ok_or_else(|| Error(format!("cargo built no program named `{cargo_target}`")))
-    }
-
-    /// The test programs, largest first, because those tend to run longest.
-    fn tests(&self) -> Vec<&Program> {
-        let mut tests: Vec<&Program> = self.0.iter().filter(|program| program.is_test).collect();
-        tests.sort_by_key(|program| std::cmp::Reverse(std::fs::metadata(&program.path).map_or(0, |data| data.len())));
-        tests
-    }
-}
 
 /// Arguments that `test` and `peers` share.
 #[derive(Debug, Args)]
@@ -101,7 +26,7 @@ pub(crate) struct Selection {
     /// Run only tests whose name contains EXPR.
     #[arg(long, value_name = "EXPR")]
     pub(crate) filter: Option<String>,
-    /// Fail if a test cannot run on this machine, instead of skipping it.
+    /// Fail if a test lacks a program or a privilege, instead of skipping it.
     #[arg(long)]
     pub(crate) no_skip: bool,
 }
@@ -125,63 +50,69 @@ pub(crate) struct RunOptions<'a> {
 /// The value of [`RunOptions::hang_timeout`] for quick suites. Their slowest tests compile programs.
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// Runs every test program that is not in `cache`. Prints one line for each as it ends, and failures at the end.
+/// How long the output may be silent before the progress of the running programs is printed.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs test programs as `programs` yields them. Prints one line for each as it ends, and the failures at the end.
 pub(crate) fn run(
     tools: &Tools,
-    artifacts: &BuildArtifacts,
+    programs: impl Iterator<Item = Program> + Send,
     run_options: RunOptions<'_>,
-    mut cache: Option<&mut PassCache>,
 ) -> Result<Counts> {
-    let mut programs = artifacts.tests();
-    let next = AtomicUsize::new(0);
+    let programs = Mutex::new(programs);
+    // The progress of each running program, by its path. A library and a program of one package share a name.
+    let running = Mutex::new(BTreeMap::new());
     let (sender, results) = mpsc::channel();
-    let sender = Mutex::new(sender);
-    let mut totals = Counts::default();
-    programs.retain(|program| {
-        let passes = cache.as_ref().and_then(|cache| cache.passed_tests(&program.path));
-        totals.cached += passes.unwrap_or(0);
-        passes.is_none()
-    });
-    let mut first_error = None;
+    let (mut totals, mut first_error) = (Counts::default(), None);
     thread::scope(|scope| {
-        for _ in 0..run_options.parallel_programs.clamp(1, programs.len().max(1)) {
-            let (programs, next) = (&programs, &next);
-            let sender = sender.lock().clone();
+        for sender in std::iter::repeat_n(sender, run_options.parallel_programs) {
+            let (programs, running) = (&programs, &running);
+            let next_program = move || programs.lock().next();
             scope.spawn(move || {
-                while let Some(program) = programs.get(next.fetch_add(1, Ordering::Relaxed)) {
+                while let Some(program) = next_program() {
                     let started = Instant::now();
-                    let counts = run_one(tools, program, run_options);
-                    if sender.send((*program, counts, started.elapsed())).is_err() {
-                        return;
-                    }
+                    let counts = run_one(tools, &program, run_options, |Progress { finished, total }| {
+                        let progress = format!("{} {finished}/{total}", program.name);
+                        running.lock().insert(program.path.clone(), progress);
+                    });
+                    running.lock().remove(&program.path);
+                    // The receiver lives until all senders are gone.
+                    let _ = sender.send((program, counts, started.elapsed()));
                 }
             });
         }
-        for (program, counts, duration) in results.iter().take(programs.len()) {
-            match counts {
-                Ok(counts) => {
-                    if let (Some(cache), true) = (&mut cache, counts.all_passed()) {
-                        cache.record(&program.path, counts.passed);
-                    }
+        loop {
+            match results.recv_timeout(PROGRESS_INTERVAL) {
+                Ok((program, Ok(counts), duration)) => {
                     if counts.passed > 0 || !counts.failed.is_empty() || !counts.skipped.is_empty() {
-                        println!("    {}", summary(program, &counts, &format_duration(duration)));
+                        print_line(&summary(&program, &counts, &format_duration(duration)));
                     }
                     totals.add(counts);
                 }
-                Err(error) => {
-                    println!("    {}: {error}", program.name);
+                Ok((program, Err(error), _)) => {
+                    print_line(&format!("{}: {error}", program.name));
                     first_error.get_or_insert(error);
                 }
+                Err(RecvTimeoutError::Timeout) => {
+                    let progress: Vec<String> = running.lock().values().cloned().collect();
+                    if !progress.is_empty() {
+                        print_line(&format!("running: {}", progress.join(", ")));
+                    }
+                }
+                Err(RecvTimeoutError::Disconnected) => break,
             }
         }
     });
     for failure in &totals.failed {
         println!("\n---- {} ----\n{}", failure.test, failure.text);
     }
-    match first_error {
-        Some(error) => Err(error),
-        None => Ok(totals),
-    }
+    first_error.map_or(Ok(totals), Err)
+}
+
+/// Prints a line while cargo may be running. On a terminal, it first erases cargo's progress bar.
+fn print_line(line: &str) {
+    let erase = if io::stdout().is_terminal() { "\r\x1b[K" } else { "" };
+    println!("{erase}    {line}");
 }
 
 fn summary(program: &Program, counts: &Counts, duration: &str) -> String {
@@ -195,7 +126,12 @@ fn summary(program: &Program, counts: &Counts, duration: &str) -> String {
     format!("{line} in {duration}")
 }
 
-fn run_one(tools: &Tools, program: &Program, run_options: RunOptions<'_>) -> Result<Counts> {
+fn run_one(
+    tools: &Tools,
+    program: &Program,
+    run_options: RunOptions<'_>,
+    on_progress: impl Fn(Progress),
+) -> Result<Counts> {
     let mut test = tools.program_in_current_dir(&program.path);
     test.current_dir(&program.folder)
         .args(run_options.filter)
@@ -211,7 +147,7 @@ fn run_one(tools: &Tools, program: &Program, run_options: RunOptions<'_>) -> Res
     if let Some(seed) = run_options.seed {
         test.env("PROPTEST_RNG_SEED", seed.to_string());
     }
-    let output = watchdog::capture(&mut test, run_options.hang_timeout)?;
+    let output = watchdog::capture(&mut test, run_options.hang_timeout, on_progress)?;
     Counts::parse(&output.stdout).ok_or_else(|| {
         Error(format!(
             "{} ended before all its tests had run:\n{}{}",
@@ -225,23 +161,17 @@ pub(crate) fn conclude(command: &str, counts: &Counts, may_skip: bool) -> Exit {
     for skipped in &counts.skipped {
         println!("skipped {}: {}", skipped.test, skipped.text);
     }
-    let has_forbidden_skips = !may_skip && !counts.skipped.is_empty();
+    let lacks_program = |skipped: &TestProblem| !skipped.text.starts_with(OPTIONAL_INPUT_MARKER);
+    let has_forbidden_skips = !may_skip && counts.skipped.iter().any(lacks_program);
     if has_forbidden_skips {
         println!("skipped tests are not allowed here: install the programs named above");
     }
-    if counts.cached > 0 {
-        println!(
-            "{} tests passed earlier and nothing has changed since: use `--all` to run them again",
-            counts.cached
-        );
-    }
-    let passed = counts.passed + counts.cached;
-    let mut line = format!("{command}: {passed} passed, {} failed", counts.failed.len());
+    let mut line = format!("{command}: {} passed, {} failed", counts.passed, counts.failed.len());
     if !counts.skipped.is_empty() {
         line.push_str(&format!(", {} skipped", counts.skipped.len()));
     }
     println!("{line}");
-    let has_tests = passed > 0 || !counts.skipped.is_empty();
+    let has_tests = counts.passed > 0 || !counts.skipped.is_empty();
     if counts.failed.is_empty() && has_tests && !has_forbidden_skips {
         Exit::Passed
     } else {
@@ -257,27 +187,6 @@ pub(crate) fn processors() -> usize {
 mod tests {
 
     use super::*;
-    use crate::libtest::TestProblem;
-
-    #[test]
-    fn programs_and_tests_are_read_from_cargo_messages() {
-        let messages = concat!(
-            "{\"reason\":\"compiler-artifact\",\"manifest_path\":\"/s/crates/a/Cargo.toml\",\"target\":{\"name\":\"authmesh\"},\"profile\":{\"test\":false},\"executable\":null}\n",
-            "{\"reason\":\"compiler-artifact\",\"manifest_path\":\"/s/crates/a/Cargo.toml\",\"target\":{\"name\":\"authmesh\"},\"profile\":{\"test\":true},\"executable\":\"/t/deps/authmesh-1\"}\n",
-            "{\"reason\":\"build-script-executed\",\"package_id\":\"x\"}\n",
-            "{\"reason\":\"compiler-artifact\",\"manifest_path\":\"/s/crates/b/Cargo.toml\",\"target\":{\"name\":\"authmesh\"},\"profile\":{\"test\":false},\"executable\":\"/t/authmesh\"}\n",
-            "not JSON\n",
-        );
-        let artifacts = BuildArtifacts::read(messages);
-        assert_eq!(artifacts.program("authmesh").unwrap(), Path::new("/t/authmesh"));
-        assert!(artifacts.program("absent").is_err());
-        let tests = artifacts.tests();
-        assert_eq!(tests.len(), 1);
-        assert_eq!(
-            (tests[0].name.as_str(), tests[0].folder.as_path()),
-            ("a/authmesh", Path::new("/s/crates/a"))
-        );
-    }
 
     #[test]
     fn test_programs_get_a_seed_for_their_property_tests() {
@@ -298,6 +207,9 @@ mod tests {
         };
         assert_eq!(conclude("t", &skipped, true), Exit::Passed);
         assert_eq!(conclude("t", &skipped, false), Exit::Failed);
+        let mut without_input = skipped;
+        without_input.skipped[0].text = format!("{OPTIONAL_INPUT_MARKER}a variable is not set");
+        assert_eq!(conclude("t", &without_input, false), Exit::Passed);
         let failed = Counts {
             passed: 1,
             failed: vec![unfinished()],

@@ -1,11 +1,13 @@
 //! `cargo xtask test`: builds and runs the tests.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::mpsc;
+use std::thread;
 
 use clap::Args;
 
-use crate::passed::PassCache;
-use crate::suite::{self, BuildArtifacts, RunOptions, Selection};
+use crate::artifacts::{BuildArtifacts, Program};
+use crate::suite::{self, RunOptions, Selection};
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result};
@@ -15,10 +17,10 @@ use crate::{Exit, Result};
 pub(crate) struct Options {
     #[command(flatten)]
     selection: Selection,
-    /// Also run the test programs that passed and have not changed since.
-    #[arg(long)]
+    /// Has no effect: all tests always run.
+    #[arg(long, hide = true)]
     all: bool,
-    /// Run the property tests with this seed instead of the fixed one. Implies --all.
+    /// Run the property tests with this seed instead of the fixed one.
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Has no effect: this command only runs the tests.
@@ -35,7 +37,7 @@ impl Options {
                 filter: None,
                 no_skip: true,
             },
-            all: true,
+            all: false,
             seed: Some(seed),
             fast: false,
         }
@@ -55,11 +57,9 @@ const TARGETS: [&str; 7] = [
 
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Need::Test)?;
-    let artifacts = BuildArtifacts::build(workspace, &tools, &TARGETS)?;
-    let mut pass_cache = PassCache::load(workspace);
     let run_options = RunOptions {
         filter: options.selection.filter.as_deref(),
-        parallel_programs: suite::processors(),
+        parallel_programs: suite::processors() + 1,
         // Most tests wait for servers and timers.
         threads: 2 * suite::processors(),
         server: None,
@@ -67,8 +67,16 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
         hang_timeout: suite::HANG_TIMEOUT,
         seed: options.seed,
     };
-    let may_use_cache = !options.all && options.seed.is_none() && options.selection.filter.is_none();
-    let cache = may_use_cache.then_some(&mut pass_cache);
-    let counts = suite::run(&tools, &artifacts, run_options, cache)?;
-    Ok(suite::conclude("test", &counts, !options.selection.no_skip))
+    let (sender, programs) = mpsc::channel();
+    let mut build_result = Ok(());
+    let counts = thread::scope(|scope| {
+        scope.spawn(|| {
+            // The sender moves into this closure, so the list of programs ends with the build.
+            let start_test = move |program: &Program| drop(sender.send(program.clone()));
+            build_result = BuildArtifacts::build(workspace, &tools, &TARGETS, start_test).map(drop);
+        });
+        suite::run(&tools, programs.into_iter(), run_options)
+    });
+    build_result?;
+    Ok(suite::conclude("test", &counts?, !options.selection.no_skip))
 }

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::libtest;
+use crate::libtest::{self, Progress};
 use crate::shell::{CommandOutput, spawn_error};
 use crate::{Error, Result};
 
@@ -14,7 +14,11 @@ use crate::{Error, Result};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Captures the output of a test program. Fails, naming the unfinished tests, if none has finished for `timeout`.
-pub(crate) fn capture(command: &mut Command, timeout: Duration) -> Result<CommandOutput> {
+pub(crate) fn capture(
+    command: &mut Command,
+    timeout: Duration,
+    on_progress: impl Fn(Progress),
+) -> Result<CommandOutput> {
     command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -37,9 +41,10 @@ pub(crate) fn capture(command: &mut Command, timeout: Duration) -> Result<Comman
             },
         }
         let output = String::from_utf8_lossy(&stdout);
-        let new_count = libtest::finished(&output);
-        if new_count > finished_count {
-            (finished_count, deadline) = (new_count, Instant::now() + timeout);
+        let progress = Progress::parse(&output);
+        on_progress(progress);
+        if progress.finished > finished_count {
+            (finished_count, deadline) = (progress.finished, Instant::now() + timeout);
         } else if Instant::now() >= deadline {
             // Killing fails if it has just exited. Either way `wait` reaps it.
             let _ = child.kill();
@@ -97,7 +102,7 @@ mod tests {
         let name = "watchdog::tests::a_test_that_hangs_is_killed_and_named";
         let mut own = Command::new(std::env::current_exe().unwrap());
         own.args([name, "--test-threads=1"]).env(HANG, "1");
-        let error = capture(&mut own, Duration::from_secs(3)).unwrap_err();
+        let error = capture(&mut own, Duration::from_secs(3), |_| {}).unwrap_err();
         assert!(
             error.to_string().ends_with(&format!("these tests hang: {name}")),
             "{error}"
@@ -109,7 +114,7 @@ mod tests {
         let mut shell = Command::new("sh");
         // The loop ends when it can no longer write, or after a minute.
         shell.args(["-c", "echo done; (for i in $(seq 20); do sleep 3; echo late; done) &"]);
-        let captured = capture(&mut shell, Duration::from_secs(30)).unwrap();
+        let captured = capture(&mut shell, Duration::from_secs(30), |_| {}).unwrap();
         assert!(captured.ok && captured.stdout.starts_with("done\n"), "{captured:?}");
     }
 }
