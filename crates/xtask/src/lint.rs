@@ -36,6 +36,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run("python", "format, lints and types of the test suites", || {
         python::lint(workspace, &tools).into()
     });
+    steps.run("shell", "lints of the shell scripts", || {
+        lint_shell(workspace, &tools).into()
+    });
     steps.run("go", "format and lints of the manual's middleware", || {
         lint_go(workspace, &tools).into()
     });
@@ -102,6 +105,15 @@ fn check_dependencies(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
             });
         }
     }
+}
+
+fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    let mut scripts = rules::list_files(workspace.root())?;
+    scripts.retain(|path| path.ends_with(".sh"));
+    let mut shellcheck = tools.program(workspace, "shellcheck");
+    // Later versions add hints about style, which must not fail a build.
+    shellcheck.args(["--severity=warning", ".cargo/runner", ".ci/run"]);
+    call(shellcheck.args(scripts))
 }
 
 fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {

@@ -43,7 +43,7 @@ pub(crate) fn run(workspace: &Workspace) -> Outcome {
 
 /// Checks the path and text of each file of this repository, and prints what it finds.
 pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> Vec<Finding>) -> Outcome {
-    let files = match files(workspace.root()) {
+    let files = match list_files(workspace.root()) {
         Ok(files) => files,
         Err(error) => return Outcome::Warned(format!("not checked, because git could not list the files: {error}")),
     };
@@ -71,7 +71,7 @@ pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> V
 }
 
 /// All files that are tracked or that `git add` would track, so that violations show up before the commit.
-fn files(root: &Path) -> Result<Vec<String>> {
+pub(crate) fn list_files(root: &Path) -> Result<Vec<String>> {
     let mut git = program("git");
     git.current_dir(root).args([
         "ls-files",

@@ -93,6 +93,7 @@ const TOOLS: &[Tool] = &[
     tool(PROVIDERS, "java", &["default-jdk-headless"], "runs Keycloak and Spring"),
     tool(PROVIDERS, "mvn", &["maven"], "downloads Keycloak and Spring"),
     tool(PROVIDERS, "openssl", &["openssl"], "creates certificates for providers"),
+    tool(&[Need::Lint], "shellcheck", &["shellcheck"], "lints the shell scripts"),
     tool(PEERS, "zsh", &["zsh"], "runs the commands of the manual"),
     tool(PEERS, "promtool", &["prometheus"], "tests the chart's alerts"),
     tool(

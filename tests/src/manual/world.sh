@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The machine of a reader, before the first command of a page. It runs in namespaces of its own, so that the ports, folders
 # and host names of the manual are free. $WORLD is its folder, and $REPOSITORY the clone.
 set -eum
