@@ -17,5 +17,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # A test installs the packages of an earlier commit.
+          fetch-depth: 0
       # Installing missing programs and creating network namespaces needs root. The runner's conda installs Helm and Traefik.
       - run: sudo -E env "PATH=$PATH:$CONDA/condabin" .ci/run

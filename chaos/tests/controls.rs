@@ -36,8 +36,7 @@ macro_rules! scenario {
 async fn assert_finds(scenario: Scenario, rules: &[&str]) {
     let outcome = Drill::run(&scenario, SEED, 0.0, Recorder::default()).await;
     if !outcome.skipped.is_empty() {
-        eprintln!("SKIPPED, nothing was tested: {}", outcome.skipped);
-        return;
+        authmesh_tests::tools::missing(&outcome.skipped);
     }
     let violations = &outcome.findings.violations;
     let expected = |rule: &str| rules.contains(&rule);

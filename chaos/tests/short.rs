@@ -12,8 +12,7 @@ async fn assert_passes(name: &str) {
     let scenario = all.iter().find(|scenario| scenario.name == name).unwrap();
     let outcome = Drill::run(scenario, SEED, 0.5, Recorder::default()).await;
     if !outcome.skipped.is_empty() {
-        eprintln!("SKIPPED, nothing was tested: {}", outcome.skipped);
-        return;
+        authmesh_tests::tools::missing(&outcome.skipped);
     }
     assert!(outcome.passed(), "{:#?}", outcome.findings.violations);
 }

@@ -6,8 +6,7 @@
 //! ```no_run
 //! # use authmesh_tests::netns::Namespaces;
 //! if let Err(why) = Namespaces::available() {
-//!     eprintln!("skipped: {why}");
-//!     return;
+//!     authmesh_tests::tools::missing(&why);
 //! }
 //! let spaces = Namespaces::create(3);
 //! spaces.cut_one_way(0, 1);

@@ -22,10 +22,15 @@ const SCRIPTS: [(&str, &str); 7] = [
 ];
 const PYTHON_REQUIREMENTS: &str = include_str!("../chart/requirements.txt");
 
-/// Ends the test because something is missing on this machine. `cargo xtask` recognizes the message and counts the test
-/// as skipped.
+/// Ends the test because a program or a privilege is missing on this machine. `cargo xtask` and `.cargo/runner`
+/// recognize the message, and report the test as skipped.
 pub fn missing(what: &str) -> ! {
     panic!("cannot run here: {what}")
+}
+
+/// Like [`missing`], for an input that cannot be installed. The test is skipped even with `--no-skip`.
+pub fn missing_input(what: &str) -> ! {
+    missing(&format!("optional input: {what}"))
 }
 
 /// Ends the test if `program` is not installed.
@@ -34,7 +39,7 @@ pub fn require(program: &str) {
         .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(program).is_file()));
     if !found {
         missing(&format!(
-            "`{program}` is not installed (on Debian, `cargo xtask peers` installs it)"
+            "`{program}` is not installed (on Debian, `cargo xtask test` or `cargo xtask peers` installs it)"
         ));
     }
 }
@@ -56,7 +61,7 @@ pub fn authmesh_binary() -> PathBuf {
     let found = path_from_env("AUTHMESH_BIN").map_or_else(|| built("authmesh"), Ok);
     found.unwrap_or_else(|missing| {
         panic!(
-            "the binary under test is missing: {} does not exist. Run `cargo build -p authmesh-server` first, or set \
+            "the binary under test is missing: {} does not exist. Run `cargo build` first, or set \
              AUTHMESH_BIN; `cargo xtask peers` does both.",
             missing.display()
         )

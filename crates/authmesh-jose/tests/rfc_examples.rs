@@ -1,13 +1,13 @@
 //! The examples of RFC 7520, RFC 8037 and RFC 7797, through the public API alone. They are not part of the project: the test
-//! is skipped unless the folder [`EXAMPLES`] has them.
+//! is skipped unless [`FOLDER_VARIABLE`] names a folder that has them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 use std::path::{Path, PathBuf};
 
 use authmesh_jose::{AlgorithmSet, CompactJws, JwsError, KeySet, KeySetError, KeySetLimits, SkipReason, verify_jws};
 use serde_json::{Value, json};
 
-/// Relative to the folder of this package, where cargo starts its tests.
-const EXAMPLES: &str = "../../../shared/vectors/jose-cookbook";
+/// Holds the absolute path of a folder with the JSON files of the JOSE cookbook, named like `jws_4_1.NAME.json`.
+const FOLDER_VARIABLE: &str = "JOSE_COOKBOOK_DIR";
 
 /// Examples that are refused, and why. All others are accepted.
 const REFUSED: [(&str, &str); 9] = [
@@ -79,11 +79,12 @@ fn tokens(output: &Value) -> Vec<String> {
 
 #[test]
 fn rfc_examples_are_accepted_or_refused_for_a_reason() {
-    let Ok(folder) = std::fs::read_dir(EXAMPLES) else {
-        println!("skipped: there is no folder {EXAMPLES}");
-        return;
+    let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
+        // The message of `authmesh_tests::tools::missing_input`, which makes this a skipped test.
+        panic!("cannot run here: optional input: {FOLDER_VARIABLE} is not set");
     };
-    let mut paths: Vec<PathBuf> = folder.map(|entry| entry.unwrap().path()).collect();
+    let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     let mut refused = Vec::new();
     let mut accepted = 0;
@@ -114,7 +115,7 @@ fn rfc_examples_are_accepted_or_refused_for_a_reason() {
     expected.sort();
     assert_eq!((refused.as_slice(), accepted), (expected.as_slice(), 4));
 
-    let key = |name: &str| read(&Path::new(EXAMPLES).join(name));
+    let key = |name: &str| read(&folder.join(name));
     for (name, reason) in [
         ("jwk_3_1.ec_public_key.json", Some(SkipReason::UnsupportedCurve)),
         ("jwk_3_2.ec_private_key.json", Some(SkipReason::PrivateKeyMaterial)),

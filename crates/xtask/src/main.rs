@@ -46,6 +46,8 @@ mod providers;
 mod python;
 mod report;
 mod rules;
+#[cfg(all(test, unix))]
+mod runner_tests;
 mod shell;
 mod simulate;
 mod soak;

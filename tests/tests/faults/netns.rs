@@ -12,8 +12,7 @@ fn names() -> String {
 #[test]
 fn namespaces_are_always_removed() {
     if let Err(why) = Namespaces::available() {
-        eprintln!("SKIPPED, nothing was tested: {why}");
-        return;
+        authmesh_tests::tools::missing(&why);
     }
     let spaces = Namespaces::create(1);
     let name = spaces.name(0);

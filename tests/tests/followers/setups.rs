@@ -55,7 +55,7 @@ async fn assert_compatible(packages: &Packages, program: &Program) {
 async fn old_packages_follow_a_new_node() {
     match Packages::install_from(OLD_COMMIT) {
         Some(packages) => assert_compatible(&packages, &Program::authmesh()).await,
-        None => println!("skipped: this clone does not have the commit {OLD_COMMIT}"),
+        None => tools::missing_input(&format!("this clone does not have the commit {OLD_COMMIT}")),
     }
 }
 
@@ -63,7 +63,7 @@ async fn old_packages_follow_a_new_node() {
 async fn new_packages_follow_an_old_node() {
     match Program::previous() {
         Some(program) => assert_compatible(&Packages::install(), &program).await,
-        None => println!("skipped: AUTHMESH_PREVIOUS_BIN is not set"),
+        None => tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set"),
     }
 }
 

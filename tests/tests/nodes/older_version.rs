@@ -25,8 +25,7 @@ async fn revoke(fleet: &Fleet, what: &Value) -> (u16, Value) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_node_is_refused_service_rather_than_serving_a_revoked_token() {
     let Some(previous) = Program::previous() else {
-        println!("skipped: AUTHMESH_PREVIOUS_BIN is not set");
-        return;
+        authmesh_tests::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
     let _turn = turn().await;
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);

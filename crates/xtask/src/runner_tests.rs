@@ -1,0 +1,61 @@
+//! Tests `.cargo/runner` with the real test harness: this program starts itself through the script.
+
+use std::env;
+use std::process::Command;
+
+/// Lists how `first` and `second` end in the inner process, separated by a comma.
+const ENDINGS: &str = "XTASK_TEST_ENDINGS";
+
+fn end_as_told(position: usize) {
+    let endings = env::var(ENDINGS).unwrap_or_default();
+    match endings.split(',').nth(position) {
+        Some("skip") => panic!("cannot run here: `redis-server` is not installed"),
+        Some("fail") => panic!("left is 1"),
+        Some("crash") => std::process::exit(101),
+        _ => {}
+    }
+}
+
+#[test]
+#[ignore = "only the test of the runner starts it"]
+fn first() {
+    end_as_told(0);
+}
+
+#[test]
+#[ignore = "only the test of the runner starts it"]
+fn second() {
+    end_as_told(1);
+}
+
+/// Returns whether the run succeeded, and its output.
+fn run(endings: &str, option: &str) -> (bool, String) {
+    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.cargo/runner"))
+        .arg(env::current_exe().unwrap())
+        .args(["runner_tests", "--ignored", option])
+        .env(ENDINGS, endings)
+        .output()
+        .unwrap();
+    (output.status.success(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn cargo_test_skips_a_test_that_lacks_a_program_and_nothing_else() {
+    let skipped = "test runner_tests::first ... ignored, `redis-server` is not installed";
+    for option in ["--test-threads=1", "--test-threads=2", "--quiet", "--color=always"] {
+        let (is_success, output) = run("pass,pass", option);
+        assert!(is_success && output.contains("2 passed; 0 failed"), "{output}");
+
+        let (is_success, output) = run("skip,pass", option);
+        assert!(is_success && output.contains(skipped), "{output}");
+        assert!(output.contains("ok. 1 passed; 0 failed; 1 ignored"), "{output}");
+        assert!(!output.contains("FAILED"), "{output}");
+
+        let (is_success, output) = run("skip,fail", option);
+        assert!(!is_success && output.contains(skipped), "{output}");
+        assert!(output.contains("FAILED. 0 passed; 1 failed; 1 ignored"), "{output}");
+        assert!(output.contains("left is 1"), "{output}");
+
+        assert!(!run("skip,crash", option).0);
+    }
+}
