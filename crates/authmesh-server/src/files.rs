@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-/// Fallback for systems that do not accept an unlimited soft limit.
+/// The soft limit to try if the system does not accept the hard limit, which may be unlimited.
 const OPEN_MAX: u64 = 10_240;
 
 /// Raises the soft limit to the hard limit. Returns the resulting limit, or `usize::MAX` if it is unknown.
@@ -53,18 +53,19 @@ pub(crate) struct ConnectionLimits {
     /// Connections to the forward-auth listener.
     pub(crate) forward: usize,
     /// Additional connections to the forward-auth listener, for health checks.
-    pub(crate) extra: usize,
+    pub(crate) overflow: usize,
     /// Connections to each of the other listeners.
     pub(crate) other: usize,
 }
 
 impl ConnectionLimits {
-    /// Divides the open files, and reserves some for Redis, databases, providers, other nodes and logs.
+    /// Divides the limit of `files` open files, and reserves some for Redis, databases, providers, other nodes and
+    /// logs. `listeners` does not count the forward-auth listener.
     pub(crate) fn new(files: usize, listeners: usize) -> Self {
-        let (reserved, other, extra) = ((files / 4).min(1024), files / 16, (files / 16).min(512));
+        let (reserved, other, overflow) = ((files / 4).min(1024), files / 16, (files / 16).min(512));
         Self {
-            forward: (files - reserved - extra).saturating_sub(other * listeners).max(1),
-            extra,
+            forward: (files - reserved - overflow).saturating_sub(other * listeners).max(1),
+            overflow,
             other: other.max(1),
         }
     }
@@ -95,8 +96,12 @@ mod tests {
     fn clients_leave_files_for_the_node() {
         for files in [0, 1, 64, 256, 1024, 4096, 65_536, 1 << 20, usize::MAX] {
             for listeners in 0..=4 {
-                let ConnectionLimits { forward, extra, other } = ConnectionLimits::new(files, listeners);
-                let clients = forward + extra + other * listeners;
+                let ConnectionLimits {
+                    forward,
+                    overflow,
+                    other,
+                } = ConnectionLimits::new(files, listeners);
+                let clients = forward + overflow + other * listeners;
                 assert!(files < 64 || clients <= files - (files / 4).min(1024), "{files} files");
                 assert!(forward >= files / 4, "{files} files");
             }

@@ -18,9 +18,6 @@ pub(crate) fn settings(config: &Config) -> Option<GossipConfig> {
 }
 
 /// Creates the adapter, which binds its port only when the node starts. `None` if gossip is disabled.
-///
-/// # Errors
-/// If the adapter rejects a setting.
 pub(crate) fn adapter(config: &Config) -> Result<Option<SwimGossip>, ConfigError> {
     settings(config).map(SwimGossip::new).transpose()
 }

@@ -46,7 +46,7 @@ pub(crate) fn cell(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The pages for users, without the specification of `/follow`.
+/// The pages for users. Omits `docs/follow.md`, which specifies a protocol.
 pub(crate) fn pages() -> Vec<ManualPage> {
     let root = repository_root();
     let mut names: Vec<String> = std::fs::read_dir(root.join("docs"))
@@ -67,6 +67,7 @@ impl ManualPage {
     /// The code blocks in a language.
     pub(crate) fn blocks(&self, language: &str) -> Vec<String> {
         let mut blocks = Vec::new();
+        // The block's indentation, whether it is in `language`, and its text so far.
         let mut open_block: Option<(usize, bool, String)> = None;
         for line in self.text.lines() {
             let text = line.trim_start();

@@ -1,5 +1,5 @@
-//! Checks the IDs of users, sessions and clients before they are revoked. The messages continue a sentence such as
-//! "`subject` ...", and never contain the ID.
+//! Checks the IDs of users, sessions and clients before they are revoked. A message is the end of a sentence that the
+//! caller begins with the field's name, as in "`subject` is empty". It never contains the ID.
 //!
 //! A heuristic never blocks a sign-out. Only an empty or overlong ID or a whole token is rejected, and other mistakes
 //! cause a warning.
@@ -42,14 +42,15 @@ pub(crate) fn suspicion(raw_id: &str) -> Option<&'static str> {
 /// Returns the warning for the receipt of an ID that is revoked anyway. The *forms* of an ID are its spellings: as
 /// given, without surrounding characters, and percent-decoded.
 pub(crate) fn warning(raw_id: &str) -> Option<&'static str> {
-    let forms_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_FORMS);
+    let forms_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_FORMS_WARNING);
     let is_rounded = rounded_digits(raw_id) > 0;
     suspicion(raw_id)
         .or(is_rounded.then_some(ROUNDED))
         .or_else(forms_warning)
 }
 
-const OTHER_FORMS: &str = "contains percent-encoding or surrounding characters, so it was also revoked without them";
+const OTHER_FORMS_WARNING: &str =
+    "contains percent-encoding or surrounding characters, so it was also revoked without them";
 pub(crate) const ROUNDED: &str = "may be a number that a spreadsheet has rounded: if so, export the column as text";
 
 /// Whether the ID is a word that databases and programs write for a missing value.
@@ -64,7 +65,7 @@ fn is_null_value(id: &str) -> bool {
         || (unbracketed.len() < id.len() && is_one_of(&IN_BRACKETS))
 }
 
-/// `#N/A`, `#NV`, `#REF!`, `#DIV/0!`, `#ИМЯ?`: each language of a spreadsheet has its own.
+/// Matches a spreadsheet's error codes, which depend on its language: `#N/A`, `#NV`, `#REF!`, `#DIV/0!`, `#ИМЯ?`.
 fn is_error_code(id: &str) -> bool {
     let is_part = |c: char| c.is_uppercase() || "/!?_0".contains(c);
     let code = id.strip_prefix('#').filter(|code| code.chars().all(is_part));

@@ -5,9 +5,6 @@ use authmesh_redis::{ConnectError, RedisConfig};
 use crate::config::Config;
 
 /// The settings of the adapter. `None` if no Redis is configured.
-///
-/// # Errors
-/// If the adapter rejects a setting.
 pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectError> {
     let Some(redis) = &config.redis else {
         return Ok(None);

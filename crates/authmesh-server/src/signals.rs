@@ -28,9 +28,6 @@ pub(crate) struct Signals {
 
 impl Signals {
     /// Installs the handlers. Call this before anything else.
-    ///
-    /// # Errors
-    /// If the handlers cannot be installed or their thread cannot be spawned.
     pub(crate) fn install() -> io::Result<Self> {
         let signals = Self {
             stop: CancellationToken::new(),
@@ -39,10 +36,9 @@ impl Signals {
         let is_serve = std::env::args_os().nth(1).is_some_and(|command| command == "serve");
         let runtime = Builder::new_current_thread().enable_io().build()?;
         let guard = runtime.enter();
-        // The handler remains after its stream is dropped, so the signal does not end the process.
+        // Ignores SIGHUP: the handler stays installed after its stream is dropped.
         drop(signal(SignalKind::hangup())?);
-        // Other commands keep the default action, which terminates them and tells the parent process which signal it
-        // was.
+        // Other commands keep the default action of SIGTERM and SIGINT, so the parent process sees what ended them.
         if !is_serve && std::process::id() != 1 {
             return Ok(signals);
         }
@@ -67,7 +63,7 @@ impl Signals {
     }
 
     /// Makes signals cancel the returned token instead of terminating the process. The caller must then shut down.
-    pub(crate) fn graceful_stop(&self) -> CancellationToken {
+    pub(crate) fn enable_graceful_stop(&self) -> CancellationToken {
         self.can_exit_now.store(false, Ordering::SeqCst);
         self.stop.clone()
     }

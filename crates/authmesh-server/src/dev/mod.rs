@@ -28,6 +28,7 @@ use crate::signals::Signals;
 const AUDIENCE: &str = "dev-api";
 /// The client that may call the introspection endpoint and follow the revocations.
 const CLIENT: &str = "dev";
+// Added to `--port-base`, which is the forward-auth port of the first node.
 const ADMIN_PORT_OFFSET: u16 = 100;
 const ISSUER_PORT_OFFSET: u16 = 200;
 
@@ -73,7 +74,7 @@ pub(crate) async fn run(
     // The issuer of token records is the first node, which serves their JWKS.
     let mut tokens_issuer = None;
     let mut running_nodes = Vec::new();
-    let mut rows = Vec::new();
+    let mut node_rows = Vec::new();
     let mut status_page_url = None;
     let mut seeds = Vec::new();
     for index in 0..nodes {
@@ -121,7 +122,7 @@ pub(crate) async fn run(
         )?;
         let access = AdminAccess::new(Some(admin_token.clone()), &operators);
         if index == 0 {
-            let code = access.as_ref().and_then(AdminAccess::one_time_code);
+            let code = access.as_ref().and_then(AdminAccess::create_one_time_code);
             status_page_url = code.map(|code| format!("{admin_url}/#{code}"));
         }
         let node = Node {
@@ -131,7 +132,7 @@ pub(crate) async fn run(
         };
         let sockets = Sockets::new(forward_listener, Some(admin_listener).zip(access.map(Arc::new)));
         running_nodes.push(RunningNode::start(node, sockets, settings, Limits::default()));
-        rows.push((name, forward_url, admin_url));
+        node_rows.push((name, forward_url, admin_url));
     }
     let mesh = running_nodes.first().map(|node| &node.mesh);
     let secrets = mesh.map(|mesh| (mesh.client_secret(CLIENT), mesh.follower_secret(CLIENT)));
@@ -139,7 +140,7 @@ pub(crate) async fn run(
     print!(
         "{}",
         banner(
-            &rows,
+            &node_rows,
             &issuer_url,
             &credential,
             (&secret, &follower_secret),
@@ -154,7 +155,7 @@ pub(crate) async fn run(
     );
 
     // Before this point a signal ends the process at once, because nothing needs a graceful shutdown yet.
-    signals.graceful_stop().cancelled().await;
+    signals.enable_graceful_stop().cancelled().await;
     let stats: Vec<_> = running_nodes.iter().map(|node| node.mesh.stats()).collect();
     for node in running_nodes {
         node.stop().await;
@@ -179,8 +180,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// The admin token and the operators. `generated` is always accepted, because the printed commands contain it. They
-/// cannot use `AUTHMESH_ADMIN_TOKEN`: another terminal lacks the variable, and its value must not be printed.
+/// Returns the admin token and the operators. `AUTHMESH_ADMIN_TOKEN` sets the admin token, but must not be printed.
+/// The printed commands use the credential `generated` instead, so that one is always accepted too.
 fn admin_credentials(generated: &str) -> Result<(Secret, Vec<Operator>), ServeError> {
     let credential = Secret::new(generated).map_err(ServeError::new)?;
     match std::env::var("AUTHMESH_ADMIN_TOKEN") {
@@ -239,13 +240,13 @@ fn random_key_ring() -> Result<KeyRing, ServeError> {
     KeyRing::new(key()?, [key()?]).map_err(ServeError::new)
 }
 
-/// The start message, with all addresses and commands to copy.
+/// The start message, with commands to copy. `node_rows` has each node's name, forward-auth URL and admin URL.
 fn banner(
-    rows: &[(String, String, String)],
+    node_rows: &[(String, String, String)],
     issuer: &str,
     credential: &str,
     (secret, follower_secret): (&str, &str),
-    locations: &str,
+    notes: &str,
     redis: Option<&DevRedis>,
     gossip: bool,
 ) -> String {
@@ -260,26 +261,27 @@ fn banner(
         "authmesh {}  development mode: {} node{} in one process, {transports}, temporary keys. Not for production.\n\n  \
          {:<7}{:<29}{}\n",
         env!("CARGO_PKG_VERSION"),
-        rows.len(),
-        if rows.len() == 1 { "" } else { "s" },
+        node_rows.len(),
+        if node_rows.len() == 1 { "" } else { "s" },
         "node",
         "forward auth",
         "admin API (requires a bearer credential)"
     );
-    for (name, forward_url, admin_url) in rows {
+    for (name, forward_url, admin_url) in node_rows {
         text.push_str(&format!("  {name:<7}{forward_url:<29}{admin_url}\n"));
     }
-    let (Some((_, first_url, admin_url)), Some((last_name, last_url, _))) = (rows.first(), rows.last()) else {
+    let (Some((_, first_url, admin_url)), Some((last_name, last_url, _))) = (node_rows.first(), node_rows.last())
+    else {
         return text;
     };
-    let on_last_node = if rows.len() == 1 {
+    let on_last_node = if node_rows.len() == 1 {
         String::new()
     } else {
         format!(", on node {last_name}")
     };
     text.push_str(&format!(
         "  issuer {issuer}        (RS256, ES256, EdDSA keys; POST /token issues a token, POST /rotate replaces the keys)\n\n  \
-         {locations}\n\n\
+         {notes}\n\n\
          Try it (in zsh, first run `setopt interactivecomments`). Get a token for alice, verify it, then revoke it:\n  \
          T=$(curl -s -d sub=alice {issuer}/token)\n  \
          curl -i -H \"Authorization: Bearer $T\" {first_url}/verify     # 200, X-Authmesh-Outcome: verified\n  \

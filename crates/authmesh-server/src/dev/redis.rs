@@ -20,6 +20,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 pub(super) struct DevRedis {
     settings: RedisConfig,
     pub(super) url: String,
+    /// The prefix of this run's keys. It is random, so that runs do not see each other's revocations.
     pub(super) prefix: String,
 }
 
@@ -54,7 +55,7 @@ impl DevRedis {
             .map_err(ServeError::new)
     }
 
-    /// Explains how to delete the remaining keys from Redis. The logs deliberately never expire.
+    /// Explains how to delete the remaining keys from Redis, where the revocation logs deliberately never expire.
     pub(super) fn cleanup_hint(&self) -> String {
         format!(
             "the Redis keys of this run remain in {}. To delete them: redis-cli -u {} --scan --pattern '{}:*' | xargs redis-cli \

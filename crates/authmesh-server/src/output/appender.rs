@@ -12,13 +12,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(crate) struct Appender<W> {
     writer: W,
-    /// Whether the last line was written only in part.
-    is_torn: bool,
+    has_partial_line: bool,
 }
 
 impl<W: Write> Appender<W> {
     pub(crate) const fn new(writer: W) -> Self {
-        Self { writer, is_torn: false }
+        Self {
+            writer,
+            has_partial_line: false,
+        }
     }
 
     pub(crate) const fn get(&self) -> &W {
@@ -27,17 +29,17 @@ impl<W: Write> Appender<W> {
 
     /// Writes a line, which ends with a line break.
     pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
-        let line = match self.is_torn {
+        let line = match self.has_partial_line {
             true => Cow::Owned([b"\n", line].concat()),
             false => Cow::Borrowed(line),
         };
         let mut rest = &*line;
         let result = self.write(&mut rest);
-        self.is_torn = result.is_err() && (self.is_torn || rest.len() < line.len());
+        self.has_partial_line = result.is_err() && (self.has_partial_line || rest.len() < line.len());
         result
     }
 
-    /// Like `write_all`, but also waits if another process has made the stream non-blocking.
+    /// Like `write_all`, but also waits if another process has made the stream non-blocking. Advances `rest`.
     fn write(&mut self, rest: &mut &[u8]) -> io::Result<()> {
         while !rest.is_empty() {
             match self.writer.write(rest) {

@@ -26,16 +26,13 @@ pub(crate) use queue::{Destination, DropCounts, LineKind, LineQueue};
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 static STDERR: OnceLock<LineQueue> = OnceLock::new();
-/// Flushed before `STDERR`, because their lines fall back to standard error if a write fails.
+/// The queues of log files. They are flushed before `STDERR`, because a line that fails there goes to standard error.
 static OTHER_QUEUES: Mutex<Vec<LineQueue>> = Mutex::new(Vec::new());
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 static DROPPED_LOG: AtomicU64 = AtomicU64::new(0);
 static DROPPED_AUDIT: AtomicU64 = AtomicU64::new(0);
 
 /// Starts the thread that writes to standard error, and routes panic messages through it.
-///
-/// # Errors
-/// If the thread cannot be spawned.
 pub(crate) fn start() -> io::Result<()> {
     let queue = LineQueue::default();
     let writer_queue = queue.clone();
@@ -97,6 +94,7 @@ pub(crate) fn finish(timeout: Duration) {
     }
 }
 
+/// How many lines have not reached standard error since the process started.
 pub(crate) fn dropped() -> DropCounts {
     DropCounts {
         log: DROPPED_LOG.load(Ordering::Relaxed),

@@ -82,16 +82,14 @@ impl QueuedLine {
 }
 
 impl QueueState {
-    fn has_work(&self) -> bool {
+    fn has_lines_or_drops(&self) -> bool {
         !self.lines.is_empty() || !self.drops.is_zero()
     }
 }
 
 impl LineQueue {
-    /// Queues a newline-terminated line.
-    ///
-    /// # Errors
-    /// If the queue is full. The error is the number of consecutive lines of this kind that were dropped.
+    /// Queues a newline-terminated line. If the queue is full, drops the line and returns how many lines of this kind
+    /// were dropped in a row.
     pub(crate) fn push(&self, kind: LineKind, text: &[u8]) -> Result<(), u64> {
         let mut state = self.0.state.lock();
         let limit = match kind {
@@ -145,10 +143,12 @@ impl LineQueue {
         }
     }
 
-    /// Waits for the next line. Returns `None` if there are only dropped lines to report.
+    /// Waits for the next line, and adds the lines dropped before it to `drops`. `None` if there are only drops.
     fn next(&self, drops: &mut DropCounts) -> Option<QueuedLine> {
         let mut state = self.0.state.lock();
-        self.0.changed.wait_while(&mut state, |state| !state.has_work());
+        self.0
+            .changed
+            .wait_while(&mut state, |state| !state.has_lines_or_drops());
         state.is_writing = true;
         let line = state.lines.pop_front();
         match &line {
@@ -163,7 +163,7 @@ impl LineQueue {
 
     /// Waits until all lines are written or the timeout expires. Returns whether all were written.
     pub(crate) fn finish(&self, timeout: Duration) -> bool {
-        let is_busy = |state: &mut QueueState| state.is_writing || state.has_work();
+        let is_busy = |state: &mut QueueState| state.is_writing || state.has_lines_or_drops();
         let mut state = self.0.state.lock();
         self.0.changed.wait_while_for(&mut state, is_busy, timeout);
         !is_busy(&mut state)

@@ -1,4 +1,4 @@
-//! Generates, publishes and uses the temporary keys.
+//! The signing keys of the development issuer, and their JWKS.
 
 use authmesh::jose::Algorithm;
 use authmesh::jose::pair::KeyPair;
@@ -12,8 +12,9 @@ use super::{DevAlg, DevIssuerError};
 pub(super) struct DevKeys {
     /// The key pairs and their IDs, in the order of [`DevAlg::ALL`].
     pairs: [(KeyPair, String); 3],
-    jwks: String,
-    etag: String,
+    pub(super) jwks: String,
+    /// The `ETag` of `jwks`, with its quotes.
+    pub(super) etag: String,
 }
 
 impl DevKeys {
@@ -32,15 +33,6 @@ impl DevKeys {
         let jwks = json!({ "keys": pairs.each_ref().map(|(pair, kid)| pair.jwk(kid)) }).to_string();
         let etag = format!("\"{}\"", short_hex(digest(&SHA256, jwks.as_bytes()).as_ref()));
         Ok(Self { pairs, jwks, etag })
-    }
-
-    pub(super) fn jwks(&self) -> &str {
-        &self.jwks
-    }
-
-    /// Entity tag of [`jwks`](Self::jwks), quotes included.
-    pub(super) fn etag(&self) -> &str {
-        &self.etag
     }
 
     pub(super) fn kids(&self) -> [String; 3] {

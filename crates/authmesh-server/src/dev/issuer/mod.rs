@@ -63,22 +63,20 @@ impl DevAlg {
 /// The claims of a development token. `DevClaims::default()` are those of `POST /token` without any fields.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DevClaims {
-    /// Subject. Default: `alice`.
     pub sub: String,
-    /// Audience. Default: `dev-api`.
     pub aud: String,
-    /// Lifetime in whole seconds. Default: 3,600 s. The form allows 1 to 86,400 s. Here, zero creates an expired token.
+    /// The lifetime, rounded down to whole seconds. Zero creates an expired token.
     pub ttl: Duration,
-    /// Scopes, separated by spaces (RFC 8693 section 4.2). Default: `read`.
+    /// Scopes, separated by spaces (RFC 8693 section 4.2).
     pub scope: String,
-    /// The `sid` claim, which back-channel logout refers to. Default: none.
+    /// The session ID, which back-channel logout refers to.
     pub sid: Option<String>,
-    /// Token ID. Default: 128 random bits.
+    /// The token ID. With `None`, each token gets a random one.
     pub jti: Option<String>,
-    /// Client. Default: `dev-client`. An empty string omits the claim.
+    /// An empty string omits the claim.
     pub client_id: String,
     pub email: Option<String>,
-    /// Further claims, such as `roles` and `tenant`. Default: none.
+    /// Further claims, such as `roles` and `tenant`.
     pub more: Map<String, Value>,
 }
 
@@ -134,7 +132,7 @@ struct Inner {
     rotation_lock: tokio::sync::Mutex<()>,
 }
 
-/// RFC 9068 section 2.2, and `sid` of OpenID Connect Front-Channel Logout 1.0 section 3.
+/// The claims of an access token (RFC 9068 section 2.2), with `sid` from OpenID Connect Front-Channel Logout 1.0.
 #[derive(Serialize)]
 struct Payload<'a> {
     iss: &'a str,
@@ -160,9 +158,6 @@ impl DevIssuer {
     /// the address of its [`router`](Self::router). A final slash is removed.
     ///
     /// Generates an RSA 2048, a P-256 and an Ed25519 key, which takes about 0.1 s.
-    ///
-    /// # Errors
-    /// [`DevIssuerError::BadUrl`] and [`DevIssuerError::KeyGeneration`].
     pub fn new(url_base: &str) -> Result<Self, DevIssuerError> {
         let issuer = url_base.strip_suffix('/').unwrap_or(url_base);
         let authority = issuer
@@ -197,19 +192,12 @@ impl DevIssuer {
     }
 
     /// Issues a token that is valid from now on.
-    ///
-    /// # Errors
-    /// [`DevIssuerError::Signing`] and [`DevIssuerError::Randomness`], neither of which depends on the claims.
     pub fn issue(&self, claims: &DevClaims, alg: DevAlg) -> Result<String, DevIssuerError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.issue_at(claims, alg, now.as_secs())
     }
 
-    /// Issues a token as of `now`, in seconds since the Unix epoch: `iat` and `nbf` are `now`, and `exp` is `now` plus
-    /// the lifetime.
-    ///
-    /// # Errors
-    /// As for [`issue`](Self::issue).
+    /// Issues a token that is valid from `now` on, in seconds since the Unix epoch.
     pub fn issue_at(&self, claims: &DevClaims, alg: DevAlg, now: u64) -> Result<String, DevIssuerError> {
         let jti = match &claims.jti {
             Some(jti) => jti.clone(),
@@ -233,12 +221,7 @@ impl DevIssuer {
     }
 
     /// Replaces all keys and returns the new IDs, in the order of [`DevAlg::ALL`]. The old keys disappear at once, so
-    /// caches must discard verdicts that depend on them.
-    ///
-    /// Blocks for about 0.1 s.
-    ///
-    /// # Errors
-    /// [`DevIssuerError::KeyGeneration`]. Then the old keys stay in use.
+    /// caches must discard verdicts that depend on them. Blocks for about 0.1 s.
     pub fn rotate(&self) -> Result<[String; 3], DevIssuerError> {
         let new_keys = DevKeys::generate()?;
         let kids = new_keys.kids();

@@ -27,8 +27,8 @@ impl RefreshTokens {
         Ok(token)
     }
 
-    /// The claims of the next access token.
-    pub(super) fn claims(&self, token: &str) -> Option<(DevClaims, DevAlg)> {
+    /// The claims and algorithm of the access tokens for a refresh token. `None` if that token is unknown or revoked.
+    pub(super) fn find(&self, token: &str) -> Option<(DevClaims, DevAlg)> {
         let tokens = self.0.lock();
         let (_, claims, alg) = tokens.iter().find(|(candidate, ..)| candidate == token)?;
         Some((claims.clone(), *alg))

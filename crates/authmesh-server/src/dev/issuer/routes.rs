@@ -1,4 +1,4 @@
-//! The HTTP routes of the issuer.
+//! The HTTP routes of the development issuer.
 
 use axum::Json;
 use axum::Router;
@@ -15,7 +15,7 @@ use super::{DevAlg, DevIssuer, DevIssuerError, form, refresh};
 const MAX_BODY_BYTES: usize = 16 * 1024;
 
 /// Short enough to notice rotations soon, and long enough to observe caching.
-const JWKS_CACHING: &str = "public, max-age=10";
+const JWKS_CACHE_CONTROL: &str = "public, max-age=10";
 
 impl DevIssuer {
     /// The issuer's routes, to serve at the root of its URL. Bodies over 16 KiB are rejected with 413.
@@ -66,12 +66,12 @@ async fn discovery(State(issuer): State<DevIssuer>) -> Response {
 
 async fn jwks(State(issuer): State<DevIssuer>, headers: HeaderMap) -> Response {
     let keys = issuer.keys();
-    let cache_headers = [(CACHE_CONTROL, JWKS_CACHING), (ETAG, keys.etag())];
-    if headers.get(IF_NONE_MATCH).is_some_and(|tag| tag == keys.etag()) {
+    let cache_headers = [(CACHE_CONTROL, JWKS_CACHE_CONTROL), (ETAG, keys.etag.as_str())];
+    if headers.get(IF_NONE_MATCH).is_some_and(|tag| tag == keys.etag.as_str()) {
         return (StatusCode::NOT_MODIFIED, cache_headers).into_response();
     }
     let content_type = [(CONTENT_TYPE, "application/jwk-set+json")];
-    (cache_headers, content_type, keys.jwks().to_owned()).into_response()
+    (cache_headers, content_type, keys.jwks.clone()).into_response()
 }
 
 async fn token(State(issuer): State<DevIssuer>, request: Request) -> Response {
@@ -90,7 +90,7 @@ async fn token(State(issuer): State<DevIssuer>, request: Request) -> Response {
         .find(|(name, _)| name == "refresh_token")
         .map(|(_, token)| token.clone());
     let parsed = match &refresh_token {
-        Some(refresh_token) => match issuer.inner.refresh_tokens.claims(refresh_token) {
+        Some(refresh_token) => match issuer.inner.refresh_tokens.find(refresh_token) {
             Some(claims) => Ok(claims),
             // RFC 6749 section 5.2.
             None => return (StatusCode::BAD_REQUEST, Json(json!({ "error": "invalid_grant" }))).into_response(),

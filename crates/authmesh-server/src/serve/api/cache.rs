@@ -14,7 +14,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
-use http::header::{CONTENT_TYPE, IF_NONE_MATCH, WWW_AUTHENTICATE};
+use http::header::{CONTENT_TYPE, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -25,12 +25,12 @@ use super::rest::responses::ChangeResult;
 use crate::config::parse_duration;
 use crate::serve::Limits;
 use crate::serve::base::credential::{Credential, bearer};
-use crate::serve::base::replies::no_store;
+use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::observe::telemetry::requests::traced;
 
 /// Equal to the size limit of the L2 (Redis) cache.
 const MAX_VALUE_BYTES: usize = 256 << 10;
-/// Namespaces are never freed.
+/// Bounds the memory of namespaces, which are never freed.
 const MAX_NAMESPACES: usize = 1024;
 const MAX_KEY_BYTES: usize = 4096;
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
@@ -75,18 +75,14 @@ pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> 
 
 /// Checks the credential, limits the time, and forbids caching.
 async fn guard(State(app): SharedState, request: Request, next: Next) -> Response {
-    no_store(
-        if bearer(request.headers()).is_some_and(|credential| app.credential.matches(credential)) {
-            let response = tokio::time::timeout(app.limits.request_timeout, next.run(request)).await;
-            response.unwrap_or_else(|_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response())
-        } else {
-            let detail = "the cache API requires its own credential: send `Authorization: Bearer <cache_api.token>`";
-            let mut response = Problem::new(problem::CACHE_CREDENTIAL, detail).into_response();
-            let challenge = HeaderValue::from_static("Bearer realm=\"authmesh cache\"");
-            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-            response
-        },
-    )
+    if bearer(request.headers()).is_some_and(|credential| app.credential.matches(credential)) {
+        let response = tokio::time::timeout(app.limits.request_timeout, next.run(request)).await;
+        let timed_out = |_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response();
+        return no_store(response.unwrap_or_else(timed_out));
+    }
+    let detail = "the cache API requires its own credential: send `Authorization: Bearer <cache_api.token>`";
+    let response = Problem::new(problem::CACHE_CREDENTIAL, detail).into_response();
+    no_store(with_challenge(response, "Bearer realm=\"authmesh cache\""))
 }
 
 impl CacheApiState {
@@ -122,23 +118,26 @@ impl CacheApiState {
 }
 
 #[derive(Debug, Default)]
-struct Options {
+struct QueryOptions {
     ttl: Option<Duration>,
     tags: Vec<String>,
     /// The amount to add to a counter.
     by: Option<i64>,
 }
 
-impl Options {
+impl QueryOptions {
     /// Accepts only the parameters in `allowed_names`. Only `tag` may be repeated.
-    fn read(query: Parameters, names: &[&str]) -> Result<Self, Problem> {
+    fn read(query: Parameters, allowed_names: &[&str]) -> Result<Self, Problem> {
         let reject = |detail: String| Problem::new(problem::QUERY, detail);
         let Query(pairs) = query.map_err(|_| reject("the query is malformed".to_owned()))?;
         let mut options = Self::default();
         for (name, value) in pairs {
             let is_within_limit = match name.as_str() {
-                name if !names.contains(&name) => {
-                    return Err(reject(format!("the query may contain only {}", names.join(", "))));
+                name if !allowed_names.contains(&name) => {
+                    return Err(reject(format!(
+                        "the query may contain only {}",
+                        allowed_names.join(", ")
+                    )));
                 }
                 "tag" if value.is_empty() => return Err(reject("`tag` is empty".to_owned())),
                 "tag" => {
@@ -187,7 +186,7 @@ async fn write(
     body: Body,
 ) -> Result<StatusCode, Problem> {
     let (cache, key) = app.entry(path)?;
-    let options = Options::read(query, &["ttl", "tag"])?;
+    let options = QueryOptions::read(query, &["ttl", "tag"])?;
     let body = axum::body::to_bytes(body, MAX_VALUE_BYTES).await;
     let body = body.map_err(|_| {
         Problem::new(
@@ -233,7 +232,7 @@ async fn invalidate(
 ) -> Result<impl IntoResponse, Problem> {
     let Path(namespace): Path<String> =
         path.map_err(|_| Problem::new(problem::BAD_VALUE, "the namespace is not valid UTF-8"))?;
-    let tags = Options::read(query, &["tag"])?.tags;
+    let tags = QueryOptions::read(query, &["tag"])?.tags;
     let cache = app.cache(&namespace)?;
     if tags.is_empty() {
         return Ok(Json(json!(ChangeResult::new(cache.clear().await?))));
@@ -247,7 +246,7 @@ async fn invalidate(
 
 async fn increment(State(app): SharedState, path: EntryPath, query: Parameters) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
-    let options = Options::read(query, &["by", "ttl"])?;
+    let options = QueryOptions::read(query, &["by", "ttl"])?;
     let ttl = options.ttl.unwrap_or(DEFAULT_TTL);
     let value = cache.increment(key, options.by.unwrap_or(1), ttl).await?;
     Ok(Json(json!({ "value": value })))

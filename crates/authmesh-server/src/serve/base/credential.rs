@@ -37,19 +37,13 @@ impl Credential {
         let credential = Self::new(token.clone());
         if let Some(path) = config.cache_api.token_file.clone() {
             let handle = credential.clone();
-            files.watch(
-                credential_file("cache_api.token_file", path, token.clone()),
-                move |secret| {
-                    handle.set(secret.clone());
-                    Ok(())
-                },
-            );
+            let file = credential_file("cache_api.token_file", path, token.clone());
+            files.watch(file, move |secret: &Secret| {
+                *handle.0.write() = secret.clone();
+                Ok(())
+            });
         }
         credential
-    }
-
-    pub(crate) fn set(&self, secret: Secret) {
-        *self.0.write() = secret;
     }
 
     pub(crate) fn matches(&self, candidate: &str) -> bool {

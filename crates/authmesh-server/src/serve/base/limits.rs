@@ -9,9 +9,9 @@ use crate::files::ConnectionLimits;
 pub(crate) struct Limits {
     /// Maximum number of connections to the forward-auth listener.
     pub(crate) connections: usize,
-    /// Additional connections that serve health checks. Other requests on them wait for a regular slot.
+    /// Additional connections that serve health checks. Other requests on them wait until one of `connections` is free.
     pub(crate) overflow: usize,
-    /// How long a request on an overflow connection waits for a regular slot.
+    /// The longest time that such a request waits.
     pub(crate) overflow_wait: Duration,
     /// Maximum number of connections to each other listener. Further connections wait to be accepted.
     pub(crate) other_connections: usize,
@@ -39,7 +39,11 @@ impl Limits {
     /// Caps the configured limits so that all listeners together need at most `max_files` open files.
     pub(crate) fn new(config: &Config, max_files: usize, other_listeners: usize) -> Self {
         let configured_max = config.server.max_connections;
-        let ConnectionLimits { forward, extra, other } = ConnectionLimits::new(max_files, other_listeners);
+        let ConnectionLimits {
+            forward,
+            overflow,
+            other,
+        } = ConnectionLimits::new(max_files, other_listeners);
         let default = Self::default();
         if forward < configured_max {
             tracing::warn!(
@@ -51,7 +55,7 @@ impl Limits {
         }
         Self {
             connections: configured_max.min(forward),
-            overflow: extra,
+            overflow,
             // A low configured limit means that requests should queue. If file descriptors are the limit, waiting
             // rarely helps.
             overflow_wait: if forward < configured_max {
@@ -71,6 +75,7 @@ impl Limits {
         (self.max_token_bytes * 2).max(64 << 10)
     }
 
+    /// The limits of a listener other than forward auth, which accepts at most `connections`.
     pub(crate) fn without_overflow(self, connections: usize) -> Self {
         Self {
             connections: connections.min(self.other_connections),

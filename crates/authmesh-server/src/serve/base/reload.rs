@@ -39,7 +39,7 @@ pub(crate) struct FileStatus {
     pub(crate) trouble: Option<String>,
 }
 
-/// Reads a file. The setting's name is prepended to the error message.
+/// Reads a file. An error is the end of a sentence that begins with the setting's name.
 pub(crate) type ReadFn<T> = fn(&Path) -> Result<T, String>;
 
 pub(crate) struct WatchedFile<T> {
@@ -48,27 +48,28 @@ pub(crate) struct WatchedFile<T> {
     /// Names the content in log messages, such as "key ring".
     pub(crate) label: &'static str,
     pub(crate) read: ReadFn<T>,
+    /// The content that is in use.
     pub(crate) content: T,
 }
 
-pub(crate) trait Content: PartialEq + Send + 'static {
+pub(crate) trait FileContent: PartialEq + Send + 'static {
     /// For a key ring, returns the ID of the current encryption key and the number of keys.
     fn key_summary(&self) -> Option<(String, usize)> {
         None
     }
 }
 
-impl Content for Secret {}
+impl FileContent for Secret {}
 /// Certificates.
-impl Content for String {}
-impl Content for Vec<Operator> {}
+impl FileContent for String {}
+impl FileContent for Vec<Operator> {}
 /// For files that are only validated here.
-impl Content for () {}
+impl FileContent for () {}
 
 impl WatchedFiles {
     /// Watches a file until [`stop`](Self::stop), and calls `on_change` when its content changes. Unusable content is
     /// logged once and ignored. Must be called within the runtime.
-    pub(crate) fn watch<T: Content>(
+    pub(crate) fn watch<T: FileContent>(
         &self,
         file: WatchedFile<T>,
         on_change: impl Fn(&T) -> Result<(), String> + Send + 'static,
@@ -115,7 +116,7 @@ impl WatchedFiles {
         });
     }
 
-    /// Watches the files that other components read for each connection or request, only to report unusable ones.
+    /// Reports when a file becomes unusable that needs no reload, because its user reads it again for each use.
     pub(crate) fn watch_for_errors(&self, config: &Config) {
         let check = |setting: String, path: &Option<PathBuf>, label, read: ReadFn<()>| {
             if let Some(path) = path.clone() {
@@ -181,7 +182,7 @@ impl WatchedFiles {
         self.stop.cancel();
     }
 
-    pub(crate) fn stopped(&self) -> CancellationToken {
+    pub(crate) fn stop_token(&self) -> CancellationToken {
         self.stop.clone()
     }
 }
@@ -196,7 +197,7 @@ struct Watcher<T, F> {
     last_error: Option<String>,
 }
 
-impl<T: Content, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
+impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
     /// Compares the content instead of the modification time, which is unreliable for mounted secrets.
     fn check(&mut self, is_sighup: bool) {
         let WatchedFile {
@@ -243,7 +244,7 @@ impl<T: Content, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
     }
 }
 
-/// A key ring that is compared by the IDs of its keys, in order.
+/// A key ring that can be compared: by the IDs of its keys in order, and of the key that derives names in Redis.
 pub(crate) struct Ring(pub(crate) KeyRing);
 
 impl Ring {
@@ -268,7 +269,7 @@ impl PartialEq for Ring {
     }
 }
 
-impl Content for Ring {
+impl FileContent for Ring {
     fn key_summary(&self) -> Option<(String, usize)> {
         let key_id = self.0.key_ids().next()?;
         Some((key_id.to_string(), self.0.key_ids().count()))

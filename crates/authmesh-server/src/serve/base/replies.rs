@@ -4,40 +4,38 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
-use http::header::{CACHE_CONTROL, PRAGMA, RETRY_AFTER};
-use http::{HeaderValue, StatusCode};
+use http::header::{CACHE_CONTROL, PRAGMA, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 
-pub(crate) fn no_store(mut response: Response) -> Response {
-    response
-        .headers_mut()
-        .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+pub(crate) fn no_store(response: Response) -> Response {
+    with_header(response, CACHE_CONTROL, "no-store")
 }
 
 /// Like [`no_store`], but also covers HTTP/1.0 caches, as OAuth requires (RFC 6749 section 5.1).
 pub(crate) async fn oauth_no_store(response: Response) -> Response {
-    let mut response = no_store(response);
-    response
-        .headers_mut()
-        .insert(PRAGMA, HeaderValue::from_static("no-cache"));
+    with_header(no_store(response), PRAGMA, "no-cache")
+}
+
+/// Adds the `WWW-Authenticate` header that a 401 requires.
+pub(crate) fn with_challenge(response: Response, challenge: &'static str) -> Response {
+    with_header(response, WWW_AUTHENTICATE, challenge)
+}
+
+fn with_header(mut response: Response, name: HeaderName, value: &'static str) -> Response {
+    response.headers_mut().insert(name, HeaderValue::from_static(value));
     response
 }
 
 pub(crate) fn oauth_error(status: StatusCode, error: &str, description: &str) -> Response {
-    (
-        status,
-        Json(json!({ "error": error, "error_description": description })),
-    )
-        .into_response()
+    let body = json!({ "error": error, "error_description": description });
+    (status, Json(body)).into_response()
 }
 
 /// An OAuth error that tells the client to retry.
 pub(crate) fn unavailable(delay: Duration, description: &str) -> Response {
-    with_retry_after(
-        delay,
-        oauth_error(StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable", description),
-    )
+    let response = oauth_error(StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable", description);
+    with_retry_after(delay, response)
 }
 
 /// Rounds up to whole seconds.
@@ -49,6 +47,7 @@ pub(crate) fn with_retry_after(delay: Duration, mut response: Response) -> Respo
     response
 }
 
+/// Converts a response of the middleware crate to one of axum.
 pub(crate) fn respond(response: http::Response<String>) -> Response {
     response.map(axum::body::Body::from)
 }

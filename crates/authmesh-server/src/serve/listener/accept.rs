@@ -42,7 +42,7 @@ pub(crate) async fn serve<F: FastPath>(
         .http1()
         // `Activity::wait_for_close` enforces the timeouts.
         .header_read_timeout(None)
-        // Most responses have no body.
+        // Vectored writes do not pay off, because most responses have no body.
         .writev(false)
         .max_headers(MAX_HEADERS)
         .max_buf_size(limits.max_header_bytes());

@@ -13,12 +13,12 @@ use tokio::io::AsyncWrite;
 
 use crate::serve::Limits;
 
-/// The most header fields in an HTTP/1 request.
+/// Maximum number of header fields in an HTTP/1 request.
 pub(super) const MAX_HEADERS: usize = 128;
 /// No endpoint uses this status, so a response that begins like this is hyper's own.
 const STATUS_LINE: &str = "HTTP/1.1 431 Request Header Fields Too Large\r\n";
 
-/// The 431 of one listener.
+/// A listener's prepared 431 response, which states the limits.
 #[derive(Debug)]
 pub(crate) struct HeaderLimit {
     mesh: AuthMesh,

@@ -1,7 +1,8 @@
 //! Idle timeouts of connections.
 //!
 //! Proxies keep connections alive for a minute, some for an hour. If the server closes a connection just as the proxy
-//! sends a request, that request is lost. The server therefore waits longer, unless all slots are taken.
+//! sends a request, that request is lost. The server therefore waits longer, unless all slots are taken, which means
+//! that the listener is at its limit of connections.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -28,6 +29,7 @@ const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first bytes from an HTTP/2 client. Such a client may connect before it has a request to send.
 const HTTP2_PREFACE: &[u8] = b"PRI";
 
+/// What has happened on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     is_http1: AtomicBool,
@@ -36,7 +38,7 @@ pub(crate) struct Activity {
     is_stopping: AtomicBool,
     last_response: Mutex<Option<Instant>>,
     /// Number of writes to the socket. Only the connection's own task updates it.
-    writes: AtomicUsize,
+    write_count: AtomicUsize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,11 +65,6 @@ impl Activity {
             && last_response.is_some_and(|last_response| last_response.elapsed() >= SHORT_IDLE_TIMEOUT)
     }
 
-    /// Whether the response needs `Connection: close`. HTTP/2 uses GOAWAY instead.
-    pub(super) fn is_last_request(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed) && self.is_http1.load(Ordering::Relaxed)
-    }
-
     /// Waits until the connection can be shut down without losing a request.
     pub(super) async fn wait_for_shutdown(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
@@ -88,12 +85,12 @@ impl Activity {
 
     /// Resolves when the connection times out. One timer per connection is cheaper than hyper's timer per request.
     pub(crate) async fn wait_for_close(&self, slots: &Slots) -> Close {
-        let (mut last_writes, mut last_active) = (0, Instant::now());
+        let (mut last_write_count, mut last_active) = (0, Instant::now());
         loop {
             sleep(SHORT_IDLE_TIMEOUT).await;
-            let writes = self.writes.load(Ordering::Relaxed);
-            if writes != last_writes || self.in_flight.load(Ordering::Relaxed) > 0 {
-                (last_writes, last_active) = (writes, Instant::now());
+            let write_count = self.write_count.load(Ordering::Relaxed);
+            if write_count != last_write_count || self.in_flight.load(Ordering::Relaxed) > 0 {
+                (last_write_count, last_active) = (write_count, Instant::now());
             }
             let has_timed_out = !self.has_had_request.load(Ordering::Relaxed) || last_active.elapsed() >= IDLE_TIMEOUT;
             if self.is_http1.load(Ordering::Relaxed) && has_timed_out {
@@ -107,8 +104,9 @@ impl Activity {
 }
 
 impl RequestGuard {
+    /// Whether the response needs `Connection: close`. HTTP/2 uses GOAWAY instead.
     pub(super) fn is_last_request(&self) -> bool {
-        self.0.is_last_request()
+        self.0.is_stopping.load(Ordering::Relaxed) && self.0.is_http1.load(Ordering::Relaxed)
     }
 }
 
@@ -147,8 +145,8 @@ impl TrackedStream {
     }
 
     fn record_write(&self) {
-        let writes = &self.activity.writes;
-        writes.store(writes.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
+        let write_count = &self.activity.write_count;
+        write_count.store(write_count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
     }
 }
 

@@ -77,7 +77,7 @@ impl<F: FastPath> ListenerService<F> {
         }
     }
 
-    /// `add_extensions` describes the connection to the router. The fast path skips it.
+    /// `add_extensions` attaches facts about the connection to the request. The fast path does not call it.
     pub(crate) async fn call(
         &self,
         request: Request<Incoming>,

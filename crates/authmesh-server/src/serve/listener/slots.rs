@@ -22,6 +22,7 @@ use super::service::FastPath;
 use super::startup::HEALTH_PATHS;
 use crate::serve::Limits;
 
+/// How long a connection may keep an overflow slot.
 const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(3);
 
 static REJECTED_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
@@ -65,7 +66,7 @@ impl Slots {
         }
     }
 
-    /// Waits for a slot for the next connection, and prefers a regular one.
+    /// Waits for a slot for the next connection, and prefers a regular one. `None` only if a semaphore is closed.
     pub(crate) async fn next(&self) -> Option<Slot> {
         tokio::select! {
             biased;

@@ -1,6 +1,6 @@
 //! Avoids polling a rarely ready future that shares its task with a busy one.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

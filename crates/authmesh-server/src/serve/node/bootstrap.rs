@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use authmesh::{Builder, KeyRing, keyring};
-use authmesh_tokens::Table;
+use authmesh_tokens::{Table, WithTokens as _};
 
 use super::issuer::IssuerClients;
 use super::redis_note::{self, RedisNote};
@@ -16,7 +16,7 @@ use crate::serve::{Metrics, ServeError};
 /// A started node, with everything that its APIs use.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Also holds the mesh and the token records.
+    /// Also holds the node itself (`mesh`) and its token records.
     pub(crate) sign_out: SignOutService,
     pub(crate) metrics: Metrics,
     pub(crate) files: WatchedFiles,
@@ -31,6 +31,7 @@ pub(crate) struct NodeBuilder<'a> {
     ring: Option<KeyRing>,
     providers: Providers,
     redis_note: Option<RedisNote>,
+    /// The table of token records, with its own key ring. `ring` is the cluster's.
     table: Option<(Table, KeyRing)>,
 }
 
@@ -55,7 +56,7 @@ impl<'a> NodeBuilder<'a> {
         if let Some(settings) = &config.tokens {
             let ring = keyring::load(&settings.key_ring_file).map_err(ServeError::new)?;
             let opened_table = token_table::open(settings, ring.clone()).await?.meter(metrics.meter());
-            builder = token_table::add_issuers(builder, &opened_table, settings);
+            builder = builder.tokens(&opened_table, &settings.issuer, settings.audience.clone());
             table = Some((opened_table, ring));
         }
         Ok(Self {
@@ -83,7 +84,7 @@ impl<'a> NodeBuilder<'a> {
         }
         let needs_note = config.redis.is_some() && config.marks.snapshot.is_none();
         if let Some(redis_note) = self.redis_note.filter(|_| needs_note) {
-            tokio::spawn(redis_note.keep_updated(mesh.clone(), files.stopped()));
+            tokio::spawn(redis_note.keep_updated(mesh.clone(), files.stop_token()));
         }
         let mut tokens = None;
         if let Some(((table, ring), settings)) = self.table.zip(config.tokens.as_ref()) {

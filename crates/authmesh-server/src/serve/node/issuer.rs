@@ -1,4 +1,5 @@
-//! Creates the clients and rules of an issuer from its configuration.
+//! Creates the HTTP clients and the token rules of an issuer from its configuration. *Upstream* is the provider's
+//! introspection or userinfo endpoint, and a *preset* has the defaults for a well-known provider.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -18,7 +19,7 @@ use crate::config::{
     read_secret,
 };
 use crate::serve::ServeError;
-use crate::serve::base::reload::{Content, ReadFn, WatchedFile, WatchedFiles};
+use crate::serve::base::reload::{FileContent, ReadFn, WatchedFile, WatchedFiles};
 
 /// Creates the clients for one issuer. They share a connection pool.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ enum ClientCredential {
     None,
 }
 
-impl Content for ClientCredential {}
+impl FileContent for ClientCredential {}
 
 impl IssuerClients {
     /// For one-off commands. Files are read only once.
@@ -312,7 +313,7 @@ pub(crate) fn upstream_rules(
     Ok(upstream_rules)
 }
 
-/// Returns the rules for an issuer's tokens. Settings override the preset, but its other checks still apply.
+/// Returns the rules for an issuer's tokens. Settings override the preset, whose other checks still apply.
 pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeError> {
     let mut rules = match preset(issuer)? {
         Some(preset) => preset.rules,

@@ -1,10 +1,10 @@
-//! Creates a node from its configuration.
+//! Translates the configuration into the SDK's builder for a node (`AuthMesh`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use authmesh::proto::gossip::GossipConfig;
-use authmesh::{AuthMesh, Builder, KeyRing, LogoutRules, Policy};
+use authmesh::{AuthMesh, Builder, KeyRing, LogoutRules, Policy, keyring};
 use authmesh_redis::RedisAdapter;
 
 use super::issuer::{self, IssuerClients};
@@ -12,7 +12,6 @@ use super::state_dir;
 use crate::config::{Config, LogoutCovers, Validate};
 use crate::serve::{Metrics, ServeError};
 use crate::{gossip, redis};
-use authmesh::keyring;
 
 pub(crate) fn key_ring(config: &Config) -> Result<Option<KeyRing>, ServeError> {
     let ring = config.cluster.key_ring_file.as_deref().map(keyring::load);
@@ -61,6 +60,7 @@ pub(crate) fn builder(
     if let Some(path) = &config.marks.snapshot {
         builder = builder.snapshot(path);
     }
+    // A single node that joins a cluster needs its old key ring to read its snapshot.
     if let Some(path) = state_dir::single_node_ring(config) {
         builder = builder.former_key_ring_file(path);
     }

@@ -53,6 +53,7 @@ pub(crate) struct RedisNote {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct NoteContent {
     cluster: String,
+    /// The prefix of the cluster's keys in Redis.
     prefix: String,
     /// Hosts with their ports.
     servers: Vec<String>,
@@ -68,7 +69,7 @@ impl RedisNote {
 
     fn in_folder(config: &Config, ring: Option<&KeyRing>, folder: &Path) -> Option<Self> {
         let redis = config.redis.as_ref();
-        // A cluster keeps its naming key for its whole life.
+        // The key from which names in Redis are derived is never rotated, so its ID identifies the cluster.
         let path = folder.join(format!("redis-{}.json", ring?.naming_id()));
         let content = NoteContent {
             cluster: config.cluster.name.clone(),
@@ -120,7 +121,6 @@ impl RedisNote {
             match tokio::task::spawn_blocking(move || note.write(last_expiry)).await {
                 Ok(Ok(())) => written_revision = Some(revision),
                 Ok(Err(error)) => {
-                    // The log target refers to the Redis that a restarted node used before.
                     tracing::debug!(
                         target: "authmesh::serve::former_redis",
                         path = %self.path.display(), %error,

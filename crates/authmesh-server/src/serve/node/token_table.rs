@@ -1,7 +1,7 @@
-//! Opens the table of token records (API keys and sessions), and adds its issuers to a node.
+//! Opens the table of token records: the API keys, sessions, links and codes that authmesh itself issues.
 
-use authmesh::{Builder, KeyRing};
-use authmesh_tokens::{Signature, Table, WithTokens as _};
+use authmesh::KeyRing;
+use authmesh_tokens::{Signature, Table};
 
 use super::database;
 use crate::config::{self, SigningAlgorithm};
@@ -20,9 +20,4 @@ pub(crate) async fn open(settings: &config::Tokens, ring: KeyRing) -> Result<Tab
     } else {
         table
     })
-}
-
-/// Makes the node accept the table's API keys and signed tokens.
-pub(super) fn add_issuers(builder: Builder, table: &Table, settings: &config::Tokens) -> Builder {
-    builder.tokens(table, &settings.issuer, settings.audience.clone())
 }

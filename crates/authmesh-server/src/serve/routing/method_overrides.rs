@@ -12,7 +12,8 @@ use crate::config::METHODS;
 /// Legitimate clients send at most one override.
 const MAX_OVERRIDES: usize = 2;
 
-const TOO_MANY: &str = "the request has too many method overrides: send the request with the intended HTTP method";
+const TOO_MANY_OVERRIDES: &str =
+    "the request has too many method overrides: send the request with the intended HTTP method";
 
 /// Headers that contain a method, but do not override it.
 const NON_OVERRIDE_HEADERS: [&str; 3] = [
@@ -39,7 +40,7 @@ pub(crate) fn methods(headers: &HeaderMap, real_method: &str) -> Result<Vec<&'st
                 && !overrides.contains(method)
             {
                 if overrides.len() == MAX_OVERRIDES {
-                    return Err(TOO_MANY);
+                    return Err(TOO_MANY_OVERRIDES);
                 }
                 overrides.push(*method);
             }
@@ -51,7 +52,7 @@ pub(crate) fn methods(headers: &HeaderMap, real_method: &str) -> Result<Vec<&'st
             let query = value.as_bytes().iter().position(|byte| *byte == b'?');
             let query = query.map_or(&[][..], |at| &value.as_bytes()[at + 1..]);
             // Most queries need no parsing.
-            if !has_method(query) && !query.contains(&b'%') {
+            if !contains_word_method(query) && !query.contains(&b'%') {
                 continue;
             }
             for pair in query.split(|byte| matches!(byte, b'&' | b';')) {
@@ -68,7 +69,7 @@ pub(crate) fn methods(headers: &HeaderMap, real_method: &str) -> Result<Vec<&'st
     Ok(overrides)
 }
 
-fn has_method(text: &[u8]) -> bool {
+fn contains_word_method(text: &[u8]) -> bool {
     text.windows(6).any(|part| part.eq_ignore_ascii_case(b"method"))
 }
 
@@ -139,7 +140,7 @@ mod tests {
         ] {
             assert_eq!(named(name, "DELETE"), Ok(vec![]), "{name}");
         }
-        assert_eq!(named("x-http-method", "GET,PUT,PATCH"), Err(TOO_MANY));
+        assert_eq!(named("x-http-method", "GET,PUT,PATCH"), Err(TOO_MANY_OVERRIDES));
     }
 
     #[test]

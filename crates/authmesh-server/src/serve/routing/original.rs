@@ -214,10 +214,8 @@ pub(super) fn match_method(method: Option<&str>, methods: &[String]) -> Match {
 
 /// Adds `X-Forwarded-*` headers for gateways that keep the client's method and host, and append its path to `prefix`.
 ///
-/// The HTTP library cuts paths at `#`, so gateways must reject such requests. Envoy does.
-///
-/// # Errors
-/// If there is no host, or if headers describe another request.
+/// Fails if there is no host, or if headers describe another request. The HTTP library cuts a path at `#`, so gateways
+/// must reject such paths themselves, as Envoy does.
 pub(crate) fn describe_appended(parts: &mut Parts, prefix: &str) -> Result<(), AmbiguousRequest> {
     let host = match parts.uri.authority() {
         Some(authority) => HeaderValue::from_bytes(authority.as_str().as_bytes()).ok(),

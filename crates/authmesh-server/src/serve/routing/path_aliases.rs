@@ -22,7 +22,7 @@ pub(crate) type Modes = u8;
 const EXACT: Modes = 1;
 const NO_EXTENSION: Modes = 1 << 1;
 const NO_FINAL_SLASH: Modes = 1 << 2;
-/// As the name of a file or folder.
+/// A web server adds an omitted file extension or index file.
 const AS_FILE: Modes = 1 << 3;
 /// The low four bits are the modes above. The high four bits are the same modes, ignoring case.
 const CASE_SENSITIVE: Modes = 0b1111;
@@ -44,6 +44,7 @@ pub(super) fn modes(ignore_case: Option<bool>) -> Modes {
     }
 }
 
+/// The path of a route, which also covers the paths below it.
 #[derive(Debug)]
 pub(crate) struct Prefix {
     path: String,

@@ -20,6 +20,7 @@ pub(crate) struct Resources(Vec<Resource>);
 
 #[derive(Debug)]
 struct Resource {
+    /// The host and path at which the metadata is served. `None` if the host is invalid.
     host: Option<String>,
     path: String,
     metadata: Metadata,

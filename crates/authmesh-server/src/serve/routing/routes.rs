@@ -1,6 +1,7 @@
 //! Finds the rules that apply to a request, and their verifiers.
 //!
-//! If the proxy does not send enough to rule out a route, that route applies.
+//! If the proxy does not send enough to rule out a route, that route applies. A *mode* is one way in which a service
+//! may match paths, such as ignoring case. [`path_aliases`] lists the modes.
 
 use std::iter;
 use std::sync::Once;
@@ -24,7 +25,7 @@ pub(crate) struct RouteRule {
     path: Prefix,
     /// Empty matches all methods.
     methods: Vec<String>,
-    /// Index of the first rule with the same requirements.
+    /// Index of the first rule with the same requirements. Matches use this index, so such rules count as one.
     canonical_index: usize,
     pub(crate) guard: Guard,
     /// The URL of the resource's metadata, for rejections.
@@ -39,7 +40,6 @@ pub(crate) struct Routes {
     differ_by_path: bool,
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
     differ_by_method: bool,
-    /// How the upstream services may match paths.
     modes: Modes,
     pub(crate) resources: Resources,
     /// Assumed if the proxy sends no path. With `None`, such requests are rejected if any rule depends on the path.
@@ -128,7 +128,7 @@ impl Routes {
             }
         };
         // Do not warn if the ambiguity comes from the client's request.
-        if indexes.len() > 1 && !original.has_method_and_host() && self.differ_by_method_or_host() {
+        if indexes.len() > 1 && !original.has_method_and_host() && (self.differ_by_method || self.differ_by_host()) {
             self.missing_headers_warning.call_once(|| {
                 tracing::warn!(
                     target: "authmesh::serve::routes",
@@ -140,10 +140,6 @@ impl Routes {
         }
         let rules = indexes.into_iter().filter_map(|index| self.rules.get(index));
         Ok(rules.filter(|rule| !rule.guard.is_public()).collect())
-    }
-
-    fn differ_by_method_or_host(&self) -> bool {
-        self.differ_by_method || self.differ_by_host()
     }
 
     pub(crate) fn differ_by_host(&self) -> bool {
@@ -220,6 +216,7 @@ impl Routes {
                 }
             }
         }
+        // Drop the new matches that hold only in modes which an exact match of another rule has ruled out.
         if exclusive_modes != 0 {
             let mut index = 0;
             matches.retain(|(_, modes)| {

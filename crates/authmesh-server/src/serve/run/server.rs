@@ -49,7 +49,7 @@ pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signal
 
     let builder = NodeBuilder::new(&config, address, state.snapshot_error, &metrics, &files).await?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
-    let stop = signals.graceful_stop();
+    let stop = signals.enable_graceful_stop();
     let node = builder.start().await?;
     // The last export of the metrics reads them from the mesh, so this handle outlives the listeners.
     let mesh = node.sign_out.mesh.clone();

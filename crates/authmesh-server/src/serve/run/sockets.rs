@@ -115,7 +115,7 @@ pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ServeError>
     })
 }
 
-/// Ends so that a caller can add the setting's name.
+/// Has no full stop, so that a caller can continue the sentence with the setting's name.
 const fn bind_advice(error: ErrorKind) -> &'static str {
     match error {
         ErrorKind::AddrInUse => "Stop the process that uses this address, or choose another address",

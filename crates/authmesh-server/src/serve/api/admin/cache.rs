@@ -46,10 +46,8 @@ pub(super) async fn limit(
             "`for_seconds` must be between 1 and 86,400",
         ));
     }
-    let (max_age, duration) = (
-        Duration::from_secs(limit.max_age_seconds),
-        Duration::from_secs(limit.for_seconds),
-    );
+    let max_age = Duration::from_secs(limit.max_age_seconds);
+    let duration = Duration::from_secs(limit.for_seconds);
     app.sign_out.mesh.limit_verdict_age(max_age, duration);
     let limit = app.sign_out.mesh.verdict_age_limit();
     limit
@@ -58,6 +56,7 @@ pub(super) async fn limit(
 }
 
 pub(super) async fn unlimit(State(app): State<AdminState>) -> NoContent {
+    // A limit that lasts for no time replaces the current one.
     app.sign_out.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
     NoContent
 }

@@ -1,4 +1,5 @@
-//! Lists the members of the cluster and removes dead ones.
+//! Lists the members of the cluster, and *forgets* dead ones: removes them, so that no node waits for them any more.
+//! A member's *incarnation* is the ID of one run of its process.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,9 +16,9 @@ use crate::serve::api::rest::handler_types::{Params, PathParam};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
-/// Members update their registrations every 10 s, and reading a thousand of them is slow.
+/// Members update their registrations in Redis only every 10 s, and reading a thousand registrations is slow.
 const CACHE_TTL: Duration = Duration::from_secs(10);
-const MAX_LIMIT: usize = 1000;
+const MAX_LISTED_MEMBERS: usize = 1000;
 
 /// Caches the member list for the status page. Concurrent viewers share one read.
 #[derive(Debug, Clone, Default)]
@@ -98,7 +99,7 @@ pub(super) struct MembersResponse {
 pub(super) struct MembersQuery {
     /// Maximum number of members to return. With a limit, unhealthy members come first, and the list may be up to 10 s
     /// old. Default: all members, sorted by name.
-    #[schemars(range(min = 1, max = MAX_LIMIT))]
+    #[schemars(range(min = 1, max = MAX_LISTED_MEMBERS))]
     limit: Option<usize>,
     /// Returns only members whose name, address or version contains this string.
     find: Option<String>,
@@ -108,7 +109,7 @@ pub(super) async fn list(
     State(app): State<AdminState>,
     Params(MembersQuery { limit, find }): Params<MembersQuery>,
 ) -> Result<Json<MembersResponse>, Problem> {
-    if limit.is_some_and(|limit| !(1..=MAX_LIMIT).contains(&limit)) {
+    if limit.is_some_and(|limit| !(1..=MAX_LISTED_MEMBERS).contains(&limit)) {
         return Err(Problem::new(problem::QUERY, "`limit` must be between 1 and 1,000"));
     }
     let all_members = match limit {

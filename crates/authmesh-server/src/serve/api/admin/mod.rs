@@ -20,12 +20,11 @@ use axum::extract::{FromRef, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
-use http::header::WWW_AUTHENTICATE;
-use http::{HeaderValue, Method};
+use http::Method;
 use serde_json::json;
 
 use self::auth::access::Sender;
-use self::auth::audit::{self, Action};
+use self::auth::audit::{self, AuditedAction};
 use self::page::history::History;
 use super::rest::endpoint::{Endpoint, EndpointRules};
 use super::rest::problem::{self, Problem};
@@ -34,7 +33,7 @@ use crate::config::Role;
 use crate::serve::Limits;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::reload::WatchedFiles;
-use crate::serve::base::replies::no_store;
+use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::requests::traced;
 use crate::serve::observe::trail;
@@ -47,6 +46,7 @@ pub(crate) use self::table::DOCUMENT;
 struct AdminState {
     access: Arc<AdminAccess>,
     history: History,
+    /// Also gives the handlers the node (`mesh`) and its token records (`tokens`).
     sign_out: SignOutService,
     files: WatchedFiles,
     limits: Limits,
@@ -61,8 +61,8 @@ impl FromRef<AdminState> for TokensState {
 }
 
 impl AdminState {
-    /// The issuer for requests that specify none. Token records have their own endpoints, so their issuer is the
-    /// default only if there is no other.
+    /// The issuer for requests that specify none, or `None` if there are several. Token records have their own
+    /// endpoints, so their issuer counts only if there is no other.
     fn default_issuer(&self) -> Option<&str> {
         let mut providers = self
             .sign_out
@@ -123,21 +123,14 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
         return no_store(authorize_and_run(&app, sender, request, next).await);
     }
     audit::log_rejected_request(&app.sign_out.mesh, &request);
-    let mut response = Problem::new(
-        problem::ADMIN_CREDENTIAL,
-        "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`",
-    )
-    .into_response();
-    response.headers_mut().insert(
-        WWW_AUTHENTICATE,
-        HeaderValue::from_static("Bearer realm=\"authmesh admin\""),
-    );
-    no_store(response)
+    let detail = "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`";
+    let response = Problem::new(problem::ADMIN_CREDENTIAL, detail).into_response();
+    no_store(with_challenge(response, "Bearer realm=\"authmesh admin\""))
 }
 
 /// Runs a request with a timeout, if the sender's role allows it.
 async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Request, next: Next) -> Response {
-    let action = Action::new(&request, &sender);
+    let action = AuditedAction::new(&request, &sender);
     let (role, extra_time) = match app.rules.find(&request) {
         Some(rule) => (rule.permission.role, rule.extra_timeout),
         // Unknown methods and paths.

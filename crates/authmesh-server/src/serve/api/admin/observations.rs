@@ -1,4 +1,4 @@
-//! Observations: checks that this node is consistent with L2, Redis and the other members.
+//! Runs an *observation*: a read-only check that this node is consistent with L2, Redis and the other members.
 
 use std::time::Duration;
 

@@ -80,7 +80,7 @@ pub(super) async fn history(
     State(app): State<AdminState>,
     Params(HistoryQuery { after }): Params<HistoryQuery>,
 ) -> Json<LastHour> {
-    Json(app.history.after(after))
+    Json(app.history.last_hour(after))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -100,6 +100,6 @@ pub(super) struct Events {
 }
 
 pub(super) async fn trail(Params(TrailQuery { after }): Params<TrailQuery>) -> Json<Events> {
-    let events = trail::after(after);
+    let events = trail::entries_after(after);
     Json(Events { events })
 }

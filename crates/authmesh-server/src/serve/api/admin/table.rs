@@ -1,4 +1,5 @@
-//! The admin API's endpoint table. Roles, timeouts, the OpenAPI document and the manual are derived from it.
+//! The admin API's endpoint table. Roles, timeouts, the OpenAPI document and the manual are derived from it. The macro
+//! `endpoints!` explains the syntax of a row.
 
 use std::sync::LazyLock;
 

@@ -72,17 +72,12 @@ pub(super) struct WarmResponse {
 
 impl WarmResponse {
     fn add(&mut self, result: Result<(), VerifyError>) {
-        let counts = match &result {
-            // A bound token's verdict is cached even without a proof, which is all that warming needs.
-            Ok(()) | Err(VerifyError::Bound | VerifyError::CertificateMismatch(_)) => {
-                self.accepted += 1;
-                return;
-            }
-            Err(error) if error.fault() == Fault::Service => &mut self.unanswered,
-            Err(_) => &mut self.refused,
-        };
-        if let Err(error) = result {
-            *counts.entry(error.code()).or_default() += 1;
+        match result {
+            // A token that is bound to a key or certificate fails here for lack of a proof of possession. Its verdict
+            // is cached anyway, which is all that warming needs.
+            Ok(()) | Err(VerifyError::Bound | VerifyError::CertificateMismatch(_)) => self.accepted += 1,
+            Err(error) if error.fault() == Fault::Service => *self.unanswered.entry(error.code()).or_default() += 1,
+            Err(error) => *self.refused.entry(error.code()).or_default() += 1,
         }
     }
 }
@@ -106,7 +101,7 @@ pub(super) async fn refresh(
     for (issuer, result) in results.await {
         match result {
             None if is_single_issuer => return Err(Problem::from(RevokeError::UnknownIssuer)),
-            // This issuer verifies its tokens itself, so the node has no JWKS for it.
+            // The node has no JWKS for this issuer, because it sends the issuer's tokens to the provider.
             None => {}
             Some(result) => issuers.push(IssuerRefreshResult {
                 issuer,

@@ -20,6 +20,7 @@ use crate::serve::routing::routes::RouteRule;
 /// Envoy-based gateways that do not send the certificate attribute forward the client's certificate in this header.
 const FORWARDED_CERTIFICATE: &str = "x-forwarded-client-cert";
 
+/// The headers that the proxy sets if it lets a request pass.
 #[derive(Debug, Default)]
 pub(super) struct AllowHeaders {
     /// Identity headers for the service. Those without a value are empty.
@@ -76,6 +77,7 @@ struct AuthRequest<'a> {
     original: OriginalRequest<'a>,
     /// Empty if the route is public.
     rules: Vec<&'a RouteRule>,
+    /// Remembers the check of the request's proof of possession, which several rules may need.
     proof: RequestProof,
 }
 
@@ -132,12 +134,13 @@ impl<'a> AuthRequest<'a> {
 
 impl ClientRequest for AuthRequest<'_> {
     fn target(&self) -> Option<(&str, RequestUri<'_>)> {
-        self.original.proof_target(&self.settings.origins)
+        self.original.proof_target(&self.settings.public_origins)
     }
 
     fn certificate(&self) -> Option<&[u8]> {
         let PeerCertificate(certificate) = self.head.extensions.get()?;
-        // Envoy replaces or removes this header. Clients can send any other one.
+        // If Envoy's message has no certificate, `None` makes the guard read the configured header. That is safe only
+        // for `FORWARDED_CERTIFICATE`, which Envoy replaces or removes. A client could forge any other header.
         let is_forwarded = self
             .settings
             .cert_header

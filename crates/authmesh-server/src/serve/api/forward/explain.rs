@@ -17,7 +17,7 @@ pub(crate) struct RequestLine<'a> {
 }
 
 impl ForwardState {
-    /// Explains a token under the rules that apply to a request. Fails if the request does not select the rules.
+    /// Explains a token under the rules that apply to a request. Fails if the request is invalid or ambiguous.
     pub(crate) async fn explain(&self, token: &str, request: RequestLine<'_>) -> Result<Explanation, &'static str> {
         let headers = self.describe(request)?;
         let original = OriginalRequest::parse(&headers).map_err(|error| error.0)?;

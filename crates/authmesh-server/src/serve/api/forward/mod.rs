@@ -1,4 +1,5 @@
-//! Forward auth: tells a proxy whether a request is allowed, and who sent it.
+//! Forward auth: tells a proxy whether a request is allowed, and who sent it. The same listener also serves health
+//! checks, metrics and the OAuth endpoints.
 
 mod decision;
 mod explain;
@@ -41,13 +42,12 @@ pub(crate) struct ForwardState {
     mesh: AuthMesh,
     pub(crate) settings: ForwardSettings,
     /// The headers that Envoy must remove from allowed requests, already encoded as protobuf.
-    pub(crate) removals: Vec<u8>,
+    pub(crate) encoded_removals: Vec<u8>,
     metrics: Metrics,
-    pub(crate) endpoints: Arc<EndpointMetrics>,
+    pub(crate) endpoint_metrics: Arc<EndpointMetrics>,
     pub(crate) limits: Limits,
 }
 
-/// Serves `/verify`, Envoy's gRPC interface, resource metadata, health checks, `/metrics` and the OAuth endpoints.
 pub(crate) fn service(
     sign_out: SignOutService,
     mut settings: ForwardSettings,
@@ -56,25 +56,25 @@ pub(crate) fn service(
 ) -> ListenerService<ForwardState> {
     let (mesh, tokens) = (sign_out.mesh.clone(), sign_out.tokens.clone());
     let node = mesh.stats().node;
-    let endpoints = EndpointMetrics::new(&metrics.meter(), &node);
+    let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node);
     let clients = std::mem::take(&mut settings.clients);
-    let oauth = oauth::router(sign_out, clients, Arc::clone(&endpoints), limits);
-    let jwks_router = tokens.map(tokens::public);
-    let removals = ext_authz::encode_removals(&settings.empty_identity_headers());
+    let oauth = oauth::router(sign_out, clients, Arc::clone(&endpoint_metrics), limits);
+    let jwks_router = tokens.map(tokens::public_router);
+    let encoded_removals = ext_authz::encode_removals(&settings.empty_identity_headers());
     let app = Arc::new(ForwardState {
         mesh,
         settings,
-        removals,
+        encoded_removals,
         metrics,
-        endpoints,
+        endpoint_metrics,
         limits,
     });
     rollouts::export(&app, &node, &app.metrics.meter());
     process_metrics::export(&node, &app.metrics.meter());
     let router = Router::new()
-        .route(VERIFY_PATH, any(verify_appended))
-        .route("/verify/", any(verify_appended))
-        .route("/verify/{*path}", any(verify_appended))
+        .route(VERIFY_PATH, any(verify_routed))
+        .route("/verify/", any(verify_routed))
+        .route("/verify/{*path}", any(verify_routed))
         .route(ext_authz::PATH, post(ext_authz::check_routed))
         .route(resources::PATH, get(resource).options(preflight))
         .route(
@@ -148,7 +148,7 @@ async fn resource(State(app): State<Arc<ForwardState>>, request: Request) -> Res
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let host = host.and_then(|host| host.to_str().ok()).or(authority);
     let (resources, path) = (&app.settings.routes.resources, request.uri().path());
-    // Many proxies send their own name for authmesh as the host.
+    // Many proxies replace the client's host with the address of authmesh, so also look without a host.
     let metadata = resources.lookup(path, host).or_else(|| resources.lookup(path, None));
     respond(metadata.unwrap_or_else(|| Rejection::not_found().into_response()))
 }
@@ -157,7 +157,8 @@ async fn preflight() -> Response {
     respond(resources::preflight())
 }
 
-async fn verify_appended(State(app): State<Arc<ForwardState>>, request: Request) -> Response {
+/// [`verify`] as a handler of the router, for requests that do not take the fast path.
+async fn verify_routed(State(app): State<Arc<ForwardState>>, request: Request) -> Response {
     verify(&app, request).await
 }
 
@@ -174,6 +175,6 @@ pub(crate) async fn verify<B>(app: &ForwardState, request: http::Request<B>) -> 
         Err(rejection) => respond(rejection.into_response()),
     });
     requests::record_status(&span, response.status());
-    app.endpoints.count(EndpointLabel::Verify, response.status());
+    app.endpoint_metrics.count(EndpointLabel::Verify, response.status());
     response
 }

@@ -28,7 +28,7 @@ pub(crate) fn export(node: &str, meter: &Meter) {
     let node_label = node.clone();
     with_metadata(meter.u64_observable_counter("authmesh.sign_outs"))
         .with_callback(move |observer| {
-            for (result, count) in sign_out::counts() {
+            for (result, count) in sign_out::provider_call_counts() {
                 observer.observe(count, &[node_label.clone(), KeyValue::new("result", result)]);
             }
         })

@@ -15,11 +15,13 @@ use crate::serve::routing::routes::Routes;
 
 #[derive(Debug)]
 pub(crate) struct ForwardSettings {
+    /// Where a request carries its token.
     pub(super) source: TokenSource,
     pub(super) identity: IdentityHeaders,
     pub(super) claims: ClaimHeaders,
-    /// Public origins of the services. If empty, the proxy's headers are trusted.
-    pub(super) origins: Vec<String>,
+    /// The origins that clients use, against which DPoP proofs are checked. If empty, the proxy's headers are trusted.
+    pub(super) public_origins: Vec<String>,
+    /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
     pub(super) routes: Routes,
     pub(super) clients: Clients,
@@ -59,7 +61,7 @@ impl ForwardSettings {
                 expires: name(&headers.expires),
             },
             claims: claim_headers(&config.server.claim_headers)?,
-            origins: config.possession.origins.clone(),
+            public_origins: config.possession.origins.clone(),
             routes: Routes::new(
                 mesh,
                 &config.issuers,
@@ -96,7 +98,7 @@ impl ForwardSettings {
             source: TokenSource::header(),
             identity: IdentityHeaders::default(),
             claims: claim_headers(&["roles".to_owned(), "tenant".to_owned()])?,
-            origins: Vec::new(),
+            public_origins: Vec::new(),
             cert_header: None,
             routes: Routes::new(mesh, &[], &[admin], fallback, None, |verifier| {
                 Guard::new(verifier).explain(true)

@@ -13,6 +13,7 @@ pub(crate) struct Budget {
     pub(crate) connections: usize,
     /// Concurrent requests, including those whose body has not arrived yet.
     pub(crate) concurrent: usize,
+    /// The highest average rate of requests.
     pub(crate) per_second: u32,
     /// Number of requests that may exceed the average after a quiet period.
     pub(crate) burst: u32,
@@ -67,13 +68,9 @@ impl Bucket {
         let elapsed = now.saturating_duration_since(self.updated_at);
         self.updated_at = now;
         self.available = self.available.saturating_add(elapsed).min(self.capacity);
-        match self.available.checked_sub(self.cost) {
-            Some(remainder) => {
-                self.available = remainder;
-                true
-            }
-            None => false,
-        }
+        let remainder = self.available.checked_sub(self.cost);
+        self.available = remainder.unwrap_or(self.available);
+        remainder.is_some()
     }
 }
 

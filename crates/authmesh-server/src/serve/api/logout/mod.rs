@@ -57,11 +57,8 @@ pub(crate) fn router(sign_out: SignOutService, budget: Budget, limits: Limits) -
     };
     let unknown_path = || async { oauth_error(StatusCode::NOT_FOUND, "invalid_request", "unknown path") };
     let wrong_method = || async {
-        oauth_error(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "invalid_request",
-            "logout tokens must be sent with POST",
-        )
+        let description = "logout tokens must be sent with POST";
+        oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", description)
     };
     Router::new()
         .route(PATH, post(log_out))
@@ -89,11 +86,8 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
         Ok(Ok(Form(body))) => body,
         Ok(Err(error)) => return bad_body(&error),
         Err(_) => {
-            return oauth_error(
-                StatusCode::REQUEST_TIMEOUT,
-                "invalid_request",
-                "timed out while reading the request body",
-            );
+            let description = "timed out while reading the request body";
+            return oauth_error(StatusCode::REQUEST_TIMEOUT, "invalid_request", description);
         }
     };
     // The provider has terminated the session itself, so only the tokens remain to be revoked.
@@ -125,9 +119,6 @@ fn bad_body(error: &FormRejection) -> Response {
     if status == StatusCode::PAYLOAD_TOO_LARGE {
         return oauth_error(status, "invalid_request", "the body is larger than 64 KiB");
     }
-    oauth_error(
-        StatusCode::BAD_REQUEST,
-        "invalid_request",
-        "the body must be application/x-www-form-urlencoded with exactly one logout_token",
-    )
+    let description = "the body must be application/x-www-form-urlencoded with exactly one logout_token";
+    oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description)
 }

@@ -1,4 +1,4 @@
-//! The claims in a response about an active token (RFC 7662 section 2.2).
+//! The claims in the introspection response for an active token (RFC 7662 section 2.2).
 
 use std::time::Duration;
 

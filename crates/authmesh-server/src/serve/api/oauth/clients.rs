@@ -6,8 +6,8 @@ use std::fmt;
 use authmesh::{AuthMesh, Topic, Verifier};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, StatusCode};
 use subtle::ConstantTimeEq as _;
 
 use super::follow;
@@ -15,7 +15,7 @@ use super::request::Form;
 use crate::config;
 use crate::serve::ServeError;
 use crate::serve::base::peer::PeerAddr;
-use crate::serve::base::replies::oauth_error;
+use crate::serve::base::replies::{oauth_error, with_challenge};
 use crate::serve::routing::routes::restrict_to_audiences;
 
 /// Limits the logging of rejected credentials, for each reason.
@@ -36,7 +36,7 @@ impl fmt::Debug for OAuthClient {
     }
 }
 
-/// All clients, and the services that follow the revocations, by name.
+/// By name, the clients of `/introspect` and `/revoke`, and the *followers*, which stream revocations from `/follow`.
 #[derive(Default)]
 pub(crate) struct Clients {
     clients: BTreeMap<String, OAuthClient>,
@@ -203,9 +203,7 @@ impl ClientAuthError {
         let description = format!(
             "the client ID or secret is wrong or missing: `authmesh client-secret NAME{option}` prints the secret"
         );
-        let mut response = oauth_error(StatusCode::UNAUTHORIZED, "invalid_client", &description);
-        let challenge = HeaderValue::from_static("Basic realm=\"authmesh\"");
-        response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-        response
+        let response = oauth_error(StatusCode::UNAUTHORIZED, "invalid_client", &description);
+        with_challenge(response, "Basic realm=\"authmesh\"")
     }
 }

@@ -1,4 +1,5 @@
-//! `GET /follow`: streams all revocations to services that verify tokens themselves. `docs/follow.md` describes it.
+//! `GET /follow`: streams all revocations to a *follower*, which is a service that verifies tokens itself.
+//! `docs/follow.md` describes the protocol.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 
 pub(super) const PATH: &str = "/follow";
-/// How long a follower may leave a message unread. Its lease expires much earlier.
+/// How long a follower may leave a message unread. By then it has long stopped counting as coherent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Carries the cursor of a follower that resumes. Older nodes ignore a header, but would reject a query parameter.
@@ -48,7 +49,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     if let Some(cursor) = request.headers().get(LAST_EVENT_ID).and_then(|id| id.to_str().ok()) {
         follower = follower.resume(cursor);
     }
-    let Some(permit) = app.endpoints.try_admit_waiter() else {
+    let Some(permit) = app.endpoint_metrics.try_admit_long_poll() else {
         return unavailable(RETRY_AFTER, "this node has too many followers: connect to another node");
     };
     let (sender, receiver) = mpsc::channel(1);

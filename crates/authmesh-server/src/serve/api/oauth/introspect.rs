@@ -27,7 +27,7 @@ const PATH: &str = "/introspect";
 const MAX_WAIT_SECS: u64 = 300;
 
 pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
-    let request = match app.read(PATH, request).await {
+    let request = match app.read_request(PATH, request).await {
         Ok(request) => request,
         Err(response) => return response,
     };
@@ -80,7 +80,7 @@ impl OAuthState {
 
     /// Waits up to `wait` for the token to become invalid, and then verifies it again.
     async fn long_poll(&self, client: &OAuthClient, token: &[u8], mut answer: Answer, wait: Duration) -> VerifyResult {
-        let Some(_permit) = self.endpoints.try_admit_waiter() else {
+        let Some(_permit) = self.endpoint_metrics.try_admit_long_poll() else {
             return Err(unavailable(
                 Duration::from_secs(1),
                 "too many requests are waiting on this node: retry without `wait`, or use another node",
@@ -94,7 +94,7 @@ impl OAuthState {
             let result = self.verify(client, token).await?;
             match (wait_result, result) {
                 (Err(_), Ok(new_answer)) if next_check < deadline => answer = new_answer,
-                // During shutdown, the token is still active, and the client can retry at another node.
+                // A shutdown also ends the wait. The token is then reported as active, so the client polls again.
                 (_, result) => return Ok(result),
             }
         }
@@ -111,7 +111,7 @@ fn parse_wait(text: Option<&str>) -> Result<Duration, &'static str> {
 }
 
 fn active_response(result: &Answer) -> Response {
-    // A bound token needs a proof of possession, which an introspection request does not have.
+    // A token that is bound to a key or certificate needs a proof of possession, which this request does not have.
     if result.verdict.binding().is_some() {
         return inactive_response();
     }

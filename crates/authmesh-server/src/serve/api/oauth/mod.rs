@@ -34,26 +34,26 @@ const BODY_LIMIT: usize = 64 << 10;
 struct OAuthState {
     sign_out: SignOutService,
     clients: Clients,
-    endpoints: Arc<EndpointMetrics>,
+    endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
 }
 
-/// `/introspect` and `/revoke` if there are clients, and `/follow`.
+/// Serves `/follow`. Also serves `/introspect` and `/revoke` if any clients are configured.
 pub(crate) fn router(
     sign_out: SignOutService,
     clients: Clients,
-    endpoints: Arc<EndpointMetrics>,
+    endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
 ) -> Router {
     let (has_clients, has_followers) = (clients.has_clients(), clients.has_followers());
     let app = Arc::new(OAuthState {
         sign_out,
         clients,
-        endpoints: Arc::clone(&endpoints),
+        endpoint_metrics: Arc::clone(&endpoint_metrics),
         limits,
     });
     let with_metrics = |endpoint, method: MethodRouter<Arc<OAuthState>>| {
-        let endpoints = Arc::clone(&endpoints);
+        let endpoint_metrics = Arc::clone(&endpoint_metrics);
         let hint = if endpoint == EndpointLabel::Follow {
             "use GET"
         } else {
@@ -62,10 +62,10 @@ pub(crate) fn router(
         let method = method
             .fallback(move || async move { oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", hint) });
         method.layer(from_fn(move |request, next: Next| {
-            let endpoints = Arc::clone(&endpoints);
+            let endpoint_metrics = Arc::clone(&endpoint_metrics);
             async move {
                 let response = oauth_no_store(next.run(request).await).await;
-                endpoints.count(endpoint, response.status());
+                endpoint_metrics.count(endpoint, response.status());
                 response
             }
         }))

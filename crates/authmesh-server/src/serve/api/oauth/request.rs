@@ -42,24 +42,23 @@ pub(super) struct OAuthRequest<'a> {
 
 impl OAuthState {
     /// Reads a request and authenticates its client. The error is the response.
-    pub(super) async fn read(&self, endpoint: &'static str, request: Request) -> Result<OAuthRequest<'_>, Response> {
+    pub(super) async fn read_request(
+        &self,
+        endpoint: &'static str,
+        request: Request,
+    ) -> Result<OAuthRequest<'_>, Response> {
         let reject = |description: &str| oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description);
         if request.uri().query().is_some_and(|query| !query.is_empty()) {
             return Err(reject("send all parameters in the body, because URLs are often logged"));
         }
-        let (headers, peer) = (
-            request.headers().clone(),
-            request.extensions().get::<PeerAddr>().copied(),
-        );
+        let headers = request.headers().clone();
+        let peer = request.extensions().get::<PeerAddr>().copied();
         let body = tokio::time::timeout(self.limits.request_timeout, Body::<Form>::from_request(request, &()));
         let mut form = match body.await {
             Ok(Ok(Body(form))) => form,
             Ok(Err(error)) if error.status() == StatusCode::PAYLOAD_TOO_LARGE => {
-                return Err(oauth_error(
-                    error.status(),
-                    "invalid_request",
-                    "the body is larger than 64 KiB",
-                ));
+                let description = "the body is larger than 64 KiB";
+                return Err(oauth_error(error.status(), "invalid_request", description));
             }
             Ok(Err(_)) => {
                 return Err(reject(

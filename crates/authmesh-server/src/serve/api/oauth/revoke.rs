@@ -20,12 +20,12 @@ const PATH: &str = "/revoke";
 
 pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
     let address = PeerAddr::for_audit(&request);
-    let request = match app.read(PATH, request).await {
+    let request = match app.read_request(PATH, request).await {
         Ok(request) => request,
         Err(response) => return response,
     };
     let (target, records) = app.sign_out.resolve_token(&request.token);
-    // Refresh tokens from the token records have an issuer here, and no audience.
+    // `records.issuer` is set only for a refresh token from the token records, which has no audience to check.
     if records.issuer.is_none() {
         let check = app.is_for_other_service(request.client, &request.token);
         match timeout(app.limits.request_timeout, check).await {
@@ -57,8 +57,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             "the revocation is in effect on this node, but the cluster has not confirmed it yet",
         ),
         Ok(Err(RevokeError::Token(error))) if error.fault() == Fault::Token => {
-            // An invalid token is not an error (RFC 7009 section 2.2). But another issuer's refresh token would stay
-            // valid.
+            // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid
+            // to this node, but still works at the provider, so success must not be reported for it.
             let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
             if is_refresh && app.sign_out.tokens.is_none() && !is_invalid_everywhere(&error) {
                 return oauth_error(

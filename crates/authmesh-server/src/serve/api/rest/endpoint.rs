@@ -23,6 +23,7 @@ pub(crate) struct Endpoint<S> {
     pub(crate) summary: &'static str,
     /// Problems besides those that the handler's extractors imply.
     pub(crate) problems: Vec<ProblemKind>,
+    /// Adds the handler's request and response types to the OpenAPI document.
     pub(crate) describe: fn(&mut Operation, &mut Schemas),
     route: MethodRouter<S>,
 }
@@ -76,7 +77,8 @@ impl<const N: usize> From<(Role, &'static [&'static str; N])> for Permission {
     }
 }
 
-/// Builds a table of endpoints. Each doc comment becomes a summary, and the name after `as` becomes the `operationId`.
+/// Builds a table of endpoints. A row is `METHOD "path" as operationId, permission, handler`, and its doc comment
+/// becomes the summary. `extra` adds to the request timeout, and `problems` lists the errors that the handler returns.
 macro_rules! endpoints {
     ($(
         $(#[doc = $summary:literal])+
@@ -176,7 +178,7 @@ impl EndpointRules {
     }
 }
 
-/// A handler whose request and response can be described from its signature.
+/// A handler whose request and response can be described from its signature. `A` is the tuple of its argument types.
 pub(crate) trait DescribeHandler<A> {
     fn describe(operation: &mut Operation, schemas: &mut Schemas);
 }

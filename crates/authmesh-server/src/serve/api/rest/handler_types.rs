@@ -21,6 +21,7 @@ use super::openapi::{Operation, Schemas};
 use super::problem::{self, Problem};
 
 const BODY_LIMIT: usize = 2 << 20;
+const JWKS_MEDIA_TYPE: &str = "application/jwk-set+json";
 
 /// An argument of a handler.
 pub(crate) trait Input {
@@ -49,7 +50,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        parse(&bytes(request.into_body()).await?).map(Self)
+        parse(&read_body(request.into_body()).await?).map(Self)
     }
 }
 
@@ -59,7 +60,7 @@ impl<T: JsonSchema> Input for JsonBody<T> {
     }
 }
 
-async fn bytes(body: Body) -> Result<Bytes, Problem> {
+async fn read_body(body: Body) -> Result<Bytes, Problem> {
     let bytes = axum::body::to_bytes(body, BODY_LIMIT)
         .await
         .map_err(|_| Problem::new(problem::BODY_TOO_LARGE, "the body is incomplete or larger than 2 MiB"))?;
@@ -195,7 +196,7 @@ impl<A: IntoResponseParts, T: Output> Output for (A, T) {
 impl<T: JsonSchema> Output for Json<T> {
     fn describe(operation: &mut Operation, schemas: &mut Schemas) {
         operation.status = 200;
-        operation.meaning = schemas.meaning::<T>();
+        operation.response_description = schemas.description::<T>();
         operation.response = Some(("application/json", schemas.response_schema::<T>()));
     }
 }
@@ -225,12 +226,8 @@ pub(crate) struct Jwks(pub(crate) String);
 
 impl IntoResponse for Jwks {
     fn into_response(self) -> Response {
-        ([(CONTENT_TYPE, Self::MEDIA_TYPE)], self.0).into_response()
+        ([(CONTENT_TYPE, JWKS_MEDIA_TYPE)], self.0).into_response()
     }
-}
-
-impl Jwks {
-    const MEDIA_TYPE: &str = "application/jwk-set+json";
 }
 
 impl Output for Jwks {
@@ -238,7 +235,7 @@ impl Output for Jwks {
         let keys = json!({ "type": "array", "items": { "type": "object" } });
         let set = json!({ "type": "object", "properties": { "keys": keys }, "required": ["keys"] });
         operation.status = 200;
-        operation.response = Some((Self::MEDIA_TYPE, set));
+        operation.response = Some((JWKS_MEDIA_TYPE, set));
     }
 }
 

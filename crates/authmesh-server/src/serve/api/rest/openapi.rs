@@ -28,6 +28,7 @@ pub(crate) struct ApiInfo {
     pub(crate) renamed: &'static [(&'static str, &'static str)],
 }
 
+/// Collects JSON schemas. A type's schema in a request can differ from that in a response, as in required fields.
 pub(crate) struct Schemas {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
@@ -73,7 +74,7 @@ impl Schemas {
     }
 
     /// Returns the doc comment of a type.
-    pub(crate) fn meaning<T: JsonSchema>(&mut self) -> Option<String> {
+    pub(crate) fn description<T: JsonSchema>(&mut self) -> Option<String> {
         let schema = simplify(T::json_schema(&mut self.responses));
         schema["description"].as_str().map(str::to_owned)
     }
@@ -91,8 +92,9 @@ impl Schemas {
 pub(crate) struct Operation {
     pub(crate) parameters: Vec<Value>,
     pub(crate) body: Option<Value>,
+    /// The status of a successful response.
     pub(crate) status: u16,
-    pub(crate) meaning: Option<String>,
+    pub(crate) response_description: Option<String>,
     /// The media type and schema of the response body.
     pub(crate) response: Option<(&'static str, Value)>,
     pub(crate) problems: Vec<ProblemKind>,
@@ -196,7 +198,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
         (status, problem)
     });
     let mut responses: Map<String, Value> = problems.collect();
-    let mut response = json!({ "description": operation.meaning.as_deref().unwrap_or("Success.") });
+    let mut response = json!({ "description": operation.response_description.as_deref().unwrap_or("Success.") });
     if let Some((media_type, schema)) = operation.response {
         response["content"] = json!({ media_type: { "schema": schema } });
     }
@@ -205,6 +207,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     object
 }
 
+/// Frequent schemas, which [`simplify`] replaces with references to shorten the document.
 fn common_schemas() -> [(String, Value); 4] {
     [
         ("Unsigned", json!({ "type": "integer", "minimum": 0 })),

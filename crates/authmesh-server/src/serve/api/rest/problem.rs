@@ -1,4 +1,4 @@
-//! Problem details (RFC 9457) of the admin API.
+//! The errors of the JSON APIs, as problem details (RFC 9457).
 
 use authmesh::{BatchError, Fault, RevokeError};
 use authmesh_tower::rejection;
@@ -11,8 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::config::Role;
 
-/// A kind of problem. Its name is the last part of the type URI and never changes its meaning. Forward auth uses the
-/// same types.
+/// A kind of problem. Its name is the last part of the type URI, and never changes its meaning.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProblemKind {
     pub(crate) name: &'static str,
@@ -112,7 +111,7 @@ kinds! {
 /// Sent with status 503. One second is enough for a busy node to commit thousands of revocations.
 const DEFAULT_RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
-/// A response extension, for the audit log.
+/// A response extension that tells the audit log the name of the response's problem.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProblemName(pub(crate) &'static str);
 

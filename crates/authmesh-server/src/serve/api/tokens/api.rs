@@ -1,15 +1,17 @@
-//! The endpoints of the token records API, for services and for operators.
+//! The endpoints for *token records*: the API keys, sessions, links and codes that authmesh issues and keeps in its own
+//! database. Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use authmesh::AuthMesh;
 use authmesh_tokens::{Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, TokenId, Tokens};
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
 use http::Uri;
 use http::request::Parts;
 
-use super::caller::{Caller, SCOPE_PREFIX};
+use super::caller::{self, Caller, SCOPE_PREFIX};
 use super::messages::{
     ConsumeRequest, CreateRequest, ImportConflict, ImportRequest, ImportResponse, ListTokensQuery, OwnerQuery,
     PeekRequest, RecordPage, RefreshTokenRequest, RestoreRequest, RestoreResponse, RotateRequest, SignRequest,
@@ -17,6 +19,7 @@ use super::messages::{
 };
 use super::restored::parse_revoked_keys;
 use crate::config::Role;
+use crate::serve::Limits;
 use crate::serve::api::rest::endpoint::{Endpoint, EndpointRules, endpoints};
 use crate::serve::api::rest::handler_types::{CreatedJson, Input, JsonBody, OpenApiJson, Params, PathParam};
 use crate::serve::api::rest::openapi;
@@ -27,7 +30,6 @@ use crate::serve::api::rest::responses::AuditSubject;
 const ISSUE_SCOPES: &[&str; 1] = &["issue"];
 /// Either scope allows links and codes.
 const LINK_SCOPES: &[&str; 2] = &["link", "issue"];
-
 const END_SCOPES: &[&str; 1] = &["end"];
 
 /// The router's state. `None` if token records are disabled on this node.
@@ -137,13 +139,12 @@ fn service_endpoints() -> Vec<Endpoint<TokensState>> {
     shared_endpoints().into_iter().chain(extra_endpoints).collect()
 }
 
-pub(super) fn for_services(tokens: Tokens) -> (Router, EndpointRules) {
+/// The router of the listener for services, which checks their API keys.
+pub(crate) fn for_services(mesh: AuthMesh, tokens: Tokens, limits: Limits) -> Router {
     let endpoints = service_endpoints();
     let rules = EndpointRules::from_table(&endpoints);
-    (
-        Endpoint::all_routes(endpoints).with_state(TokensState(Some(tokens))),
-        rules,
-    )
+    let routes = Endpoint::all_routes(endpoints).with_state(TokensState(Some(tokens.clone())));
+    caller::require_api_key(routes, rules, mesh, tokens, limits)
 }
 
 /// The endpoints of the admin API, which checks the credential and the role.

@@ -1,4 +1,4 @@
-//! Authenticates services by their API keys, and checks their scopes.
+//! Authenticates the services that call the token records API by their API keys, and checks their scopes.
 
 use authmesh::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
 use authmesh_tokens::Tokens;
@@ -6,8 +6,7 @@ use axum::Router;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use http::header::WWW_AUTHENTICATE;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 
 use crate::serve::Limits;
 use crate::serve::api::rest::endpoint::EndpointRules;
@@ -15,7 +14,7 @@ use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 use crate::serve::base::credential::bearer;
 use crate::serve::base::peer::PeerAddr;
-use crate::serve::base::replies::no_store;
+use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::observe::telemetry::requests::traced;
 
 pub(super) const SCOPE_PREFIX: &str = "tokens:";
@@ -35,7 +34,7 @@ pub(crate) enum Caller {
 }
 
 impl Caller {
-    /// The client that tokens are signed for (`client_id`).
+    /// The `client_id` of the tokens that are signed for this caller: the owner of its API key.
     pub(super) fn client(&self) -> Option<&str> {
         match self {
             Self::Operator => None,
@@ -67,7 +66,13 @@ struct ServiceGuard {
     limits: Limits,
 }
 
-pub(super) fn guarded(routes: Router, rules: EndpointRules, mesh: AuthMesh, tokens: Tokens, limits: Limits) -> Router {
+pub(super) fn require_api_key(
+    routes: Router,
+    rules: EndpointRules,
+    mesh: AuthMesh,
+    tokens: Tokens,
+    limits: Limits,
+) -> Router {
     let guard = ServiceGuard {
         rules,
         mesh,
@@ -118,7 +123,7 @@ impl ServiceGuard {
             Fault::Token => CallerError::Credential("an API key that was rejected"),
             _ => CallerError::Unavailable(error),
         })?;
-        // A user's access token may have any scope.
+        // Only API keys count, because a user's access token could carry a `tokens:` scope too.
         if verdict.issuer() != self.tokens.issuer_of_api_keys() {
             return Err(CallerError::Credential("a token that is not an API key"));
         }
@@ -152,9 +157,7 @@ impl CallerError {
         }
         let detail = "this API requires a service's API key: send `Authorization: Bearer <key>`. Create a key with \
             `authmesh tokens create`";
-        let mut response = Problem::new(problem::TOKEN_CREDENTIAL, detail).into_response();
-        let challenge = HeaderValue::from_static("Bearer realm=\"authmesh tokens\"");
-        response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
-        response
+        let response = Problem::new(problem::TOKEN_CREDENTIAL, detail).into_response();
+        with_challenge(response, "Bearer realm=\"authmesh tokens\"")
     }
 }

@@ -63,6 +63,7 @@ pub(super) fn access_settings(request: Option<&AccessTokenRequest>, client: Opti
         lifetime_seconds: request.lifetime_seconds,
         claims: request.claims.clone(),
     };
+    // Only the settings are being checked, so the subject is a placeholder.
     access.apply(Claims::new("a user", &request.audience)).check()?;
     Ok(access)
 }

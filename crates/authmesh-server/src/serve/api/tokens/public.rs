@@ -1,4 +1,4 @@
-//! The public endpoints: the JWKS and the discovery document.
+//! Publishes the JWKS and the discovery document for the tokens that authmesh itself signs.
 
 use authmesh_tokens::Tokens;
 use axum::extract::State;
@@ -10,7 +10,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use serde_json::json;
 
 const JWKS_PATH: &str = "/.well-known/jwks.json";
-/// A new key is published a day before it signs, and a compromised key should leave other caches soon.
+/// Short, so that other services fetch a new key before it starts to sign, and soon drop a compromised one.
 const CACHE_POLICY: HeaderValue = HeaderValue::from_static("public, max-age=300");
 
 pub(crate) fn router(tokens: Tokens) -> Router {

@@ -10,10 +10,11 @@ use time::format_description::well_known::Rfc3339;
 pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EndedEarlier> {
     let field = |name: &str| line[name].as_str().or_else(|| line["fields"][name].as_str());
     let key = |id: &str| id.parse().ok().map(EndedEarlier::Key);
-    // The token table writes such a line for each key that it revokes.
+    // The token table logs each key that it revokes, with the kind of token in the field `of`.
     if field("of") == Some("api-key") {
         return key(field("id")?);
     }
+    // Otherwise, look for an API call that revoked keys. `about` has the ID, or the text that `end_all` writes.
     let subject = field("about")?;
     match field("action")? {
         "DELETE /v1/tokens/{id}" => key(subject),

@@ -1,4 +1,5 @@
-//! Revokes a list at a pace that leaves room for single revocations.
+//! Revokes a list at a pace that leaves room for single revocations. An *entry* is one element of the caller's list.
+//! It has one [`SignOutRequest`] for each issuer that it applies to.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -59,7 +60,7 @@ impl SignOutService {
         let (start, cluster_time) = (Instant::now(), self.mesh.cluster_time());
         loop {
             let step = bulk.next().await;
-            let has_progress = count_whole_entries(&requests, bulk.progress().committed as usize) > 0;
+            let has_progress = round_to_whole_entries(&requests, bulk.progress().committed as usize) > 0;
             match step {
                 Ok(Some(_)) if start.elapsed() < MAX_DURATION || !has_progress => {}
                 Ok(_) => break,
@@ -69,7 +70,7 @@ impl SignOutService {
             }
         }
         let (mut progress, mut receipts) = bulk.finish_with_receipts().await;
-        receipts.truncate(count_whole_entries(&requests, receipts.len()));
+        receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
 
         let (mut results, mut has_provider) = (Vec::with_capacity(receipts.len()), false);
         let (mut records_by_issuer, deadline) = (HashMap::new(), Instant::now() + RECORDS_TIMEOUT);
@@ -107,8 +108,8 @@ impl SignOutService {
         })
     }
 
-    /// To learn whether an issuer has token records can take a call to Redis. For subjects, the answer is the same for
-    /// the whole list, so `by_issuer` keeps it unless the records need work or a command for each subject.
+    /// Revokes the token records of one request. Finding out whether an issuer has any can take a call to Redis, so
+    /// `by_issuer` caches the outcomes that hold for all subjects of an issuer: no records, or `pending`.
     async fn revoke_listed_records<'a>(
         &self,
         request: &'a SignOutRequest,
@@ -137,9 +138,8 @@ impl SignOutService {
     }
 }
 
-/// How many of the first `count` requests make up whole entries of the list. An entry with `all_issuers` has one request
-/// for each issuer, and is done only if all of them are.
-pub(super) fn count_whole_entries(requests: &[SignOutRequest], count: usize) -> usize {
+/// Rounds a number of requests down, so that the last entry is not cut in two.
+pub(super) fn round_to_whole_entries(requests: &[SignOutRequest], count: usize) -> usize {
     match requests.get(count) {
         Some(next) => requests.partition_point(|request| request.at < next.at),
         None => count,

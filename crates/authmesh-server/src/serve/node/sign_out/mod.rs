@@ -1,5 +1,5 @@
 //! Signs users out. A sign-out checks the ID, revokes the tokens, terminates the sessions at the provider, and revokes
-//! the token records. Every endpoint that starts a sign-out uses [`SignOutService`], so none can skip a step.
+//! the token records (API keys and sessions in authmesh's own database). [`SignOutService`] takes the steps in order.
 
 mod bulk;
 mod id_check;
@@ -21,13 +21,13 @@ use self::records::{RECORDS_TIMEOUT, RecordsOutcome};
 
 pub(crate) use self::bulk::BulkResult;
 pub(crate) use self::id_check::IdCheck;
-pub(crate) use self::providers::{ProviderId, Providers, counts};
+pub(crate) use self::providers::{ProviderId, Providers, provider_call_counts};
 pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
 pub(crate) use self::sessions::{PROVIDER_TIMEOUT, SessionOwner, SessionsProgress};
 
-/// A revocation may end this many seconds before the cluster's time, because both times are rounded estimates.
-const CLOCK_TOLERANCE: u64 = 5;
+/// How far a revocation's cutoff may lag behind the cluster's time without an error. Both are rounded estimates.
+const CLOCK_TOLERANCE_SECONDS: u64 = 5;
 
 #[derive(Debug, Clone)]
 pub(crate) struct SignOutService {
@@ -46,9 +46,10 @@ pub(crate) struct SignOutRequest {
     pub(crate) issuer: Option<String>,
     /// The spellings of the subject, if the order revokes a subject without a second target.
     pub(crate) subjects: Vec<String>,
-    /// The caller chose the time up to which tokens are revoked.
+    /// Whether the caller chose the *cutoff*: the time of issue up to which tokens are revoked.
     pub(crate) has_cutoff: bool,
     pub(crate) id_check: IdCheck,
+    /// Whose sessions to terminate at the provider. `None` skips that step.
     pub(crate) sessions: Option<SessionOwner>,
     pub(crate) records: Option<RecordSet>,
 }
@@ -75,7 +76,7 @@ fn locate_error(requests: &[SignOutRequest], mut error: BatchError) -> BatchErro
     error
 }
 
-/// What to wait for. A batch waits for the strictest condition of its revocations.
+/// Which confirmations a revocation waits for, and for how long. A `timeout` of `None` means the SDK's default.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Wait {
     pub(crate) confirm: Confirm,
@@ -83,7 +84,7 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    pub(crate) fn and(self, other: Self) -> Self {
+    pub(crate) fn stricter(self, other: Self) -> Self {
         Self {
             confirm: match (self.confirm, other.confirm) {
                 (Confirm::Committed, Confirm::Committed) => Confirm::Committed,
@@ -157,7 +158,11 @@ impl SignOutService {
                 Some(issuer.to_owned()),
                 RecordSelector::Session(id),
             ),
-            None => (Token::new(value).into(), None, RecordSelector::Value(value.to_owned())),
+            None => (
+                Token::new(value).into(),
+                None,
+                RecordSelector::FullToken(value.to_owned()),
+            ),
         };
         let selectors = vec![selector];
         (target, RecordSet { issuer, selectors })
@@ -178,7 +183,7 @@ impl SignOutService {
             at: request.at,
             issuer: request.issuer.clone(),
             forgotten_at_restart: self.mesh.forgets_at_restart(),
-            clock_behind_seconds: missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE),
+            clock_behind_seconds: missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS),
             records: RecordsOutcome::default(),
             id_check: request.id_check.clone(),
             provider: None,

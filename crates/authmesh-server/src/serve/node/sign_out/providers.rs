@@ -21,11 +21,13 @@ pub(crate) struct Providers(Arc<BTreeMap<String, ProviderClient>>);
 #[derive(Debug)]
 struct ProviderClient {
     client: Arc<SignOut>,
+    /// What the preset and the settings say about this provider's API.
     plan: SignOutPlan,
     min_call_interval: Duration,
-    next_call: Mutex<Option<Instant>>,
+    earliest_call: Mutex<Option<Instant>>,
 }
 
+/// The user or session whose sign-out is requested from the provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ProviderId {
     Subject(String),
@@ -41,10 +43,10 @@ pub(crate) enum ProviderError {
     Other(String),
 }
 
-/// Number of calls for each result, in the order of [`counts`].
+/// Number of calls for each result, in the order of [`provider_call_counts`].
 static CALL_COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
-pub(crate) fn counts() -> [(&'static str, u64); 3] {
+pub(crate) fn provider_call_counts() -> [(&'static str, u64); 3] {
     let [ended, unknown, failed] = CALL_COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed));
     [("ended", ended), ("unknown", unknown), ("failed", failed)]
 }
@@ -75,7 +77,7 @@ impl Providers {
     }
 
     /// Why the provider cannot terminate exactly the sessions that a revocation covers.
-    pub(super) fn obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
+    pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
         let client = &self.0.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));
         Some(if owner.has_condition || (is_session && owner.has_exception) {
@@ -126,7 +128,7 @@ impl ProviderClient {
             client,
             plan,
             min_call_interval: Duration::from_secs(1) / per_second.max(1),
-            next_call: Mutex::default(),
+            earliest_call: Mutex::default(),
         }
     }
 
@@ -136,14 +138,14 @@ impl ProviderClient {
         kept_session: Option<&str>,
         deadline: Instant,
     ) -> Result<Duration, ProviderError> {
-        let timed_out = |_| ProviderError::Other("the request timed out before the provider could be called".into());
         let call_time = {
-            let mut next_call = self.next_call.lock().await;
-            let call_time = next_call.map_or_else(Instant::now, |next_call| next_call.max(Instant::now()));
+            let mut earliest_call = self.earliest_call.lock().await;
+            let call_time = earliest_call.map_or_else(Instant::now, |earliest_call| earliest_call.max(Instant::now()));
             if call_time >= deadline {
-                return Err(timed_out(()));
+                let reason = "the request timed out before the provider could be called";
+                return Err(ProviderError::Other(reason.into()));
             }
-            *next_call = Some(call_time + self.min_call_interval);
+            *earliest_call = Some(call_time + self.min_call_interval);
             call_time
         };
         sleep_until(call_time).await;
@@ -171,7 +173,7 @@ impl ProviderClient {
     fn explain_unknown_user(&self, subject: &str) -> ProviderError {
         let reason = "the provider did not find this user";
         match &self.plan.user {
-            // Probably the user's `sub`, so the user exists and still has sessions.
+            // `subject` is probably the user's `sub`, which this API does not take. The user may still have sessions.
             Some(claim) if self.plan.user_is_uuid && !is_uuid(subject) => ProviderError::Other(format!(
                 "{reason}: it identifies users by the UUID in the `{claim}` claim, so revoke that ID"
             )),

@@ -16,6 +16,7 @@ use super::SignOutService;
 /// How long a response waits for the database. After that, the nodes revoke the records in the background.
 pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The token records that one revocation covers.
 #[derive(Debug)]
 pub(crate) struct RecordSet {
     /// `None` for a token that is given by its value.
@@ -26,12 +27,12 @@ pub(crate) struct RecordSet {
 
 #[derive(Debug)]
 pub(crate) enum RecordSelector {
-    Value(String),
+    FullToken(String),
     Jti(String),
     Session(String),
     Subject(String),
     WholeIssuer,
-    /// Those records of `within` whose tokens have certain claims, or a certain client.
+    /// Those records of `within` whose tokens have certain claims, or with `by_client`, a certain client.
     Filtered {
         within: Box<RecordSelector>,
         by_client: bool,
@@ -41,7 +42,7 @@ pub(crate) enum RecordSelector {
 impl RecordSelector {
     fn as_revoked(&self) -> Revoked<'_> {
         match self {
-            Self::Value(value) => Revoked::Value(value),
+            Self::FullToken(value) => Revoked::Value(value),
             Self::Jti(id) | Self::Session(id) => Revoked::Id(id),
             Self::Subject(owner) => Revoked::Owner(owner),
             Self::WholeIssuer => Revoked::All,
@@ -52,10 +53,10 @@ impl RecordSelector {
 
 enum RecordsState {
     Revoked,
-    /// A node with access to the database will revoke them. Holds the error of this node's attempt, if there was one.
+    /// A node with the database will revoke the records. Holds the error of this node's attempt, if there was one.
     Pending(Option<String>),
-    /// No node will revoke them. `command` does, if a command can.
-    Live {
+    /// No node will revoke them. `command` is the CLI command that does, if there is one.
+    StillValid {
         reason: String,
         command: Option<String>,
     },
@@ -63,9 +64,9 @@ enum RecordsState {
 
 impl RecordsState {
     /// `arguments` are those of `authmesh tokens end`, and empty if that command cannot select the records.
-    fn live(reason: impl Into<String>, arguments: &[impl AsRef<str>]) -> Self {
+    fn still_valid(reason: impl Into<String>, arguments: &[impl AsRef<str>]) -> Self {
         let arguments: Vec<_> = arguments.iter().map(|text| shell_quote(text.as_ref())).collect();
-        Self::Live {
+        Self::StillValid {
             reason: reason.into(),
             command: (!arguments.is_empty()).then(|| format!("authmesh tokens end {}", arguments.join(" "))),
         }
@@ -91,7 +92,7 @@ pub(crate) struct RecordsOutcome {
 impl SignOutService {
     /// A node without the database finds the issuer of a token by verifying it, which works only before the revocation.
     pub(super) async fn find_issuer(&self, records: &mut RecordSet) {
-        if let (None, [RecordSelector::Value(value)]) = (&self.tokens, &records.selectors[..]) {
+        if let (None, [RecordSelector::FullToken(value)]) = (&self.tokens, &records.selectors[..]) {
             let verdict = self.mesh.verifier().verify(value).await;
             records.issuer = verdict.ok().map(|verdict| verdict.issuer().to_owned());
         }
@@ -114,7 +115,7 @@ impl SignOutService {
             None => return RecordsOutcome::default(),
             Some(RecordsState::Revoked) => ("ended", None, None),
             Some(RecordsState::Pending(error)) => ("pending", error, None),
-            Some(RecordsState::Live { reason, command }) => ("not ended", Some(reason), command),
+            Some(RecordsState::StillValid { reason, command }) => ("not ended", Some(reason), command),
         };
         RecordsOutcome {
             records: Some(records.to_owned()),
@@ -134,7 +135,7 @@ impl SignOutService {
         let is_api_key = issuer.is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX));
         if is_api_key && matches!(selector, RecordSelector::Filtered { by_client: true, .. }) {
             let reason = "API keys have no client, so this revocation matches none of them";
-            return Some(RecordsState::live(reason, &end_arguments(target, "api-key")));
+            return Some(RecordsState::still_valid(reason, &end_arguments(target, "api-key")));
         }
         let Some(tokens) = &self.tokens else {
             if matches!(selector, RecordSelector::Jti(_)) && !is_api_key {
@@ -144,7 +145,7 @@ impl SignOutService {
             // This node has no database. `Elsewhere` says whether another node has it and will revoke the records.
             return Some(match Elsewhere::of(&self.mesh, issuer, target, now).await? {
                 Elsewhere::Ends => RecordsState::Pending(None),
-                Elsewhere::Lacks(arguments) => RecordsState::live(
+                Elsewhere::Lacks(arguments) => RecordsState::still_valid(
                     "no node of this cluster has the token table, so the tokens become valid again when this revocation \
                      expires. Repeat it on a node that has the table",
                     &arguments,
@@ -152,7 +153,7 @@ impl SignOutService {
             });
         };
         let has_records = match selector {
-            RecordSelector::Value(_) => true,
+            RecordSelector::FullToken(_) => true,
             RecordSelector::Jti(_) => issuer == Some(tokens.issuer_of_api_keys()),
             RecordSelector::Session(_) => issuer == Some(tokens.issuer()),
             _ => issuer.is_some_and(|issuer| self.is_own_issuer(issuer)),
@@ -168,7 +169,7 @@ impl SignOutService {
                      these sessions stay valid (count: {}). Revoke their users by subject",
                     report.unknown_sessions
                 );
-                Some(RecordsState::live(reason, &end_arguments(target, "session")))
+                Some(RecordsState::still_valid(reason, &end_arguments(target, "session")))
             }
             Ok(Ok(_)) => Some(RecordsState::Revoked),
             // An access token, or a token of another issuer.

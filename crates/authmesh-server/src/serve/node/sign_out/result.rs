@@ -127,13 +127,14 @@ impl SignOutResult {
         self.id_check.likely == Some(false) || !self.other_issuers.is_empty()
     }
 
+    /// The kind of target that was revoked, such as `subject`.
     pub(crate) const fn scope(&self) -> &'static str {
         self.receipt.scope
     }
 
     /// Describes the result. A client calls this instead of reading `effects`, which older nodes do not send.
     pub(crate) fn list_effects(&self) -> Vec<Effect> {
-        // No pattern in this file has `..`, so a new field does not compile until it is described.
+        // The patterns in this file list every field, so that a new field does not compile until it is described.
         let Self {
             receipt,
             at: _,
@@ -244,7 +245,7 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
             Warning,
             Some("a node with access to the database will revoke the token records shortly"),
         ),
-        // Older nodes give no reason, and have only this one.
+        // "not ended". Older nodes send no reason, and for them the cause is always the one below.
         _ => (
             Failed,
             records_reason

@@ -1,5 +1,5 @@
 //! Terminates a revoked user's sessions at the provider. Otherwise a browser with a refresh token gets a new access
-//! token within seconds.
+//! token within seconds. A *second revocation* then covers the tokens that were refreshed in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,14 @@ use authmesh::{BatchError, Receipt, RevocationOrder, without_tokens};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::bulk::count_whole_entries;
+use super::bulk::round_to_whole_entries;
 use super::providers::{ProviderError, ProviderId};
 use super::result::ProviderOutcome;
 use super::{SignOutRequest, SignOutResult, SignOutService, Wait};
 
 pub(crate) const PROVIDER_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The user or session to sign out at the provider.
 #[derive(Debug)]
 pub(crate) struct SessionOwner {
     pub(crate) issuer: String,
@@ -38,9 +39,8 @@ struct Termination {
 }
 
 impl Termination {
-    /// The order for the second revocation. A token that was refreshed while the provider was called is newer than the
-    /// first revocation.
-    fn build_order(&self, request: &SignOutRequest) -> RevocationOrder {
+    /// The second revocation, which the cluster repeats once more after `settle_time`.
+    fn second_order(&self, request: &SignOutRequest) -> RevocationOrder {
         request.order.clone().repeat_after(self.settle_time.unwrap_or_default())
     }
 
@@ -56,6 +56,7 @@ impl Termination {
     }
 }
 
+/// The response to a bulk request with `?provider=true`.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct SessionsProgress {
     /// Number of entries that were processed, from the start of the list.
@@ -75,7 +76,7 @@ impl SignOutService {
         if !self.providers.is_configured(&owner.issuer) {
             return Err(ProviderOutcome::new("not configured", "refresh tokens still work"));
         }
-        match self.providers.obstacle(owner) {
+        match self.providers.find_obstacle(owner) {
             Some(reason) => Err(ProviderOutcome::new("not asked", reason)),
             None => Ok(()),
         }
@@ -112,7 +113,7 @@ impl SignOutService {
             for request in task_requests.iter() {
                 if let Some(owner) = &request.sessions {
                     let termination = service.terminate_sessions(owner, deadline).await;
-                    orders.extend(termination.settle_time.map(|_| termination.build_order(request)));
+                    orders.extend(termination.settle_time.map(|_| termination.second_order(request)));
                     terminations.push(termination);
                 }
             }
@@ -177,7 +178,7 @@ impl SignOutService {
             .iter()
             .zip(&terminations)
             .map(|(request, termination)| match termination {
-                Some(termination) => termination.build_order(request),
+                Some(termination) => termination.second_order(request),
                 None => request.order.clone(),
             });
         let cluster_time = self.mesh.cluster_time();
@@ -189,7 +190,7 @@ impl SignOutService {
                 return progress;
             }
         };
-        terminations.truncate(count_whole_entries(requests, terminations.len()));
+        terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut steps = terminations.into_iter().zip(receipts);
         for entry in requests[..steps.len()].chunk_by(|a, b| a.at == b.at) {
             let (mut is_unknown, mut is_known) = (false, false);

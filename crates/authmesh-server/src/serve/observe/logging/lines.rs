@@ -14,6 +14,7 @@ use crate::serve::observe::trail::entry_kind;
 pub(super) struct MakeLineWriter {
     /// JSON escapes control characters itself.
     pub(super) is_json: bool,
+    /// Whether the audit trail has no file or collector. Audit events then get priority in the log's queue.
     pub(super) is_only_trail_sink: bool,
 }
 

@@ -12,6 +12,7 @@ use opentelemetry_sdk::logs::{
     BatchConfigBuilder, BatchLogProcessor, LogBatch, LogExporter, SdkLogRecord, SdkLogger, SdkLoggerProvider,
 };
 
+/// How long one batch is retried before its events count as lost.
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Each event takes a few hundred bytes of memory.
 const MAX_QUEUED_EVENTS: usize = 8_192;
@@ -31,6 +32,7 @@ pub(super) fn retry_policy() -> RetryPolicy {
         .with_max_delay(MAX_RETRY_DELAY)
 }
 
+/// This and the next two types wrap the OpenTelemetry SDK to count `queued` events, which it would drop silently.
 #[derive(Debug, Clone)]
 pub(crate) struct TrailLoggerProvider {
     pub(crate) sdk: SdkLoggerProvider,
@@ -56,7 +58,7 @@ impl TrailLoggerProvider {
             exporter,
             queued: Arc::clone(&queued),
         };
-        // The queue is never full, because `emit` counts what is in it.
+        // The SDK's queue never overflows, because `TrailLogger::emit` enforces the same limit first.
         let queue = BatchConfigBuilder::default().with_max_queue_size(MAX_QUEUED_EVENTS);
         let processor = BatchLogProcessor::builder(exporter).with_batch_config(queue.build());
         let builder = SdkLoggerProvider::builder().with_log_processor(processor.build());

@@ -75,8 +75,7 @@ impl CollectorClient {
         })
     }
 
-    /// Whether this client was created with these root certificates.
-    pub(super) fn trusts(&self, ca_file: Option<&CaFile>) -> bool {
+    pub(super) fn has_ca_file(&self, ca_file: Option<&CaFile>) -> bool {
         self.ca_file.as_ref() == ca_file
     }
 
@@ -171,7 +170,7 @@ fn describe_rejection(response: &Response<Bytes>, request_headers: &HeaderMap) -
         }
     };
     let mut body: String = response.body().iter().map(readable).collect();
-    // The last word leaves out a scheme such as `Bearer`.
+    // The secret is the last word of a value, after a scheme such as `Bearer`.
     let values = request_headers.values().filter_map(|value| value.to_str().ok());
     for secret in values.filter_map(|value| value.split_whitespace().next_back()) {
         body = body.replace(secret, "***");
@@ -191,7 +190,7 @@ fn describe_rejection(response: &Response<Bytes>, request_headers: &HeaderMap) -
 #[derive(Debug)]
 struct ExportLog {
     started_at: Instant,
-    /// By endpoint, of which each signal has one.
+    /// Keyed by endpoint. Traces, metrics and logs each have their own.
     outages: Mutex<HashMap<String, Outage>>,
 }
 

@@ -1,4 +1,4 @@
-//! Counts the requests of the endpoints for proxies and services.
+//! Counts the requests to the endpoints for proxies and services, and limits the long-lived ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,27 +10,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of long-lived requests: introspection with `wait`, and `/follow`.
 const MAX_LONG_POLLS: usize = 4096;
+/// There is one counter for each HTTP status from 100 to 599.
 const FIRST_STATUS: usize = 100;
 const STATUS_COUNT: usize = 500;
 
-macro_rules! endpoints {
-    ($($name:ident = $label:literal,)+) => {
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum EndpointLabel {
-            $($name,)+
-        }
+/// The values of the label `endpoint`, in the order of [`EndpointLabel`].
+const LABELS: [&str; 5] = ["verify", "check", "introspect", "revoke", "follow"];
 
-        /// The metric labels, in the order of the variants.
-        const LABELS: &[&str] = &[$($label),+];
-    };
-}
-
-endpoints! {
-    Verify = "verify",
-    Check = "check",
-    Introspect = "introspect",
-    Revoke = "revoke",
-    Follow = "follow",
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EndpointLabel {
+    Verify,
+    /// Envoy's gRPC call.
+    Check,
+    Introspect,
+    Revoke,
+    Follow,
 }
 
 #[derive(Debug)]
@@ -88,7 +82,7 @@ impl EndpointMetrics {
     }
 
     /// Admits a long-lived request for as long as the permit is held. Returns `None` if there are too many.
-    pub(crate) fn try_admit_waiter(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_admit_long_poll(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.long_polls).try_acquire_owned().ok()
     }
 

@@ -60,7 +60,7 @@ impl Exporters {
     }
 
     /// Creates the exporters from the configuration and the environment. Must be called within the runtime. Starts one
-    /// thread per signal, but sends nothing yet.
+    /// thread each for traces, metrics and logs, but sends nothing yet.
     pub(crate) fn new(config: &Config, env: impl Fn(&str) -> Option<String>) -> Result<Self, ServeError> {
         let settings = &config.telemetry;
         let variables = Variables::new(env);
@@ -84,7 +84,7 @@ impl Exporters {
             let ca_file = ca_file(settings, &variables, signal)?;
             let existing = clients
                 .iter()
-                .find(|client: &&CollectorClient| client.trusts(ca_file.as_ref()));
+                .find(|client: &&CollectorClient| client.has_ca_file(ca_file.as_ref()));
             let client = match existing.cloned() {
                 Some(client) => client,
                 None => {
@@ -210,7 +210,7 @@ impl Exporters {
     }
 }
 
-/// Runs a blocking shutdown in a separate thread, because the runtime waits for its own threads when it ends.
+/// Runs a blocking shutdown in a new thread. With `spawn_blocking`, a stalled collector would delay the exit.
 fn shut_down(shutdown: impl FnOnce() -> OTelSdkResult + Send + 'static) -> oneshot::Receiver<Result<(), String>> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
@@ -240,9 +240,7 @@ impl ExportTarget {
         }
         .build())
     }
-}
 
-impl ExportTarget {
     fn logger(self) -> Result<audit::TrailLoggerProvider, ServeError> {
         let exporter = LogExporter::builder()
             .with_http()

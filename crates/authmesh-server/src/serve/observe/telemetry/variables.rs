@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use authmesh::text::bare;
 use http::Uri;
 
+/// OpenTelemetry's term for a kind of telemetry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
     Traces,
@@ -165,8 +166,8 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         true
     }
 
-    /// Returns the headers for all signals if the variable for this signal is set but empty. The SDK handles the other
-    /// cases.
+    /// Returns the headers in the general variable if this signal's own variable is set but empty, because the SDK
+    /// would then send none. Otherwise returns no headers, and the SDK reads the variables itself.
     pub(super) fn headers(&self, signal: Signal) -> HashMap<String, String> {
         let signal_variable = format!("OTEL_EXPORTER_OTLP_{}_HEADERS", signal.name());
         if (self.env)(&signal_variable).is_none() || self.get(&signal_variable).is_some() {

@@ -20,6 +20,7 @@ pub(crate) struct TrailEntry {
     pub(super) at: u64,
     /// `audit` or `refused`.
     pub(super) kind: &'static str,
+    // The name of `severity`, such as `INFO`.
     pub(super) level: &'static str,
     pub(super) message: String,
     pub(super) fields: Map<String, Value>,

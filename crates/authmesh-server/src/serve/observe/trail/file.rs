@@ -2,6 +2,7 @@
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
@@ -57,7 +58,7 @@ impl LogFile {
     /// Queues a line, which must end with a line break. Returns `false` if the queue is full.
     pub(super) fn append(&self, line: &str) -> bool {
         let result = self.lines.push(LineKind::Audit, line.as_bytes());
-        // The error is the number of dropped lines, so only the first one is reported.
+        // The error counts the lines that were dropped in a row. Only the first of them causes a message.
         if result == Err(1) {
             output::say(format_args!(
                 "audit.file {} is not accepting writes, and its queue is full. Audit lines go to standard error until \
@@ -83,7 +84,8 @@ struct FileWriter {
 impl FileWriter {
     /// Returns the file that is currently at the path, and reopens it if necessary.
     fn file(&mut self) -> io::Result<&mut Appender<File>> {
-        let is_current = |file: &Appender<File>| file.get().metadata().is_ok_and(|meta| is_at(&meta, &self.path));
+        let is_current =
+            |file: &Appender<File>| file.get().metadata().is_ok_and(|meta| is_same_file(&meta, &self.path));
         let file = match self.file.take().filter(is_current) {
             Some(file) => file,
             None => Appender::new(open(&self.path)?),
@@ -126,30 +128,11 @@ impl Destination for FileWriter {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.create(true).append(true);
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::OpenOptionsExt as _;
-        options.mode(0o640);
-    }
-    options.open(path)
+    OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }
 
-fn is_at(open_file: &Metadata, path: &Path) -> bool {
-    let Ok(file_at_path) = std::fs::metadata(path) else {
-        return false;
-    };
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::MetadataExt as _;
-        (open_file.dev(), open_file.ino()) == (file_at_path.dev(), file_at_path.ino())
-    }
-    #[cfg(not(unix))]
-    {
-        let _ = (open_file, file_at_path);
-        true
-    }
+fn is_same_file(open_file: &Metadata, path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|file| (open_file.dev(), open_file.ino()) == (file.dev(), file.ino()))
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub(crate) struct NumberedEntry {
 }
 
 /// Returns the events with a higher sequence number, oldest first.
-pub(crate) fn after(number: u64) -> Vec<NumberedEntry> {
+pub(crate) fn entries_after(number: u64) -> Vec<NumberedEntry> {
     let trail = TRAIL.lock();
     let entries = trail.entries.iter().filter(|entry| entry.number > number);
     entries.cloned().collect()

@@ -1,7 +1,5 @@
 //! Attaches the client's address to audit events. The SDK emits most of them, and knows nothing about requests.
 
-use std::future::Future;
-
 tokio::task_local! {
     static SOURCE: String;
 }

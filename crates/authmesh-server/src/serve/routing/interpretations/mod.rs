@@ -77,6 +77,7 @@ fn is_plain(path: &[u8]) -> bool {
 const PARAMETERS: u8 = 1;
 const BACKSLASH: u8 = 1 << 1;
 const ESCAPE: u8 = 1 << 2;
+/// `?`, `#` or NUL, at which some servers end the path.
 const TERMINATOR: u8 = 1 << 3;
 /// Spaces and control characters.
 const SPACE: u8 = 1 << 4;
@@ -118,11 +119,12 @@ fn flags(path: &[u8]) -> u8 {
 #[derive(Debug)]
 struct Interpretation {
     path: Vec<u8>,
+    /// How often the path has been percent-decoded.
     decode_count: u8,
 }
 
 impl Interpretation {
-    /// Whether a server could use this interpretation. Every server decodes at least once.
+    /// Whether a server could route by this interpretation. Every server decodes escapes at least once before that.
     fn is_usable(&self) -> bool {
         self.decode_count > 0 || !self.path.contains(&b'%')
     }

@@ -39,7 +39,7 @@ impl Sender {
         self.role >= role
     }
 
-    /// Returns the author to record in a revocation. It always begins with the operator's name, if there is one.
+    /// The author to record in a revocation: the operator's name, if any, then the author that the request states.
     pub(crate) fn author(&self, stated_author: Option<String>) -> String {
         match (&self.name, stated_author) {
             (None, stated_author) => stated_author.unwrap_or_else(|| "admin".to_owned()),
@@ -67,7 +67,7 @@ struct Credentials {
 
 #[derive(Debug)]
 struct Session {
-    /// The credential that opened the session. The session has its current rights, and ends when it is removed.
+    /// The credential that opened the session. It is looked up for each request, so removing it ends the session.
     credential: Secret,
     id: String,
     start: Instant,
@@ -88,12 +88,12 @@ impl Credentials {
 }
 
 impl AdminAccess {
-    /// `credential` is the admin token, which may do everything. Returns `None` if the system RNG fails.
-    pub(crate) fn new(credential: Option<Secret>, operators: &[Operator]) -> Option<Self> {
+    /// Returns `None` if the system's random number generator fails.
+    pub(crate) fn new(admin_token: Option<Secret>, operators: &[Operator]) -> Option<Self> {
         let id = random::hex::<4>().ok()?;
         Some(Self {
             credentials: RwLock::new(Credentials {
-                admin_token: credential,
+                admin_token,
                 operators: operators.to_vec(),
             }),
             sessions: Mutex::default(),
@@ -102,17 +102,8 @@ impl AdminAccess {
         })
     }
 
-    fn set_credential(&self, credential: Secret) {
-        self.credentials.write().admin_token = Some(credential);
-    }
-
-    /// Removed operators immediately lose their rights and their sessions.
-    fn set_operators(&self, operators: &[Operator]) {
-        self.credentials.write().operators = operators.to_vec();
-    }
-
     /// Creates a code that signs a browser in once, with the rights of the admin token or else the first operator.
-    pub(crate) fn one_time_code(&self) -> Option<String> {
+    pub(crate) fn create_one_time_code(&self) -> Option<String> {
         let code = random::hex::<32>().ok()?;
         *self.one_time_code.lock() = Some(code.clone());
         Some(code)
@@ -206,7 +197,7 @@ pub(crate) fn load_access(config: &Config, files: &WatchedFiles) -> Option<Arc<A
     if let Some((path, token)) = token_file.clone().zip(token.clone()) {
         let access = Arc::clone(&access);
         let set = move |secret: &Secret| {
-            access.set_credential(secret.clone());
+            access.credentials.write().admin_token = Some(secret.clone());
             Ok(())
         };
         files.watch(credential_file("admin.token_file", path, token), set);
@@ -221,7 +212,8 @@ pub(crate) fn load_access(config: &Config, files: &WatchedFiles) -> Option<Arc<A
             content: config.operators.clone(),
         };
         files.watch(file, move |operators: &Vec<Operator>| {
-            access.set_operators(operators);
+            // Removed operators immediately lose their rights and their sessions.
+            access.credentials.write().operators = operators.clone();
             Ok(())
         });
     }

@@ -11,7 +11,7 @@ use crate::serve::api::rest::problem::ProblemName;
 use crate::serve::api::rest::responses::AuditSubject;
 use crate::serve::base::peer::PeerAddr;
 
-/// Applies separately to wrong and to missing credentials.
+/// Limits the log lines about rejected requests, separately for wrong and for missing credentials.
 const MAX_LOGS_PER_MINUTE: u32 = 10;
 
 /// The client address and the action of a request, without anything secret.
@@ -40,13 +40,14 @@ impl RequestSummary {
 
 /// A requested action. It is logged once, even if the client disconnects before the response.
 #[derive(Debug)]
-pub(crate) struct Action {
+pub(crate) struct AuditedAction {
+    /// `None` if the request only reads, or has been logged.
     summary: Option<RequestSummary>,
     /// The operator's name. `None` for the admin token.
     operator: Option<String>,
 }
 
-impl Action {
+impl AuditedAction {
     /// For an authenticated request. `GET` and `HEAD` requests are not logged.
     pub(crate) fn new(request: &Request, sender: &Sender) -> Self {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -77,7 +78,7 @@ impl Action {
     }
 }
 
-impl Drop for Action {
+impl Drop for AuditedAction {
     fn drop(&mut self) {
         if let Some(RequestSummary { address, action }) = self.summary.take() {
             let operator = self.operator.as_deref();

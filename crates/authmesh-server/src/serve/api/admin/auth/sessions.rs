@@ -18,7 +18,7 @@ use crate::serve::base::peer::PeerAddr;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
-pub(crate) struct SignIn {
+pub(crate) struct SignInRequest {
     /// An admin credential, or a one-time code.
     credential: String,
 }
@@ -26,14 +26,14 @@ pub(crate) struct SignIn {
 /// The operator who is signed in.
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
-pub(crate) struct SignedIn {
+pub(crate) struct SessionResponse {
     #[serde(flatten)]
     sender: Sender,
     /// The default issuer for requests that do not specify one. Null if requests must specify the issuer.
     issuer: Option<String>,
 }
 
-impl SignedIn {
+impl SessionResponse {
     fn new(app: &AdminState, sender: Sender) -> Self {
         let issuer = app.default_issuer().map(str::to_owned);
         Self { sender, issuer }
@@ -50,8 +50,8 @@ pub(crate) async fn sign_in(
     State(app): State<AdminState>,
     peer: Option<Extension<PeerAddr>>,
     headers: HeaderMap,
-    JsonBody(SignIn { credential }): JsonBody<SignIn>,
-) -> Result<(CookieHeaders, Json<SignedIn>), Problem> {
+    JsonBody(SignInRequest { credential }): JsonBody<SignInRequest>,
+) -> Result<(CookieHeaders, Json<SessionResponse>), Problem> {
     let address = peer.map(|Extension(PeerAddr(address))| address.to_string());
     let unauthorized = |detail: &str| Problem::new(problem::ADMIN_CREDENTIAL, detail);
     if !is_from_page(&headers) {
@@ -65,11 +65,11 @@ pub(crate) async fn sign_in(
         return Err(unauthorized("the credential is not an admin credential of this node"));
     };
     tracing::info!(target: "authmesh::audit", by = sender.name().unwrap_or("admin"), from = address, "signed in to the status page");
-    Ok((cookie_headers(set_cookie), Json(SignedIn::new(&app, sender))))
+    Ok((cookie_headers(set_cookie), Json(SessionResponse::new(&app, sender))))
 }
 
-pub(crate) async fn show(State(app): State<AdminState>, Extension(sender): Extension<Sender>) -> Json<SignedIn> {
-    Json(SignedIn::new(&app, sender))
+pub(crate) async fn show(State(app): State<AdminState>, Extension(sender): Extension<Sender>) -> Json<SessionResponse> {
+    Json(SessionResponse::new(&app, sender))
 }
 
 pub(crate) async fn sign_out(State(app): State<AdminState>, headers: HeaderMap) -> (CookieHeaders, NoContent) {

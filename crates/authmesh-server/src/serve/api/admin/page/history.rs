@@ -15,8 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_SAMPLES: usize = 360;
-/// Totals are large, so a checkpoint of them is stored only with every 60th sample, which makes 6 per hour.
-const CHECKPOINT_EVERY: u64 = 60;
+/// A *checkpoint* is a copy of the [`Totals`], which are too large to keep with every sample. The figures for the last
+/// hour are the latest totals minus the oldest checkpoint.
+const SAMPLES_PER_CHECKPOINT: u64 = 60;
 const MAX_CHECKPOINTS: usize = 6;
 
 /// The node's counters at one point in time, in the units of `GET /v1/stats`.
@@ -25,12 +26,14 @@ const MAX_CHECKPOINTS: usize = 6;
 pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     at: u64,
+    // Requests by outcome: accepted from L1, after a verification or from L2; rejected; answered with 503.
     hits: u64,
     verified: u64,
     l2: u64,
     refused: u64,
     could_not_answer: u64,
     key_fetches: u64,
+    // The current sizes of L1 (verdicts, and entries of general caches) and of the revocation table (`marks`).
     verdict_bytes: u64,
     entry_bytes: u64,
     marks: usize,
@@ -90,13 +93,13 @@ impl History {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = timer.tick() => self.0.lock().add(&mesh),
+                _ = timer.tick() => self.0.lock().take_sample(&mesh),
             }
         }
     }
 
     /// Returns the last hour, with only the samples taken after `at`.
-    pub(crate) fn after(&self, at: u64) -> LastHour {
+    pub(crate) fn last_hour(&self, at: u64) -> LastHour {
         let state = self.0.lock();
         let baseline = state.checkpoints.front().cloned().unwrap_or_default();
         let refusals = state.latest.refusals.iter().filter_map(|(reason, count)| {
@@ -117,7 +120,7 @@ impl History {
 }
 
 impl HistoryState {
-    fn add(&mut self, mesh: &AuthMesh) {
+    fn take_sample(&mut self, mesh: &AuthMesh) {
         let stats = mesh.stats();
         let counts = &stats.counts;
         let p99 = |current: &Durations, previous: &Durations| {
@@ -138,20 +141,20 @@ impl HistoryState {
             hit_p99: p99(&stats.latency.hits, &self.latest.latency.hits),
             miss_p99: p99(&stats.latency.misses, &self.latest.latency.misses),
         };
-        push(&mut self.samples, MAX_SAMPLES, sample);
+        push_bounded(&mut self.samples, MAX_SAMPLES, sample);
         let totals = Totals {
             latency: stats.latency,
             refusals: stats.refusals,
         };
         let previous = std::mem::replace(&mut self.latest, totals);
-        if self.sample_count.is_multiple_of(CHECKPOINT_EVERY) {
-            push(&mut self.checkpoints, MAX_CHECKPOINTS, previous);
+        if self.sample_count.is_multiple_of(SAMPLES_PER_CHECKPOINT) {
+            push_bounded(&mut self.checkpoints, MAX_CHECKPOINTS, previous);
         }
         self.sample_count += 1;
     }
 }
 
-fn push<T>(queue: &mut VecDeque<T>, capacity: usize, item: T) {
+fn push_bounded<T>(queue: &mut VecDeque<T>, capacity: usize, item: T) {
     if queue.len() == capacity {
         queue.pop_front();
     }

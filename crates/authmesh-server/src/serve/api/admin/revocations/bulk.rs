@@ -55,7 +55,7 @@ pub(crate) async fn revoke(
         }
         let sign_outs = request.into_sign_outs(&app, &sender, Some(index), false).await;
         let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
-        // `all_issuers` can multiply the list. The client sends the rest again, as after a timeout.
+        // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.
         if requests.len() + sign_outs.len() > MAX_BATCH {
             break;
         }

@@ -1,4 +1,4 @@
-//! Lists revocations.
+//! Lists all revocations, or those that affect one target. The API and the SDK call a stored revocation a *mark*.
 
 use authmesh::proto::crypto::ScopeKind;
 use authmesh::{MarkInfo, MarkQuery};

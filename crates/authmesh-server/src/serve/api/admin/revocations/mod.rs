@@ -67,7 +67,7 @@ pub(crate) async fn revoke(
             }
             let (mut requests, mut wait) = (Vec::with_capacity(list.len()), Wait::default());
             for (index, body) in list.into_iter().enumerate() {
-                wait = wait.and(body.wait().map_err(|problem| problem.at(index))?);
+                wait = wait.stricter(body.wait().map_err(|problem| problem.at(index))?);
                 let sign_outs = body.into_sign_outs(&app, &sender, Some(index), false).await;
                 requests.extend(sign_outs.map_err(|problem| problem.at(index))?);
                 if requests.len() > MAX_BATCH {

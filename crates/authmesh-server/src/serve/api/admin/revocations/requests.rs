@@ -1,4 +1,5 @@
-//! Parses and validates the body of a revocation request.
+//! Parses and validates the body of a revocation request, and turns it into sign-outs. A *target* says which tokens
+//! are revoked, for example those of one subject.
 
 use std::time::Duration;
 
@@ -163,9 +164,10 @@ pub(crate) struct ParsedTarget {
 struct BroadTarget {
     kind: &'static str,
     /// The value that `confirm` must repeat.
-    name: String,
+    confirmation: String,
 }
 
+/// `values` has the kind and value of each target field that the request sets. The kind `issuer` is `whole_issuer`.
 fn parse_target(
     app: &AdminState,
     values: &[(&'static str, &str)],
@@ -230,7 +232,7 @@ fn parse_target(
     };
     let broad = broad.map(|(kind, name)| BroadTarget {
         kind,
-        name: name.to_owned(),
+        confirmation: name.to_owned(),
     });
     let target = match second {
         None => target(first)?,
@@ -289,7 +291,7 @@ impl RevokeRequest {
         self.whole_issuer && self.issuer(app).is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
     }
 
-    /// Selects the token records of every target except a token, for which [`ParsedTarget`] has them.
+    /// The token records that the target covers. For a token that is given in full, [`ParsedTarget`] has them instead.
     fn records(&self, app: &AdminState) -> Option<RecordSet> {
         let select = |id: &Option<String>, selector: fn(String) -> RecordSelector| {
             Some(self.spellings(id.as_deref()?).into_iter().map(selector).collect())
@@ -383,7 +385,7 @@ impl RevokeRequest {
         Ok(issuers.into_iter().map(for_issuer).collect())
     }
 
-    /// With `exact`, a whole token is revoked as an ID, which leaves that token valid.
+    /// Returns a warning if an ID is a whole token, which `exact` permits. Revoking that ID leaves the token valid.
     fn find_token_as_id(&self) -> Option<String> {
         let (field, _) = self.ids().find(|(_, id)| self.exact && id::is_token(id))?;
         Some(format!(
@@ -403,7 +405,7 @@ impl RevokeRequest {
             && !self
                 .confirm
                 .as_ref()
-                .is_some_and(|confirm| is_confirmation(&broad.name, confirm))
+                .is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
         {
             let (has_confirm, is_permanent) = (self.confirm.is_some(), self.revokes_all_api_keys(app));
             return Err(broad
@@ -457,13 +459,14 @@ impl RevokeRequest {
 }
 
 impl BroadTarget {
-    /// The response that explains the effect and asks for a confirmation.
+    /// The response that explains the effect and asks for a confirmation. `has_confirm`: the request has a wrong one.
+    /// `is_permanent`: the revocation covers API keys, which their owners cannot get back by signing in.
     async fn into_problem(self, mesh: &AuthMesh, target: Target, has_confirm: bool, is_permanent: bool) -> Problem {
         let verdicts = match mesh.preview(target).await {
             Ok(verdicts) => verdicts,
             Err(error) => return error.into(),
         };
-        let Self { kind, name } = self;
+        let Self { kind, confirmation } = self;
         let problem = if has_confirm {
             format!("`confirm` does not match the {kind} to be revoked")
         } else {
@@ -486,7 +489,7 @@ impl BroadTarget {
                  response"
             ),
         )
-        .with("confirm", name)
+        .with("confirm", confirmation)
         .with("verdicts", verdicts)
     }
 }

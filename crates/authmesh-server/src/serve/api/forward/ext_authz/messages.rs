@@ -46,7 +46,7 @@ pub(crate) struct HttpRequest {
     /// A map in Envoy's definition, which has the same encoding. A list keeps duplicates.
     #[prost(message, repeated, tag = "3")]
     pub(crate) headers: Vec<Header>,
-    /// With the query.
+    /// The path with the query.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) path: Bytes,
     #[prost(bytes = "bytes", tag = "5")]
@@ -111,12 +111,12 @@ pub(crate) struct HttpStatus {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OkHttpResponse {
-    /// For the service.
+    /// Set on the request to the service.
     #[prost(message, repeated, tag = "2")]
     pub(crate) headers: Vec<HeaderValueOption>,
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub(crate) headers_to_remove: Vec<Bytes>,
-    /// For the client.
+    /// Set on the response to the client.
     #[prost(message, repeated, tag = "6")]
     pub(crate) response_headers_to_add: Vec<HeaderValueOption>,
 }
@@ -129,8 +129,8 @@ pub(crate) struct HeaderValueOption {
     pub(crate) append_action: i32,
 }
 
-/// `OVERWRITE_IF_EXISTS_OR_ADD`
-const OVERWRITE: i32 = 2;
+/// A value of Envoy's enum `HeaderAppendAction`.
+const OVERWRITE_IF_EXISTS_OR_ADD: i32 = 2;
 
 impl HeaderValueOption {
     /// Replaces all headers of this name.
@@ -141,7 +141,7 @@ impl HeaderValueOption {
                 value: Bytes::copy_from_slice(value.as_bytes()),
                 raw_value: Bytes::new(),
             }),
-            append_action: OVERWRITE,
+            append_action: OVERWRITE_IF_EXISTS_OR_ADD,
         }
     }
 }

@@ -30,9 +30,9 @@ use crate::serve::observe::telemetry::requests;
 use crate::serve::routing::resources;
 
 pub(crate) const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
-/// Raised if tokens may be very long. A message has the client's headers, and may have part of the body.
+/// A message has the client's headers, and may have part of the body. [`check`] allows more if tokens may be very long.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
-/// The gRPC code with which Envoy is told to send resource metadata instead of calling the service.
+/// The gRPC code of a denial that carries protected resource metadata (RFC 9728), which Envoy then sends to the client.
 const FAILED_PRECONDITION: i32 = 9;
 /// Headers that override the request's path in some frameworks (IIS, Symfony, Laminas). A client could use them to
 /// reach a path that authmesh did not check.
@@ -49,7 +49,7 @@ static PATH_OVERRIDE_MAP: LazyLock<HeaderMap> = LazyLock::new(|| {
 const ALL_HEADERS_METADATA: &str = "x-authmesh-headers";
 /// Enough for most requests, so that the map does not have to grow.
 const HEADER_CAPACITY: usize = 24;
-/// The first bytes of a [`CheckResponse`] that allows a request: the status 0, and the key of `ok_response`.
+/// The protobuf with which an allowing [`CheckResponse`] begins: an empty `status`, then the tag of `ok_response`.
 const ALLOW_PREFIX: [u8; 3] = [1 << 3 | 2, 0, 3 << 3 | 2];
 /// Number of hyphens in a header's name that vary independently in [`spellings`].
 const MAX_VARYING_HYPHENS: usize = 4;
@@ -58,6 +58,7 @@ const MAX_VARYING_HYPHENS: usize = 4;
 #[derive(Clone)]
 pub(crate) struct PeerCertificate(pub(crate) Bytes);
 
+/// [`check`] as a handler of the router, for requests that do not take the fast path.
 pub(super) async fn check_routed(State(app): State<Arc<ForwardState>>, request: Request) -> Response {
     check(&app, request).await
 }
@@ -75,11 +76,13 @@ pub(crate) async fn check(app: &ForwardState, request: Request) -> Response {
     let limit = MAX_MESSAGE_BYTES.max(app.limits.max_token_bytes * 4);
     let mut path_overrides = Vec::new();
     let parse_result = match tokio::time::timeout(app.limits.request_timeout, read_message(body, limit)).await {
-        Ok(Ok(message)) => describe(message, &mut parts, &mut path_overrides).map_err(Rejection::bad_request),
+        Ok(Ok(message)) => {
+            describe_client_request(message, &mut parts, &mut path_overrides).map_err(Rejection::bad_request)
+        }
         Ok(Err(reason)) => Err(Rejection::bad_request(reason)),
         Err(_) => Err(Rejection::timed_out()),
     };
-    if let Some(response) = metadata(app, &parts.headers) {
+    if let Some(response) = resource_metadata(app, &parts.headers) {
         return respond(&deny(FAILED_PRECONDITION, response));
     }
     let (decision, span) = app.authorize(parse_result, &RequestHead::from(&parts), PATH).await;
@@ -92,10 +95,10 @@ pub(crate) async fn check(app: &ForwardState, request: Request) -> Response {
             };
             (StatusCode::OK, allow(app, &client, &allow_headers))
         }
-        Err(rejection) => (rejection.status(), respond(&deny_with_rejection(rejection))),
+        Err(rejection) => (rejection.status(), reject(rejection)),
     };
     requests::record_status(&span, status);
-    app.endpoints.count(EndpointLabel::Check, status);
+    app.endpoint_metrics.count(EndpointLabel::Check, status);
     response
 }
 
@@ -118,7 +121,11 @@ async fn read_message(body: Body, limit: usize) -> Result<CheckRequest, &'static
 
 /// Replaces the headers with the client's, and describes its request in `X-Forwarded-*` headers like other proxies.
 /// Adds the names of any path override headers to `overrides`.
-fn describe(message: CheckRequest, parts: &mut Parts, overrides: &mut Vec<HeaderName>) -> Result<(), &'static str> {
+fn describe_client_request(
+    message: CheckRequest,
+    parts: &mut Parts,
+    overrides: &mut Vec<HeaderName>,
+) -> Result<(), &'static str> {
     let AttributeContext { source, request } = message.attributes.unwrap_or_default();
     let http = request.and_then(|request| request.http);
     let http = http.ok_or("the gateway's message does not describe an HTTP request")?;
@@ -142,7 +149,7 @@ fn describe(message: CheckRequest, parts: &mut Parts, overrides: &mut Vec<Header
     headers
         .entry("x-forwarded-proto")
         .or_insert(HeaderValue::from_maybe_shared(http.scheme).map_err(|_| INVALID_REQUEST)?);
-    // The gateway's own trace, if it has one, includes this call.
+    // Prefer the gateway's trace context to the client's, because this call belongs to the gateway's trace.
     for name in ["traceparent", "tracestate"] {
         if let Some(value) = parts.headers.remove(name) {
             headers.insert(name, value);
@@ -214,20 +221,25 @@ fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) 
         headers_to_remove: names.collect(),
         response_headers_to_add: output.client.iter().map(HeaderValueOption::set).collect(),
     };
-    // Removing a header costs the gateway about as much as setting one, so skip this list if possible.
-    let removals = if client.is_complete { &[][..] } else { &app.removals };
+    // A removal costs the gateway about as much as setting a header. The fixed list of removals is needed only for
+    // headers that the gateway may have hidden from authmesh.
+    let removals = if client.is_complete {
+        &[][..]
+    } else {
+        &app.encoded_removals
+    };
     let length = ok.encoded_len() + removals.len();
-    let mut frame = frame(ALLOW_PREFIX.len() + length_delimiter_len(length) + length);
+    let mut frame = begin_frame(ALLOW_PREFIX.len() + length_delimiter_len(length) + length);
     frame.extend(ALLOW_PREFIX);
     // Encoding fails only if the buffer is full, and a `Vec` grows.
     let _ = encode_length_delimiter(length, &mut frame);
     ok.encode_raw(&mut frame);
     frame.extend(removals);
-    send(frame)
+    into_grpc_response(frame)
 }
 
 /// Returns resource metadata if the client requests it. Envoy then serves it without needing a route for the path.
-fn metadata(app: &ForwardState, headers: &HeaderMap) -> Option<http::Response<String>> {
+fn resource_metadata(app: &ForwardState, headers: &HeaderMap) -> Option<http::Response<String>> {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let path = header("x-forwarded-uri")?.split('?').next()?;
     let response = app.settings.routes.resources.lookup(path, header("x-forwarded-host"))?;
@@ -254,30 +266,25 @@ fn deny(code: i32, response: http::Response<String>) -> CheckResponse {
     }
 }
 
-fn deny_with_rejection(rejection: Rejection) -> CheckResponse {
-    deny(rejection.grpc_code(), rejection.into_response())
-}
-
-/// Rejects a call without reading it.
 pub(crate) fn reject(rejection: Rejection) -> Response {
-    respond(&deny_with_rejection(rejection))
+    respond(&deny(rejection.grpc_code(), rejection.into_response()))
 }
 
 fn respond(message: &CheckResponse) -> Response {
-    let mut frame = frame(message.encoded_len());
+    let mut frame = begin_frame(message.encoded_len());
     message.encode_raw(&mut frame);
-    send(frame)
+    into_grpc_response(frame)
 }
 
 /// Returns a buffer that contains the gRPC frame header for a message of this length.
-fn frame(length: usize) -> Vec<u8> {
+fn begin_frame(length: usize) -> Vec<u8> {
     let mut frame = Vec::with_capacity(5 + length);
     frame.push(0);
     frame.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
     frame
 }
 
-fn send(frame: Vec<u8>) -> Response {
+fn into_grpc_response(frame: Vec<u8>) -> Response {
     let trailers = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))]);
     let body = Full::new(Bytes::from(frame)).with_trailers(std::future::ready(Some(Ok(trailers))));
     ([(CONTENT_TYPE, "application/grpc")], Body::new(body)).into_response()

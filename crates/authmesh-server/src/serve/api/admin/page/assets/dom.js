@@ -2,6 +2,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 
+/** Creates an element. Attributes such as `onclick` become listeners. `null` and `false` children are skipped. */
 export function h(tag, attributes = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
@@ -37,6 +38,7 @@ export function table(columns, rows, { empty = "None.", maxRows = 200, total = r
 /** Formats an API error as a sentence. A leading URL or setting name is not capitalized. */
 export const sentence = (words) => words.replace(/^[a-z]+(?=[ ,])/, (first) => first[0].toUpperCase() + first.slice(1)).replace(/[^.!?]$/, "$&.");
 
+/** A table cell for free text, which may wrap. */
 export const text = (value) => h("td", { class: "text" }, value ?? "");
 
 export function field(name, control, wide = false) {

@@ -1,3 +1,4 @@
+// The view of the issuers. `upstreams` verify tokens at the provider, and are `open` while their circuit breaker is.
 import { api, repeat } from "./api.js";
 import { duration, h, number, sentence, table, text } from "./dom.js";
 

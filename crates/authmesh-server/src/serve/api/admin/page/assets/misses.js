@@ -1,3 +1,4 @@
+// The view of the clients, issuers and user agents that cause cache misses.
 import { api, repeat } from "./api.js";
 import { bytes, duration, h, number, share, table, text } from "./dom.js";
 

@@ -1,3 +1,4 @@
+// The view of the cluster's nodes. To "forget" a node removes it from the cluster for good.
 import { api, repeat } from "./api.js";
 import { confirm, duration, h, number, rate, share, table, text } from "./dom.js";
 

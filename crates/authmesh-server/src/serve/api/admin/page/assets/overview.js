@@ -1,3 +1,4 @@
+// The first view: the node's problems and the last hour's figures. `open` in the health report is a circuit breaker.
 import { api, repeat } from "./api.js";
 import { bytes, chart, confirm, count, duration, h, micros, number, rate, sentence, share, table, text } from "./dom.js";
 import { advice, topClientSummary, nameCell } from "./misses.js";

@@ -1,3 +1,4 @@
+// The view that explains why a user or token is rejected. The API calls a stored revocation a "mark".
 import { api, repeat } from "./api.js";
 import { duration, facts, field, h, sentence, text, table, time } from "./dom.js";
 import { issuerField } from "./target.js";

@@ -1,3 +1,4 @@
+// The view that lists, finds and creates revocations. The API calls a stored revocation a "mark".
 import { api, repeat } from "./api.js";
 import { confirm, count, field, h, number, table, text, time } from "./dom.js";
 import { renderReceipts } from "./receipt.js";

@@ -1,3 +1,4 @@
+// The view of the audit trail: this node's recent audit events and rejected requests.
 import { api, repeat } from "./api.js";
 import { field, h, table, text, time } from "./dom.js";
 
