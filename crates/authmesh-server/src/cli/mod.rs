@@ -1,29 +1,8 @@
 //! The commands of the `authmesh` binary.
 //!
-//! | command | exit code 0 | 1 | 2 |
-//! | --- | --- | --- | --- |
-//! | `serve` | shut down normally | - | did not start, or failed; 3: removed from the cluster |
-//! | `token verify`, `token explain` | accepted | rejected | could not decide |
-//! | `revoke` | committed | rejected | unconfirmed, or the node did not respond |
-//! | `revocations list` | listed | - | the node did not respond |
-//! | `revocations explain` | revocations apply | none applies, or rejected | the node did not respond |
-//! | `members list` | listed | - | the node did not respond |
-//! | `members forget` | removed | rejected | the node did not respond |
-//! | `status` | healthy | the node is degraded or blind | the node did not respond |
-//! | `observe` | everything is consistent | an inconsistency was found, or the node is blind | the node did not respond |
-//! | `measure` | revoked tokens were eventually rejected | one was still accepted | could not measure |
-//! | `config` | no problems | problems | no such file |
-//! | `health` | ready | not ready, or no response | the configuration could not be read |
-//! | `completions`, `man` | written | - | could not write |
-//! | `doctor` | no check failed | a check failed | a check could not run |
-//! | `warm` | done | keys could not be fetched, or a token could not be checked | the node did not respond |
-//! | `cache` | done | - | the node did not respond |
-//! | `presets` | listed | no such preset | - |
-//! | `client-secret` | printed | - | the configuration or its key ring could not be read |
-//! | `tokens` | done | rejected | the node did not respond; 3: no record matched |
-//! | `keyring` | done; the file has every key used in Redis | a key is missing | failed, or Redis did not respond |
+//! The help text of each command lists its exit codes, and [`Exit`] says what they mean in general.
 //!
-//! Wrong usage is always 2. Rules for all commands:
+//! Rules for all commands:
 //! - Tokens and credentials never come from arguments, because every user can see those in the process list.
 //! - Output never contains a token, a credential, or an argument that might be one.
 //! - Untrusted text is sanitized for terminals before it is printed ([`common::text::sanitize`]).
@@ -176,8 +155,8 @@ fn run(tool: Tool, io: &mut Io<'_>) -> Exit {
         Tool::Tokens(command) => tokens::run(&command, io),
         Tool::Keyring(command) => keyring::run(&command, io),
         Tool::Health(args) => health::run(&args, io),
-        Tool::Completions(args) => manual::completions(&args, io),
-        Tool::Man(args) => manual::man(&args, io),
+        Tool::Completions(args) => manual::print_completions(&args, io),
+        Tool::Man(args) => manual::write_man_pages(&args),
     };
     io.finish(result)
 }

@@ -11,6 +11,9 @@ use crate::serve::{self, ServeError, StopReason};
 use crate::signals::Signals;
 use crate::{dev, files, output};
 
+/// The exit code of a node that was removed from the cluster, for example by `authmesh members forget`.
+const EXIT_FORGOTTEN: u8 = 3;
+
 /// Runs a node, which serves forward auth, the admin API and metrics.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -57,9 +60,9 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
         eprintln!("authmesh: could not start the logging thread: {error}");
         return ExitCode::from(2);
     }
-    let file_limit = files::raise_limit();
+    let max_open_files = files::raise_limit();
     let mut flush_timeout = output::FLUSH_TIMEOUT;
-    let code = match run_until_stopped(args, file_limit, signals) {
+    let code = match run_until_stopped(args, max_open_files, signals) {
         Ok(StopReason::Stopped) => ExitCode::SUCCESS,
         Ok(StopReason::Forgotten) => {
             output::say(
@@ -70,7 +73,7 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
         }
         Err(error) => {
             output::say(error);
-            // The error must not be lost, so wait for the reader of standard error until a signal arrives.
+            // The error must not be lost. If a signal can still end the process, wait for the output without a limit.
             if signals.immediate_stop() {
                 flush_timeout = Duration::MAX;
             }
@@ -81,7 +84,7 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
     code
 }
 
-fn run_until_stopped(args: &ServeArgs, file_limit: usize, signals: &Signals) -> Result<StopReason, ServeError> {
+fn run_until_stopped(args: &ServeArgs, max_open_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| ServeError::new(format!("could not start the runtime: {error}")))?;
     runtime.block_on(async {
@@ -93,8 +96,6 @@ fn run_until_stopped(args: &ServeArgs, file_limit: usize, signals: &Signals) -> 
                 .map(|()| StopReason::Stopped);
         }
         let loaded = Config::load(args.config.as_deref(), config::process_environment()).map_err(ServeError::new)?;
-        serve::run(loaded, file_limit, signals).await
+        serve::run(loaded, max_open_files, signals).await
     })
 }
-
-const EXIT_FORGOTTEN: u8 = 3;

@@ -10,10 +10,8 @@ use super::io::Failure;
 /// The environment variable with the path of the configuration file. An argument overrides it.
 pub(crate) const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
 
-const UNITS: [(&str, u64); 3] = [("h", 3_600), ("m", 60), ("s", 1)];
-const DAY: u64 = 86_400;
-
-const STDIN: &str = "-";
+const SECONDS_PER_UNIT: [(&str, u64); 3] = [("h", 3_600), ("m", 60), ("s", 1)];
+const SECONDS_PER_DAY: u64 = 86_400;
 
 const TOKEN_IN_ARGUMENT: &str = "the token is read from standard input, never from an argument: it would be visible in the process list. Pass \
      `-` and redirect a file, as in `... - < token.txt`";
@@ -42,26 +40,22 @@ impl FromStdin {
 
 /// Rejects everything except `-`. The error omits the value, which may be a token.
 pub(crate) fn require_stdin(argument: &OsString) -> Result<(), Failure> {
-    if argument == STDIN {
+    if argument == "-" {
         Ok(())
     } else {
         Err(Failure::new(TOKEN_IN_ARGUMENT))
     }
 }
 
-/// Parses the tolerance for `iat` and `exp`. Policies have the same limit.
+/// Parses the clock skew that is allowed for `iat` and `exp`. The setting `leeway` has the same limit.
 pub(crate) fn leeway(text: &str) -> Result<Duration, String> {
     bounded_duration(text, Duration::ZERO, Duration::from_secs(300), "at most 5m")
 }
 
-/// Parses the longest time from `iat` to `exp`. Policies have the same limits.
+/// Parses the longest time from `iat` to `exp`. The setting `max_token_lifetime` has the same limits.
 pub(crate) fn token_lifetime(text: &str) -> Result<Duration, String> {
-    bounded_duration(
-        text,
-        Duration::from_secs(60),
-        Duration::from_secs(7 * 86_400),
-        "1m to 168h",
-    )
+    let (min, max) = (Duration::from_secs(60), Duration::from_secs(7 * SECONDS_PER_DAY));
+    bounded_duration(text, min, max, "1m to 168h")
 }
 
 /// Parses how long to wait for a revocation. The admin API has the same limit.
@@ -77,12 +71,13 @@ pub(crate) fn cache_duration(text: &str) -> Result<Duration, String> {
 /// Parses a duration that may also be in days, such as `90d`.
 pub(crate) fn long_duration(text: &str) -> Result<Duration, String> {
     let parsed = match text.strip_suffix('d') {
-        Some(days) => seconds(days, DAY),
+        Some(days) => seconds(days, SECONDS_PER_DAY),
         None => duration(text),
     };
     parsed.ok_or_else(|| "use a whole number with one of the units d, h, m, s, such as 90d".to_owned())
 }
 
+/// `limits` states `min` and `max` in words, for the error message.
 fn bounded_duration(text: &str, min: Duration, max: Duration, limits: &str) -> Result<Duration, String> {
     match duration(text) {
         Some(duration) if (min..=max).contains(&duration) => Ok(duration),
@@ -95,11 +90,11 @@ fn bounded_duration(text: &str, min: Duration, max: Duration, limits: &str) -> R
 
 /// Parses `30s`, `5m` or `2h`, as in the configuration but without fractions of a second.
 fn duration(text: &str) -> Option<Duration> {
-    let (unit, unit_seconds) = UNITS.iter().find(|(unit, _)| text.ends_with(unit))?;
+    let (unit, unit_seconds) = SECONDS_PER_UNIT.iter().find(|(unit, _)| text.ends_with(unit))?;
     seconds(text.strip_suffix(unit)?, *unit_seconds)
 }
 
-/// Parses a whole number of units.
+/// Parses a whole number of units, each of which lasts `unit_seconds`.
 fn seconds(number: &str, unit_seconds: u64) -> Option<Duration> {
     // `parse` would accept a sign.
     if !number.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -24,7 +24,7 @@ pub(super) fn parse_with_bare_config<T>(
         Err(error) if error.use_stderr() => error,
         result => return result,
     };
-    // The program and the command come first.
+    // The first two arguments are the names of the program and of the command.
     for (index, arg) in args.iter().enumerate().skip(2).rev() {
         let path = Path::new(arg);
         if !has_toml_extension(path) && !path.is_file() {
@@ -34,7 +34,7 @@ pub(super) fn parse_with_bare_config<T>(
         with_option.insert(index, OPTION.into());
         match parse(&with_option) {
             Ok(command) => return Ok(command),
-            // The file is fine, and the command line has another mistake.
+            // The command accepts `--config`, so the new error names the real mistake.
             Err(other) if is_unexpected(&error, arg) && !is_unexpected(&other, OPTION.as_ref()) => error = other,
             Err(_) => {}
         }
@@ -42,6 +42,7 @@ pub(super) fn parse_with_bare_config<T>(
     Err(error)
 }
 
+/// Whether `error` says that the command does not know the argument `arg`.
 fn is_unexpected(error: &Error, arg: &OsStr) -> bool {
     error.kind() == ErrorKind::UnknownArgument
         && matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(name)) if arg == name.as_str())

@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::args::CONFIG_VARIABLE;
-use super::io::{Failure, Io, read, runtime};
+use super::io::{Failure, Io, read_up_to, runtime};
 use super::text::{HIDDEN, path_name, sanitize};
 use crate::config::{Config, Secret};
 use crate::serve::OWN_CREDENTIAL;
@@ -26,7 +26,7 @@ use crate::serve::OWN_CREDENTIAL;
 const DEFAULT_URL: &str = "http://127.0.0.1:8500";
 const URL_VARIABLE: &str = "AUTHMESH_ADMIN_URL";
 const TOKEN_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN";
-/// Settings of the node. A command that runs in the node's environment uses them as defaults.
+/// The next two variables are settings of the node. A command in the node's environment uses them as defaults.
 const LISTEN_VARIABLE: &str = "AUTHMESH_ADMIN_LISTEN";
 const TOKEN_FILE_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN_FILE";
 
@@ -53,8 +53,9 @@ pub(crate) struct ClientArgs {
 
 /// A client for the admin API of one node. It contains the credential, so it has no `Debug`.
 pub(crate) struct AdminClient {
-    base: Url,
-    bearer: HeaderValue,
+    base_url: Url,
+    bearer_header: HeaderValue,
+    /// Kept to redact it from error messages.
     credential: String,
     client: Client,
     runtime: Runtime,
@@ -99,7 +100,7 @@ impl AdminClient {
     }
 
     fn with_url(url: Url, credential: String, io: &mut Io<'_>) -> Result<Self, Failure> {
-        let bearer = bearer_header(&credential)?;
+        let bearer_header = bearer_header(&credential)?;
         if url.scheme() == "http" && !is_loopback(&url) {
             io.note(&format!(
                 "warning: the connection to {} uses plain http, so anyone on the network can read the admin \
@@ -120,8 +121,8 @@ impl AdminClient {
             .build()
             .map_err(|error| Failure::new(format!("could not create the HTTP client: {}", root_cause(&error))))?;
         Ok(Self {
-            base: url,
-            bearer,
+            base_url: url,
+            bearer_header,
             credential,
             client,
             runtime: runtime()?,
@@ -167,9 +168,12 @@ impl AdminClient {
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request, Failure> {
-        let url = self.base.join(path).map_err(|_| Failure::new(BAD_URL))?;
+        let url = self
+            .base_url
+            .join(path)
+            .map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
         let mut request = Request::new(method, url);
-        request.headers_mut().insert(AUTHORIZATION, self.bearer.clone());
+        request.headers_mut().insert(AUTHORIZATION, self.bearer_header.clone());
         Ok(request)
     }
 
@@ -186,7 +190,7 @@ impl AdminClient {
                 return Err(Failure::new(format!(
                     "the response from {} is larger than {MAX_RESPONSE_BYTES} bytes. Check that the URL points to a \
                      node's admin API",
-                    sanitize(self.base.as_str())
+                    sanitize(self.base_url.as_str())
                 )));
             }
             body.extend_from_slice(&chunk);
@@ -195,13 +199,13 @@ impl AdminClient {
             status: response.status().as_u16(),
             retry_after: retry_after.map(Duration::from_secs),
             body,
-            base_url: sanitize(self.base.as_str()),
+            base_url: sanitize(self.base_url.as_str()),
             credential: self.credential.clone(),
         })
     }
 
     fn describe_error(&self, error: &reqwest::Error) -> String {
-        let url = sanitize(self.base.as_str());
+        let url = sanitize(self.base_url.as_str());
         let cause = root_cause(error);
         if error.is_timeout() {
             return format!("the request to {url} timed out. Check that the node is running and not overloaded");
@@ -222,6 +226,7 @@ pub(crate) struct AdminResponse {
     pub(crate) retry_after: Option<Duration>,
     body: Vec<u8>,
     base_url: String,
+    /// Kept to redact it from error messages.
     credential: String,
 }
 
@@ -236,7 +241,7 @@ struct ProblemDetails {
 }
 
 impl AdminResponse {
-    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         // The parser's message would quote the response, so only the position is shown.
         serde_json::from_slice(&self.body).map_err(|error| {
             Failure::new(format!(
@@ -249,11 +254,11 @@ impl AdminResponse {
         })
     }
 
-    /// Checks for status 200, or 204 for an action without a result. Otherwise, describes the [`problem`](Self::problem).
-    pub(crate) fn succeeded(&self, redactions: &[&str]) -> Result<&Self, Failure> {
+    /// Fails with the node's error message unless the status is 200 or 204. The message omits the `secrets`.
+    pub(crate) fn check_status(&self, secrets: &[&str]) -> Result<&Self, Failure> {
         match self.status {
             200 | 204 => Ok(self),
-            _ => Err(Failure::new(self.problem(redactions))),
+            _ => Err(Failure::new(self.problem(secrets))),
         }
     }
 
@@ -269,14 +274,14 @@ impl AdminResponse {
         matches!(name, None | Some("not-found" | "method-not-allowed"))
     }
 
-    /// Describes the error. Redacts the `redactions`, in case the node echoes them.
-    pub(crate) fn problem(&self, redactions: &[&str]) -> String {
+    /// Describes the error in the response. Hides the `secrets` and the credential, in case the node echoes them.
+    pub(crate) fn problem(&self, secrets: &[&str]) -> String {
         let text = match self.problem_details() {
             Some(ProblemDetails { title, detail, .. }) if detail.is_empty() => title,
             Some(ProblemDetails { detail, .. }) => detail,
             None => format!("HTTP status {}", self.status),
         };
-        let secrets = redactions.iter().copied().chain([self.credential.as_str()]);
+        let secrets = secrets.iter().copied().chain([self.credential.as_str()]);
         let text = secrets
             .filter(|secret| !secret.is_empty())
             .fold(text, |text, secret| text.replace(secret, HIDDEN));
@@ -298,9 +303,9 @@ impl AdminResponse {
     }
 }
 
+/// Returns the URL and the credential of the admin API that a configuration file describes.
 fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Url, Option<String>), Failure> {
-    let loaded =
-        Config::load(Some(path), io.env.iter().cloned()).map_err(|problems| Failure::new(problems.to_string()))?;
+    let loaded = io.load_config(Some(path))?;
     let Some((url, credential)) = config_endpoint(&loaded.config)? else {
         return Err(Failure::new(format!(
             "{}: the admin API is disabled because it has no credential: set admin.token_file or {TOKEN_VARIABLE}",
@@ -314,7 +319,7 @@ fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Url, Option<String>
 fn local_endpoint(io: &Io<'_>) -> Result<(Url, Option<String>), Failure> {
     let file = io.var(CONFIG_VARIABLE).map(Path::new);
     // Ignore errors, because only the node's user may be able to read the configuration and its secrets.
-    let loaded = file.and_then(|file| Config::load(Some(file), io.env.iter().cloned()).ok());
+    let loaded = file.and_then(|file| io.load_config(Some(file)).ok());
     let (listen, token) = match loaded {
         Some(loaded) => (loaded.config.admin.listen, loaded.config.admin.token),
         None => (io.var(LISTEN_VARIABLE).and_then(|listen| listen.parse().ok()), None),
@@ -324,7 +329,7 @@ fn local_endpoint(io: &Io<'_>) -> Result<(Url, Option<String>), Failure> {
     Ok((url, token.map(|token| token.expose().to_owned())))
 }
 
-/// `None` if the admin API is disabled.
+/// Returns the URL and the credential of the admin API, or `None` if the API is disabled.
 fn config_endpoint(config: &Config) -> Result<Option<(Url, String)>, Failure> {
     let Some(listen) = config.admin.listen else {
         return Ok(None);
@@ -356,13 +361,13 @@ pub(crate) fn connect_address(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen.port())
 }
 
-const BAD_URL: &str = "the URL of the admin API is invalid. Use http://HOST:PORT or https://HOST:PORT. A path is allowed, but a user \
-     name, query or fragment is not";
+const INVALID_URL_MESSAGE: &str = "the URL of the admin API is invalid. Use http://HOST:PORT or \
+                                   https://HOST:PORT. A path is allowed, but a user name, query or fragment is not";
 
 /// Checks a base URL and adds a final slash, so that paths can be joined to it. The error does not repeat the URL,
 /// which may contain a password.
 fn parse_base_url(text: &str) -> Result<Url, Failure> {
-    let invalid = || Failure::new(BAD_URL);
+    let invalid = || Failure::new(INVALID_URL_MESSAGE);
     let mut url = Url::parse(text).map_err(|_| invalid())?;
     let is_valid = matches!(url.scheme(), "http" | "https")
         && url.has_host()
@@ -386,12 +391,13 @@ fn is_loopback(url: &Url) -> bool {
     ip.map_or(host == "localhost", |ip| ip.to_canonical().is_loopback())
 }
 
-/// Errors name the option but not the path, because the user may have passed the credential itself.
+/// Reads the admin credential. Errors name the `option` but not the path, because the user may have passed the
+/// credential itself.
 fn read_credential(path: &Path, option: &str) -> Result<String, Failure> {
     let limit = Secret::MAX_BYTES as u64;
     // Allow for UTF-16, which takes twice as much space, and for surrounding text.
     let bytes = File::open(path)
-        .and_then(|file| read(file, 2 * limit + 64))
+        .and_then(|file| read_up_to(file, 2 * limit + 64))
         .map_err(|error| {
             Failure::new(format!(
                 "{option}: cannot read the file: {}. Use a file that contains the admin credential",
@@ -423,7 +429,7 @@ fn bearer_header(credential: &str) -> Result<HeaderValue, Failure> {
     }
 }
 
-/// The innermost cause, without the URL.
+/// Describes the innermost cause of an error. Unlike the error's own message, it omits the URL.
 pub(crate) fn root_cause(error: &reqwest::Error) -> String {
     let mut cause = error.source();
     while let Some(next) = cause.and_then(|cause| cause.source()) {

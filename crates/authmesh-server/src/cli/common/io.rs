@@ -1,6 +1,7 @@
 //! Input, output and exit codes of the commands.
 
 use std::io::{self, IsTerminal as _, Read, Write};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -10,11 +11,12 @@ use authmesh::text;
 use tokio::runtime::Runtime;
 
 use super::text::sanitize;
-use crate::config::process_environment;
+use crate::config::{Config, LoadedConfig, process_environment};
 
+/// Size limit for input that contains one token.
 pub(crate) const MAX_INPUT_BYTES: u64 = 1024 * 1024;
 
-const MAX_CONFIRMATION_BYTES: u64 = 64;
+const MAX_PROMPT_REPLY_BYTES: u64 = 64;
 
 /// The exit code of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +42,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
+/// An error that ends a command with exit code 2.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// What was wrong, where, and what to do. Safe to print to a terminal.
@@ -61,6 +64,7 @@ impl From<io::Error> for Failure {
     }
 }
 
+/// The clock for retries and progress lines, which tests replace.
 pub(crate) trait Timer {
     /// The time since the command began.
     fn elapsed(&mut self) -> Duration;
@@ -87,7 +91,7 @@ pub(crate) struct Io<'a> {
     pub(crate) is_stdin_terminal: bool,
     pub(crate) is_stderr_terminal: bool,
     pub(crate) timer: &'a mut dyn Timer,
-    /// Variables from [`process_environment`].
+    /// The environment variables, as names and values.
     pub(crate) env: Vec<(String, String)>,
     /// Start time of the command, in seconds since the Unix epoch.
     pub(crate) now: Unix,
@@ -117,6 +121,11 @@ impl Io<'_> {
             .filter(|value| !value.is_empty())
     }
 
+    /// Loads the configuration from the environment and from `file`, or else from the file in `AUTHMESH_CONFIG`.
+    pub(crate) fn load_config(&self, file: Option<&Path>) -> Result<LoadedConfig, Failure> {
+        Config::load(file, self.env.iter().cloned()).map_err(|problems| Failure::new(problems.to_string()))
+    }
+
     /// Prints a message to standard error.
     pub(crate) fn note(&mut self, message: &str) -> io::Result<()> {
         writeln!(self.stderr, "authmesh: {message}")
@@ -141,7 +150,8 @@ impl Io<'_> {
         Exit::Unknown
     }
 
-    /// Reads a token from standard input, and removes surrounding text that is often copied with it.
+    /// Reads a token from standard input, and removes surrounding text that is often copied with it. The inner `Err`
+    /// rejects input that is too long for a token.
     pub(crate) fn read_token(&mut self) -> Result<Result<Token, TokenRejection>, Failure> {
         if self.is_stdin_terminal {
             // Terminals truncate lines after 4,095 bytes.
@@ -150,15 +160,8 @@ impl Io<'_> {
                  redirect a file instead.",
             )?;
         }
-        let bytes = match read(&mut *self.stdin, MAX_INPUT_BYTES + 1) {
-            Ok(bytes) => bytes,
-            Err(error) => {
-                return Err(Failure::new(format!(
-                    "cannot read standard input: {}",
-                    sanitize(&error.to_string())
-                )));
-            }
-        };
+        let bytes = read_up_to(&mut *self.stdin, MAX_INPUT_BYTES + 1)
+            .map_err(|error| Failure::new(format!("cannot read standard input: {}", sanitize(&error.to_string()))))?;
         if bytes.len() as u64 > MAX_INPUT_BYTES {
             return Ok(Err(TokenRejection {
                 code: "too_large",
@@ -177,7 +180,7 @@ impl Io<'_> {
         self.stderr.flush()?;
         let mut answer = Vec::new();
         let mut byte = [0];
-        while answer.len() as u64 <= MAX_CONFIRMATION_BYTES {
+        while answer.len() as u64 <= MAX_PROMPT_REPLY_BYTES {
             match self.stdin.read(&mut byte) {
                 Ok(0) => break,
                 Ok(_) if byte == *b"\n" => break,
@@ -195,7 +198,7 @@ pub(crate) fn runtime() -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::new(format!("could not start the runtime: {}", sanitize(&error.to_string()))))
 }
 
-pub(crate) fn read(reader: impl Read, limit: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_up_to(reader: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(limit).read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -11,7 +11,7 @@ use super::io::{Failure, Io, Token};
 use super::text::sanitize;
 use crate::names;
 
-/// The node has the same limit for a batch.
+/// Maximum number of values in one command. The node has the same limit for a batch.
 const MAX_VALUES: usize = 1000;
 
 /// What to revoke or to ask about. One of these options can be used, and repeated; or two of those that can be combined.
@@ -51,16 +51,18 @@ pub(crate) struct TargetArgs {
 pub(crate) struct Target<'a> {
     /// The request field, such as `subject`.
     pub(crate) field: &'static str,
+    /// `None` for `whole_issuer`, which has no value.
     value: Option<&'a str>,
     /// A second field and value that tokens must also match.
     condition: Option<(&'static str, &'a str)>,
 }
 
-const COMBINABLE: [&str; 4] = ["subject", "session", "client", "claim"];
+const COMBINABLE_FIELDS: [&str; 4] = ["subject", "session", "client", "claim"];
 
 impl TargetArgs {
-    /// Returns the selected values, or none for `--token`, which reads standard input. `exact` skips the ID checks.
-    pub(crate) fn all<'a>(&'a self, exact: bool) -> Result<Vec<Target<'a>>, Failure> {
+    /// Returns the selected values, or none for `--token`, which reads standard input. Unless `exact` is set, an ID
+    /// that cannot be meant, such as a whole token, is an error.
+    pub(crate) fn to_targets<'a>(&'a self, exact: bool) -> Result<Vec<Target<'a>>, Failure> {
         let check_value = |field: &'static str, value: &'a String| match field {
             _ if exact => Ok(value.as_str()),
             "claim" => Ok(value.as_str()),
@@ -80,22 +82,24 @@ impl TargetArgs {
             ("thumbprint", &self.thumbprint),
         ];
         let used_options: Vec<_> = options.iter().filter(|(_, values)| !values.is_empty()).collect();
-        let exclusive_count = usize::from(self.whole_issuer) + usize::from(self.token.is_some());
+        let standalone_options = usize::from(self.whole_issuer) + usize::from(self.token.is_some());
         match *used_options {
-            [] | [_] if used_options.len() + exclusive_count == 1 => {}
-            [(field, first_values), (field2, condition)]
-                if exclusive_count == 0 && COMBINABLE.contains(field) && COMBINABLE.contains(field2) =>
+            [] | [_] if used_options.len() + standalone_options == 1 => {}
+            [(field, first_values), (second_field, condition)]
+                if standalone_options == 0
+                    && COMBINABLE_FIELDS.contains(field)
+                    && COMBINABLE_FIELDS.contains(second_field) =>
             {
                 let ([value], [condition]) = (first_values.as_slice(), condition.as_slice()) else {
                     return Err(Failure::new(format!(
-                        "--{field} and --{field2} together select tokens that match both, so each option can be given \
-                         only once"
+                        "--{field} and --{second_field} together select tokens that match both, so each option can \
+                         be given only once"
                     )));
                 };
                 return Ok(vec![Target {
                     field,
                     value: Some(check_value(field, value)?),
-                    condition: Some((field2, check_value(field2, condition)?)),
+                    condition: Some((second_field, check_value(second_field, condition)?)),
                 }]);
             }
             _ => {
@@ -137,7 +141,7 @@ impl Target<'_> {
     pub(crate) fn is_broad(&self) -> bool {
         match self.condition {
             None => matches!(self.field, "client" | "claim" | "kid" | "thumbprint" | "whole_issuer"),
-            Some((field2, _)) => [self.field, field2]
+            Some((second_field, _)) => [self.field, second_field]
                 .iter()
                 .all(|field| matches!(*field, "client" | "claim")),
         }
@@ -154,8 +158,9 @@ impl Target<'_> {
         fields.map(to_entry).collect()
     }
 
-    /// The name that confirms a broad revocation, if the command line contains it.
-    pub(crate) fn name<'a>(&'a self, issuer: Option<&'a str>) -> Option<&'a str> {
+    /// The value that a request must repeat in `confirm` to revoke a broad target. `None` for a whole issuer whose URL
+    /// the command line lacks.
+    pub(crate) fn confirmation_value<'a>(&'a self, issuer: Option<&'a str>) -> Option<&'a str> {
         let claim = self
             .condition
             .and_then(|(field, value)| (field == "claim").then_some(value));

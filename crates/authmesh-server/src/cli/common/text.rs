@@ -9,6 +9,7 @@ use time::UtcDateTime;
 
 const MAX_SHOWN_CHARS: usize = 512;
 
+// In seconds.
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
@@ -109,7 +110,7 @@ pub(crate) fn format_validity(issued_at: Option<Unix>, expires_at: Option<Unix>,
     }
 }
 
-/// `1,204`.
+/// Formats a number with thousands separators: `1,204`.
 pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
@@ -122,7 +123,7 @@ pub(crate) fn thousands(number: u64) -> String {
     out
 }
 
-/// `4 keys`, `1 key`.
+/// Formats a number with its noun: `4 keys`, `1 key`.
 pub(crate) fn count(number: u64, singular: &str, plural: &str) -> String {
     format!("{} {}", thousands(number), if number == 1 { singular } else { plural })
 }
@@ -148,6 +149,7 @@ pub(crate) fn or_dash(text: Option<&String>) -> String {
         .map_or_else(|| "-".to_owned(), Clone::clone)
 }
 
+/// Prints an indented line with a label and a text. Unlike [`TextTable`], it does not sanitize the text.
 pub(crate) fn row(out: &mut dyn io::Write, label: &str, text: &str) -> io::Result<()> {
     writeln!(out, "  {label:<8} {text}")
 }

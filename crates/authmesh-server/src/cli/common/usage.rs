@@ -24,12 +24,11 @@ pub(crate) struct UsageOutput {
 impl UsageOutput {
     /// Prints help to standard output and errors to standard error.
     pub(crate) fn print(&self) -> Exit {
-        let write_result = match self.exit {
+        // Ignore closed pipes.
+        let _ = match self.exit {
             Exit::Yes => io::stdout().write_all(self.text.as_bytes()),
             _ => io::stderr().write_all(self.text.as_bytes()),
         };
-        // Ignore closed pipes.
-        drop(write_result);
         self.exit
     }
 }
@@ -51,8 +50,8 @@ pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<
     })
 }
 
-/// Rewrites `--session -x1` as `--session=-x1`, because IDs in base64url can start with a hyphen. The parser's own setting
-/// for this would also take the next option for a missing value: `--subject $UNSET --yes` would revoke "--yes".
+/// Rewrites `--session -x1` as `--session=-x1`, because IDs in base64url can start with a hyphen. With clap's
+/// `allow_hyphen_values`, the next option would fill a missing value: `--subject $UNSET --yes` would revoke "--yes".
 fn attach_hyphen_values(args: &[OsString]) -> Vec<OsString> {
     let root = Cli::command();
     let (mut command, mut rewritten) = (&root, Vec::with_capacity(args.len()));

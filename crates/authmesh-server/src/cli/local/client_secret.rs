@@ -1,4 +1,5 @@
-//! `authmesh client-secret`: prints the secret of a client, or of a service that follows the revocations.
+//! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower (a service that subscribes to the
+//! stream of revocations).
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -6,10 +7,9 @@ use std::path::PathBuf;
 use authmesh::keyring::{self, RingFile};
 use clap::Args;
 
-use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::sanitize;
-use crate::config::{Config, client_name};
+use crate::config::client_name;
 use crate::serve::generated_ring;
 
 const EXAMPLES: &str = "\
@@ -45,12 +45,7 @@ pub(crate) struct ClientSecretArgs {
 
 pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     client_name(&args.name).map_err(|reason| Failure::new(format!("NAME {reason}, without an audience")))?;
-    let file = args
-        .config
-        .clone()
-        .or_else(|| io.var(CONFIG_VARIABLE).map(PathBuf::from));
-    let loaded = Config::load(file.as_deref(), io.env.iter().cloned());
-    let config = loaded.map_err(|problems| Failure::new(problems.to_string()))?.config;
+    let config = io.load_config(args.config.as_deref())?.config;
     let generated_path = generated_ring(&config, io.var("STATE_DIRECTORY").map(OsStr::new));
     // Keep a path that this user cannot access, so that reading it reports the permission error.
     let generated_path = Some(&generated_path).filter(|path| path.try_exists().unwrap_or(true));

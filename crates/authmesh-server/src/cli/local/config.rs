@@ -53,7 +53,7 @@ pub(crate) struct FileArgs {
 
 pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match command {
-        ConfigCommand::Check(args) => load(args, io, |loaded, io| {
+        ConfigCommand::Check(args) => with_valid_config(args, io, |loaded, io| {
             if let Some(problem) = check_key_ring(loaded) {
                 return print_problems(&problem, 1, io);
             }
@@ -80,7 +80,7 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
             }
             Ok(Exit::Yes)
         }),
-        ConfigCommand::Print(args) => load(args, io, |loaded, io| {
+        ConfigCommand::Print(args) => with_valid_config(args, io, |loaded, io| {
             io.stdout.write_all(loaded.print().as_bytes())?;
             Ok(Exit::Yes)
         }),
@@ -95,7 +95,8 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
     }
 }
 
-fn load(
+/// Loads the configuration and passes it to `show`. If the configuration is invalid, prints its problems instead.
+fn with_valid_config(
     args: &FileArgs,
     io: &mut Io<'_>,
     show: impl FnOnce(&LoadedConfig, &mut Io<'_>) -> Result<Exit, Failure>,
@@ -127,7 +128,8 @@ fn print_problems(lines: &dyn Display, count: usize, io: &mut Io<'_>) -> Result<
     Ok(Exit::No)
 }
 
-/// Checks the key ring file. Loading a configuration does not read it, because most commands do not need it.
+/// Returns the problem of the key ring file, if any. Loading a configuration does not parse that file, because most
+/// commands do not need it.
 fn check_key_ring(loaded: &LoadedConfig) -> Option<String> {
     let error = RingFile::read(loaded.config.cluster.key_ring_file.as_deref()?).err()?;
     let setting = "cluster.key_ring_file";

@@ -46,7 +46,7 @@ pub(crate) struct ManArgs {
     directory: PathBuf,
 }
 
-pub(crate) fn completions(args: &CompletionsArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
+pub(crate) fn print_completions(args: &CompletionsArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     // The generator panics on a write error, so write to a buffer first.
     let mut text = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "authmesh", &mut text);
@@ -54,7 +54,7 @@ pub(crate) fn completions(args: &CompletionsArgs, io: &mut Io<'_>) -> Result<Exi
     Ok(Exit::Yes)
 }
 
-pub(crate) fn man(args: &ManArgs, _io: &mut Io<'_>) -> Result<Exit, Failure> {
+pub(crate) fn write_man_pages(args: &ManArgs) -> Result<Exit, Failure> {
     let result = std::fs::create_dir_all(&args.directory)
         .and_then(|()| clap_mangen::generate_to(Cli::command(), &args.directory));
     match result {

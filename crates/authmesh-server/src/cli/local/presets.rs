@@ -1,4 +1,4 @@
-//! `authmesh presets`: lists the known providers.
+//! `authmesh presets`: lists the presets, which hold the issuer settings for known identity providers.
 
 use std::io;
 

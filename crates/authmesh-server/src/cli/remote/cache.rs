@@ -113,12 +113,15 @@ struct DurationArgs {
 
 #[derive(Deserialize)]
 struct ClearResponse {
+    /// `committed` if the other nodes are certain to clear their caches too.
     state: String,
 }
 
 #[derive(Deserialize)]
 struct CleanupResponse {
+    /// Number of cached tokens that were removed.
     verdicts: u64,
+    /// Number of entries of the user's own cached data that were removed.
     entries: u64,
 }
 
@@ -131,7 +134,7 @@ pub(crate) fn run(command: &CacheCommand, io: &mut Io<'_>) -> Result<Exit, Failu
         CacheCommand::On(args) => {
             AdminClient::new(&args.client, io)?
                 .delete("v1/cache/limit")?
-                .succeeded(&[])?;
+                .check_status(&[])?;
             writeln!(io.stdout, "the token cache works as configured again")?;
             Ok(Exit::Yes)
         }
@@ -147,7 +150,7 @@ pub(crate) fn describe_limit(max_age_seconds: u64) -> String {
 
 fn cleanup(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let response = AdminClient::new(client, io)?.post("v1/cleanup", &json!({}))?;
-    let CleanupResponse { verdicts, entries } = response.succeeded(&[])?.read()?;
+    let CleanupResponse { verdicts, entries } = response.check_status(&[])?.parse()?;
     let (verdicts, entries) = (
         count(verdicts, "expired token", "expired tokens"),
         count(entries, "expired data entry", "expired data entries"),
@@ -158,7 +161,7 @@ fn cleanup(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 
 fn clear(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let response = AdminClient::new(client, io)?.post("v1/clear", &json!({}))?;
-    let ClearResponse { state } = response.succeeded(&[])?.read()?;
+    let ClearResponse { state } = response.check_status(&[])?.parse()?;
     if state == "committed" {
         writeln!(io.stdout, "cleared the token cache on all nodes")?;
         return Ok(Exit::Yes);
@@ -175,7 +178,7 @@ fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &
     let request = json!({ "max_age_seconds": age, "for_seconds": for_seconds });
     AdminClient::new(client, io)?
         .post("v1/cache/limit", &request)?
-        .succeeded(&[])?;
+        .check_status(&[])?;
     writeln!(
         io.stdout,
         "for the next {}, {}",

@@ -7,10 +7,8 @@ use clap::Args;
 use reqwest::Client;
 use reqwest::redirect::Policy;
 
-use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::client::{connect_address, root_cause};
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
-use crate::config::Config;
 
 /// Shorter than the time that container engines usually allow.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,12 +35,7 @@ pub(crate) struct HealthArgs {
 }
 
 pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let file = args
-        .config
-        .clone()
-        .or_else(|| io.var(CONFIG_VARIABLE).map(PathBuf::from));
-    let loaded =
-        Config::load(file.as_deref(), io.env.iter().cloned()).map_err(|problems| Failure::new(problems.to_string()))?;
+    let loaded = io.load_config(args.config.as_deref())?;
     let url = format!("http://{}/readyz", connect_address(loaded.config.server.listen));
     let result = runtime()?.block_on(async {
         let client = Client::builder()

@@ -98,28 +98,37 @@ pub(crate) struct MemberList {
     pub(crate) members: Vec<Member>,
 }
 
-/// A member. Nodes of other versions may omit fields.
+/// A member of the cluster, as the queried node sees it. Nodes of other versions may omit fields.
 #[derive(Deserialize)]
 pub(crate) struct Member {
+    /// The member's name.
     pub(crate) node: String,
     #[serde(default)]
     pub(crate) incarnation: String,
     pub(crate) address: Option<String>,
     pub(crate) version: Option<String>,
+    /// Time since the member last renewed its registration in Redis.
     pub(crate) age_seconds: Option<u64>,
+    /// Whether the member renews its registration or responds to gossip.
     #[serde(default)]
     pub(crate) live: bool,
     #[serde(default, rename = "this")]
     pub(crate) is_self: bool,
+    /// Whether the member is registered in Redis.
     #[serde(default = "default_true")]
     pub(crate) registered: bool,
+    /// The member's gossip address. Empty if the member does not use gossip.
     #[serde(default)]
     pub(crate) gossip: String,
+    /// Whether gossip reaches the member. `None` if the queried node does not use gossip.
     #[serde(rename = "found")]
     pub(crate) is_reachable: Option<bool>,
+    /// Whether the queried node needs recent evidence from the member to stay coherent through gossip.
     #[serde(default)]
     pub(crate) in_view: bool,
+    /// Age of the latest proof that the queried node has the member's revocations.
     pub(crate) evidence_age_ms: Option<u64>,
+    /// Whether the member has yet to admit the queried node to the cluster.
     #[serde(default, rename = "waited_for")]
     pub(crate) is_awaiting_ack: bool,
 }
@@ -153,12 +162,12 @@ pub(crate) fn run(command: &MembersCommand, io: &mut Io<'_>) -> Result<Exit, Fai
 fn list(args: &MembersListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let admin = AdminClient::new(&args.client, io)?;
     let response = admin.get("v1/members")?;
-    response.succeeded(&[])?;
+    response.check_status(&[])?;
     if args.json {
-        let members = response.read::<Value>()?.get("members").cloned();
+        let members = response.parse::<Value>()?.get("members").cloned();
         writeln!(io.stdout, "{}", json!({ "members": members }))?;
     } else {
-        print_table(io.stdout, &response.read::<MemberList>()?.members)?;
+        print_table(io.stdout, &response.parse::<MemberList>()?.members)?;
     }
     Ok(Exit::Yes)
 }
@@ -202,12 +211,12 @@ fn print_table(out: &mut dyn Write, members: &[Member]) -> io::Result<()> {
 
 fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let admin = AdminClient::new(&args.client, io)?;
-    let MemberList { members } = admin.get("v1/members")?.succeeded(&[])?.read()?;
+    let MemberList { members } = admin.get("v1/members")?.check_status(&[])?.parse()?;
     let member = match find_member(&members, &args.member) {
         Ok(member) => member,
         Err(reason) => return print_rejection(io, &reason),
     };
-    // The incarnation becomes part of the path.
+    // Validate the incarnation, because it becomes part of the request's path.
     if member.incarnation.len() != INCARNATION_DIGITS
         || !member.incarnation.bytes().all(|byte| byte.is_ascii_hexdigit())
     {
@@ -287,7 +296,7 @@ fn is_redis_unavailable(admin: &AdminClient) -> bool {
     }
     let health = admin
         .get("v1/health")
-        .and_then(|response| response.read::<RedisHealth>());
+        .and_then(|response| response.parse::<RedisHealth>());
     health.is_ok_and(|health| health.redis.as_deref() == Some("unavailable"))
 }
 

@@ -11,7 +11,7 @@ use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, format_duration, row, sanitize};
 
-/// The node waits to see whether a difference persists.
+/// Added to the request's timeout, because the node waits to see whether a difference persists.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(30);
 
 const AFTER_HELP: &str = "\
@@ -61,8 +61,10 @@ struct ObservationResponse {
     #[serde(default)]
     took_ms: u64,
     checked: CheckCounts,
+    /// Number of differences that disappeared, because an update was still in transit.
     #[serde(default)]
     in_flight: u64,
+    /// Number of comparisons that failed, because Redis or a member was unavailable.
     #[serde(default)]
     could_not_ask: u64,
     inconsistent: u64,
@@ -70,17 +72,21 @@ struct ObservationResponse {
     found: Vec<InconsistencyGroup>,
 }
 
+/// How many cached tokens (`verdicts`), data entries, revocation channels and other members (`peers`) were checked.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct CheckCounts {
     verdicts: u64,
     entries: u64,
+    /// Number of checked entries that L2 also had.
     in_l2: u64,
     channels: u64,
     peers: u64,
+    /// Number of checked entries that other members also had.
     at_peers: u64,
 }
 
+/// The inconsistencies of one kind.
 #[derive(Deserialize)]
 struct InconsistencyGroup {
     kind: String,
@@ -92,11 +98,14 @@ struct InconsistencyGroup {
 
 #[derive(Deserialize)]
 struct Inconsistency {
+    /// A description of what is wrong.
     what: String,
+    /// The keyed hash of the entry or revocation.
     #[serde(default)]
     name: String,
     #[serde(default)]
     channel: u64,
+    /// The member that differs from the node, if any.
     peer: Option<String>,
 }
 
@@ -112,9 +121,9 @@ pub(crate) fn run(args: &ObserveArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         .filter_map(|(name, value)| Some((name.to_owned(), value?.into())))
         .collect();
     let response = admin.post_slow("v1/observations", &Value::Object(request), EXTRA_TIMEOUT)?;
-    let report: ObservationResponse = response.succeeded(&[])?.read()?;
+    let report: ObservationResponse = response.check_status(&[])?.parse()?;
     if args.json {
-        writeln!(io.stdout, "{}", response.read::<Value>()?)?;
+        writeln!(io.stdout, "{}", response.parse::<Value>()?)?;
     } else {
         print(io.stdout, &report)?;
     }

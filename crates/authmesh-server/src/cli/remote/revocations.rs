@@ -90,21 +90,28 @@ pub(crate) struct RevocationsExplainArgs {
 /// The response of `GET /v1/marks` and `POST /v1/marks/explain`.
 #[derive(Deserialize)]
 struct RevocationListResponse {
+    /// The revocations, which the API calls marks.
     marks: Vec<ListedRevocation>,
+    /// The cursor for the next page. `None` on the last page.
     next: Option<String>,
 }
 
 #[derive(Deserialize, Serialize)]
 struct ListedRevocation {
     kind: String,
+    /// The keyed hash of the revoked ID.
     scope: String,
+    /// The keyed hash of a session or token that stays valid.
     except: Option<String>,
+    /// The keyed hash of a second value, of kind `only_kind`, that a token must also have to be revoked.
     #[serde(default)]
     only: Option<String>,
     #[serde(default)]
     only_kind: Option<String>,
+    /// Tokens issued in or before this second are revoked. `None` if the time of issue does not matter.
     not_before: Option<Unix>,
     expires: Unix,
+    /// When the revocation was created.
     at: Unix,
     #[serde(default)]
     by: String,
@@ -130,7 +137,7 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let remaining = args.limit - entries.len() as u64;
         let after = next.as_ref().map_or_else(String::new, |next| format!("&after={next}"));
         let response = admin.get(&format!("v1/marks?limit={}{kind}{after}", remaining.min(MAX_PAGE_SIZE)))?;
-        let page: RevocationListResponse = response.succeeded(&[])?.read()?;
+        let page: RevocationListResponse = response.check_status(&[])?.parse()?;
         // A node that repeats pages would keep this command running forever.
         let has_advanced = page.next.is_none() || next.is_none() || page.next > next;
         let is_valid_cursor = page
@@ -168,14 +175,14 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     if let Some(argument) = &args.target.token {
         require_stdin(argument)?;
     }
-    let targets = args.target.all(args.exact)?;
+    let targets = args.target.to_targets(args.exact)?;
     let admin = AdminClient::new(&args.client, io)?;
-    let mut secret = String::new();
+    let mut sent_token = String::new();
     let mut body = match &*targets {
         [target] => target.body(),
         [] => match read_token_text(io)? {
             Ok(token) => {
-                secret.clone_from(&token);
+                sent_token.clone_from(&token);
                 [("token".to_owned(), Value::from(token))].into_iter().collect()
             }
             Err(reason) => return print_rejection(io, &reason),
@@ -190,13 +197,13 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     }
     let response = admin.post("v1/marks/explain", &Value::Object(body))?;
     let revocations = match response.status {
-        200 => response.read::<RevocationListResponse>()?.marks,
-        _ if response.is_rejection() => return print_rejection(io, &response.problem(&[&secret])),
-        _ => return Err(Failure::new(response.problem(&[&secret]))),
+        200 => response.parse::<RevocationListResponse>()?.marks,
+        _ if response.is_rejection() => return print_rejection(io, &response.problem(&[&sent_token])),
+        _ => return Err(Failure::new(response.problem(&[&sent_token]))),
     };
     if args.json {
         writeln!(io.stdout, "{}", json!({ "marks": revocations }))?;
-    } else if revocations.is_empty() && secret.is_empty() {
+    } else if revocations.is_empty() && sent_token.is_empty() {
         writeln!(io.stdout, "no revocation applies")?;
     } else if revocations.is_empty() {
         writeln!(

@@ -15,6 +15,7 @@ use crate::cli::common::text::{
     TextTable, count, format_duration, format_size, format_time, or_dash, row, sanitize, thousands, yes_or_no,
 };
 
+/// A clock skew of at least this many seconds causes a warning.
 pub(crate) const SKEW_WARNING_SECONDS: u64 = 5;
 
 const AFTER_HELP: &str = "\
@@ -46,33 +47,33 @@ pub(crate) struct StatusArgs {
 pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let admin = AdminClient::new(&args.client, io)?;
     let [stats, health, members] = admin.get_all(["v1/stats", "v1/health", "v1/members"])?;
-    stats.succeeded(&[])?;
+    stats.check_status(&[])?;
     // A node may not know its members while Redis is unavailable. The rest of its state matters even more then.
     let members_error = (members.status == 503).then(|| members.problem(&[]));
     if members_error.is_none() {
-        members.succeeded(&[])?;
+        members.check_status(&[])?;
     }
     // An unhealthy node may respond with status 503.
     if health.status != 503 {
-        health.succeeded(&[])?;
+        health.check_status(&[])?;
     }
-    let state: Health = health.read()?;
+    let state: Health = health.parse()?;
     if args.json {
         let output = json!({
-            "stats": stats.read::<Value>()?,
-            "health": health.read::<Value>()?,
+            "stats": stats.parse::<Value>()?,
+            "health": health.parse::<Value>()?,
             "members": match &members_error {
                 Some(_) => None,
-                None => members.read::<Value>()?.get("members").cloned(),
+                None => members.parse::<Value>()?.get("members").cloned(),
             },
         });
         writeln!(io.stdout, "{output}")?;
     } else {
         let members = match members_error {
             Some(reason) => Err(reason),
-            None => Ok(members.read()?),
+            None => Ok(members.parse()?),
         };
-        print(io.stdout, &stats.read()?, &state, members.as_ref(), io.now)?;
+        print(io.stdout, &stats.parse()?, &state, members.as_ref(), io.now)?;
     }
     Ok(if state.status == "ok" { Exit::Yes } else { Exit::No })
 }
@@ -88,20 +89,26 @@ struct Stats {
     #[serde(default)]
     counts: Counts,
     hit_rate: Option<f64>,
+    /// Number of cached tokens.
     #[serde(default)]
     verdicts: u64,
     #[serde(default)]
     verdict_bytes: u64,
+    /// Number of entries of the user's own cached data.
     #[serde(default)]
     entries: u64,
     #[serde(default)]
     entry_bytes: u64,
     verdict_age_limit: Option<AgeLimit>,
+    /// Number of revocations.
     #[serde(default)]
     marks: u64,
+    /// The Unix time at which the last revocation by claim expires. Older nodes do not support such revocations.
     claim_revocations_until: Option<u64>,
+    /// Number of revocations and cache invalidations that are waiting to be committed.
     #[serde(default)]
     outbox: u64,
+    /// How far the node's clock is ahead of the Redis clock.
     clock_ahead_seconds: Option<i64>,
     gossip: Option<GossipStats>,
 }
@@ -118,12 +125,16 @@ struct AgeLimit {
 struct GossipStats {
     /// Number of members that gossip reaches.
     up: u64,
+    /// Number of recent statements (revocations and cache invalidations) that the node keeps for other members.
     #[serde(rename = "ring")]
     recent_statements: u64,
+    /// Number of invalidations that the node has not read from the revocation log yet.
     unpositioned: u64,
+    /// Number of statements that no member could supply.
     lost_statements: u64,
 }
 
+/// Token checks since the node started, by result. The `blind_` fields count tokens accepted while the node was blind.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Counts {
@@ -133,12 +144,14 @@ struct Counts {
     blind_verified: u64,
     refused: u64,
     revoked: u64,
+    /// Checks that failed because the issuer was unavailable.
     could_not_ask: u64,
 }
 
 /// The response of `GET /v1/health`.
 #[derive(Deserialize)]
 pub(crate) struct Health {
+    /// `ok` if the node is healthy.
     status: String,
     pub(crate) coherent: bool,
     pub(crate) blind_for_seconds: Option<u64>,
@@ -183,23 +196,30 @@ impl FileHealth {
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct GossipHealth {
+    /// Whether all other members have admitted this node. `waits_for` names those that have not.
     joined: bool,
+    /// Whether this node was removed from the cluster.
     forgotten: bool,
     coherent_by_redis: bool,
     coherent_by_gossip: bool,
+    /// Number of other members.
     members: u64,
     waits_for: Vec<String>,
+    /// Age of the oldest proof that the node has a member's revocations. `None` if the node is alone or lacks a proof.
     evidence_age_ms: Option<u64>,
     redis_proof_age_seconds: Option<u64>,
 }
 
+/// The state of an issuer's JWKS. `failures` counts consecutive failed fetches, and `trouble` is the last error.
 #[derive(Deserialize)]
 pub(crate) struct IssuerHealth {
     pub(crate) issuer: String,
     #[serde(default)]
     keys: u64,
+    /// The keys of the JWKS that the node cannot use.
     #[serde(default)]
     skipped: Vec<Value>,
+    /// The version number of the JWKS.
     generation: Option<u64>,
     age_seconds: Option<u64>,
     /// Source of the JWKS: issuer, l2 or member.
@@ -230,6 +250,7 @@ pub(crate) struct UpstreamHealth {
     pub(crate) trouble: Option<String>,
 }
 
+/// An issuer whose signed tokens the node also confirms with the provider, every `lifetime_seconds`.
 #[derive(Deserialize)]
 pub(crate) struct RecheckHealth {
     #[serde(flatten)]
@@ -302,7 +323,7 @@ fn print(
         sanitize(&stats.version)
     );
     row(out, "uptime", &uptime)?;
-    row(out, "hit rate", &percent(stats.hit_rate))?;
+    row(out, "hit rate", &format_percent(stats.hit_rate))?;
     row(out, "requests", &requests)?;
     row(out, "memory", &memory)?;
     if let Some(limit) = &stats.verdict_age_limit {
@@ -383,7 +404,7 @@ fn print(
     Ok(())
 }
 
-/// Prints why the node is coherent, its view of the cluster, and recent statements.
+/// Prints how the node holds its lease, which members it depends on, and how many recent updates it keeps.
 fn print_gossip(out: &mut dyn Write, health: &GossipHealth, stats: &GossipStats) -> io::Result<()> {
     if health.forgotten {
         let message = "this node was removed from the cluster and stays blind until you restart it";
@@ -468,7 +489,7 @@ fn issuers_table(issuers: &[IssuerHealth]) -> TextTable<10> {
             or_dash(issuer.age_seconds.map(format_duration).as_ref()),
             or_dash(issuer.source.as_ref()),
             or_dash(issuer.generation.map(|number| number.to_string()).as_ref()),
-            circuit(issuer.circuit_open),
+            describe_circuit(issuer.circuit_open),
             thousands(issuer.failures),
         ]);
     }
@@ -480,7 +501,7 @@ fn upstreams_table(upstreams: &[UpstreamHealth]) -> TextTable<3> {
     for upstream in upstreams {
         table.row([
             upstream.issuer.clone(),
-            circuit(upstream.open),
+            describe_circuit(upstream.open),
             thousands(upstream.failures),
         ]);
     }
@@ -494,18 +515,18 @@ fn rechecks_table(rechecks: &[RecheckHealth]) -> TextTable<5> {
             recheck.calls.issuer.clone(),
             format_duration(recheck.lifetime_seconds),
             format_duration(recheck.lag_seconds),
-            circuit(recheck.calls.open),
+            describe_circuit(recheck.calls.open),
             thousands(recheck.unsupported),
         ]);
     }
     table
 }
 
-fn circuit(is_open: bool) -> String {
+fn describe_circuit(is_open: bool) -> String {
     if is_open { "open" } else { "closed" }.to_owned()
 }
 
-fn percent(rate: Option<f64>) -> String {
+fn format_percent(rate: Option<f64>) -> String {
     match rate {
         Some(rate) if (0.0..=1.0).contains(&rate) => format!("{:.1} %", rate * 100.0),
         _ => "-".to_owned(),

@@ -11,10 +11,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::cli::common::client::{AdminClient, ClientArgs};
-use crate::cli::common::io::{Exit, Failure, Io, read};
+use crate::cli::common::io::{Exit, Failure, Io, read_up_to};
 use crate::cli::common::text::{count, row, sanitize};
 
-/// Fetching an issuer's JWKS takes up to a minute.
+/// Added to the request's timeout, because fetching an issuer's JWKS takes up to a minute.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(70);
 
 const MAX_LIST_BYTES: u64 = 256 << 20;
@@ -72,7 +72,9 @@ struct IssuerRefresh {
 #[derive(Deserialize, Default)]
 struct WarmCounts {
     accepted: u64,
+    /// Number of rejected tokens, by error code.
     refused: BTreeMap<String, u64>,
+    /// Number of tokens that could not be checked, by error code.
     unanswered: BTreeMap<String, u64>,
 }
 
@@ -105,7 +107,7 @@ pub(crate) fn run(args: &WarmArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 /// Makes the node fetch every JWKS. Returns whether all fetches succeeded.
 fn fetch_keys(admin: &AdminClient, io: &mut Io<'_>) -> Result<bool, Failure> {
     let response = admin.post_slow("v1/keys/refresh", &json!({}), EXTRA_TIMEOUT)?;
-    let KeyRefreshResponse { issuers } = response.succeeded(&[])?.read()?;
+    let KeyRefreshResponse { issuers } = response.check_status(&[])?.parse()?;
     let fetched = issuers.iter().filter(|issuer| issuer.refreshed).count();
     writeln!(
         io.stdout,
@@ -127,7 +129,7 @@ fn verify(admin: &AdminClient, tokens: &[String], io: &mut Io<'_>) -> Result<boo
     for batch in batches(tokens) {
         let response = admin.post_slow("v1/warm", &json!({ "tokens": batch }), EXTRA_TIMEOUT)?;
         let redactions: Vec<&str> = batch.iter().map(String::as_str).collect();
-        sum.add(response.succeeded(&redactions)?.read()?);
+        sum.add(response.check_status(&redactions)?.parse()?);
         checked_count += batch.len();
         if checked_count < tokens.len() {
             io.note(&format!("checked {checked_count} of {} tokens", tokens.len()))?;
@@ -165,9 +167,9 @@ fn batches(tokens: &[String]) -> impl Iterator<Item = &[String]> {
 /// Reads one token per line. Errors do not repeat the path, because it may be a token passed by mistake.
 fn read_tokens(path: &OsString, io: &mut Io<'_>) -> Result<Vec<String>, Failure> {
     let bytes = if path == "-" {
-        read(&mut *io.stdin, MAX_LIST_BYTES + 1)
+        read_up_to(&mut *io.stdin, MAX_LIST_BYTES + 1)
     } else {
-        File::open(path).and_then(|file| read(file, MAX_LIST_BYTES + 1))
+        File::open(path).and_then(|file| read_up_to(file, MAX_LIST_BYTES + 1))
     };
     let bytes = bytes.map_err(|error| {
         Failure::new(format!(

@@ -1,4 +1,4 @@
-//! Checks the database and the key ring of token records.
+//! The `authmesh doctor` checks of the database and the key ring of token records.
 
 use authmesh::keyring;
 
@@ -7,10 +7,8 @@ use crate::cli::remote::status::Health;
 use crate::config::Config;
 use crate::serve::database;
 
-const TOPIC: &str = "database";
-
 pub(super) async fn check(config: &Config, report: &mut Findings) {
-    report.topic = TOPIC;
+    report.topic = "database";
     let Some(settings) = &config.tokens else { return };
     if let Err(error) = keyring::load(&settings.key_ring_file) {
         report.fail(
@@ -29,7 +27,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
     }
 }
 
-/// Reports the error of a running node, which may have other files, credentials or routes than this command.
+/// Reports the database error of the running node, whose files, credentials or network may differ from this command's.
 pub(super) fn check_node(health: &Health, report: &mut Findings) {
     if let Some(error) = &health.database_trouble {
         report.fail(

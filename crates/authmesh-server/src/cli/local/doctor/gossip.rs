@@ -1,4 +1,5 @@
-//! Checks the gossip addresses of this machine and looks up the seeds.
+//! The `authmesh doctor` checks of this machine's gossip addresses, and of the seeds (the addresses through which a
+//! node joins the cluster).
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -10,12 +11,11 @@ use super::report::Findings;
 use crate::cli::common::text::{count, sanitize};
 use crate::config::{Config, Gossip};
 
-const TOPIC: &str = "gossip";
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks the addresses and the seeds without sending them anything.
 pub(super) async fn check(config: &Config, report: &mut Findings) {
-    report.topic = TOPIC;
+    report.topic = "gossip";
     let Some(gossip) = &config.gossip else {
         if config.redis.is_some() {
             report.info(
@@ -45,7 +45,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
     }
 }
 
-/// Checks that this machine has the listen address. It ignores the port, which the node itself may be using.
+/// Returns whether the bind address belongs to this machine. Ignores the port, which the node itself may be using.
 async fn check_bind(gossip: &Gossip, report: &mut Findings) -> bool {
     let ip = gossip.bind.ip();
     match UdpSocket::bind(SocketAddr::new(ip, 0)).await {

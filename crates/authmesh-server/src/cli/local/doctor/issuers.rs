@@ -1,4 +1,5 @@
-//! Checks the discovery, keys and clocks of the issuers.
+//! The `authmesh doctor` checks of each issuer: its JWKS, its clock, its introspection or userinfo endpoint (the
+//! "upstream"), and sign-out at the provider.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -107,14 +108,15 @@ fn check_okta_server(issuer: &Issuer, report: &mut Findings) {
     let message =
         format!("issuer {url}: Okta's org authorization server does not publish the key for its access tokens");
     let advice = "These tokens get 401. Use a custom authorization server (an issuer with /oauth2/), or introspection.";
-    // Only its access tokens have the issuer as their audience.
+    // Only the org server's access tokens have the issuer as their audience, so this configuration expects them.
     match issuer.audience.contains(&issuer.url) {
         true => report.fail(message, advice),
         false => report.warn(message, advice),
     }
 }
 
-/// Only a warning, because tokens can have more audiences than the configured ones.
+/// Warns if the introspecting client is not an audience, which Keycloak requires. This is not a failure, because tokens
+/// can have more audiences than the configured ones.
 fn check_keycloak_client(issuer: &Issuer, upstream: &IssuerUpstream, report: &mut Findings) {
     let is_keycloak = issuer.preset.as_ref().is_some_and(|preset| preset.name == "keycloak");
     let client = upstream.client_id.as_ref();
@@ -153,7 +155,8 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
         if client.ends_subjects() {
             client.end_subject(&random_uuid).await?;
         }
-        // Clerk and WorkOS may reject a made-up session ID as malformed. Their list has tested the credentials.
+        // Clerk and WorkOS may reject a made-up session ID as malformed. For them, `end_subject` has listed the user's
+        // sessions, which already tested the credentials.
         if client.ends_sessions() && !(plan.subject.is_empty() && client.lists_sessions()) {
             client.end_session(&random_uuid).await?;
         }
@@ -172,7 +175,7 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
 
 struct JwksResponse {
     keys: KeySet,
-    /// How far the issuer's clock is ahead, and the uncertainty of the measurement, both in milliseconds.
+    /// How far the issuer's clock is ahead, and the uncertainty, in milliseconds. `None` without a `Date` header.
     clock: Option<(i64, u64)>,
 }
 
@@ -209,9 +212,9 @@ async fn fetch_jwks(issuer: &Issuer, allow_http: bool) -> Result<JwksResponse, S
 
 /// Names the setting to change if `error` says that the issuer's certificate is not trusted. Otherwise empty.
 fn advise_on_certificate(issuer: &Issuer, error: &str) -> &'static str {
-    // `tls_in_words` begins each problem with the server's certificate in one of these ways.
-    let signs = [": the certificate", ": certificate "];
-    match (signs.iter().any(|sign| error.contains(sign)), &issuer.http.ca_file) {
+    // `authmesh::text::tls_in_words` begins every error about the server's certificate with one of these phrases.
+    let phrases = [": the certificate", ": certificate "];
+    match (phrases.iter().any(|text| error.contains(text)), &issuer.http.ca_file) {
         (false, _) => "",
         (true, None) => "If a private authority signed the issuer's certificate, set http.ca_file to its certificate. ",
         (true, Some(_)) => "Check that the authority in http.ca_file signed the issuer's certificate for this host. ",
@@ -220,8 +223,8 @@ fn advise_on_certificate(issuer: &Issuer, error: &str) -> &'static str {
 
 /// Names the setting to change if `error` says that a JWKS request lacks a valid credential. Otherwise empty.
 fn advise_on_jwks_token(issuer: &Issuer, error: &str) -> &'static str {
-    let signs = ["returned 401", "returned 403", "the token for JWKS requests"];
-    match (signs.iter().any(|sign| error.contains(sign)), &issuer.http.token_file) {
+    let phrases = ["returned 401", "returned 403", "the token for JWKS requests"];
+    match (phrases.iter().any(|text| error.contains(text)), &issuer.http.token_file) {
         (false, _) => "",
         (true, None) => "If the issuer requires a bearer token for its JWKS, as Kubernetes does, set http.token_file. ",
         (true, Some(_)) => "Check that http.token_file has a valid token that may read the JWKS. ",

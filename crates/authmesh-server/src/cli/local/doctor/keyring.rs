@@ -1,4 +1,4 @@
-//! Checks the key ring file.
+//! The `authmesh doctor` check of the key ring file.
 
 use authmesh::KeyRing;
 
@@ -7,10 +7,9 @@ use crate::cli::common::text::{count, path_name};
 use crate::config::Config;
 use authmesh::keyring::{RingFile, is_open_to_others};
 
-const TOPIC: &str = "key ring";
-
+/// Returns the key ring if one is configured and can be read.
 pub(super) fn check(config: &Config, report: &mut Findings) -> Option<KeyRing> {
-    report.topic = TOPIC;
+    report.topic = "key ring";
     let Some(path) = &config.cluster.key_ring_file else {
         report.info("no key ring file: each process creates its own key ring, which is fine for a single node");
         return None;

@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use clap::Args;
 
 use self::report::Findings;
-use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
 use crate::cli::remote::status::SKEW_WARNING_SECONDS;
 use crate::config::Config;
@@ -32,7 +31,7 @@ Examples:
   authmesh doctor --config authmesh.toml
   authmesh doctor --config authmesh.toml --json | jq '.checks[] | select(.level == \"fail\")'";
 
-/// With a larger clock skew, the guarantees do not hold.
+/// With a larger clock skew, the guarantees in docs/guarantees.md do not hold.
 const MAX_SKEW_SECONDS: u64 = 30;
 
 /// Check a configuration against the live Redis, gossip seeds, issuers and database, and suggest fixes
@@ -48,11 +47,7 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let config_path = args
-        .config
-        .clone()
-        .or_else(|| io.var(CONFIG_VARIABLE).map(PathBuf::from));
-    let loaded = Config::load(config_path.as_deref(), io.env.iter().cloned())
+    let loaded = Config::load(args.config.as_deref(), io.env.iter().cloned())
         .map_err(|problems| Failure::new(format!("the configuration has problems:\n{problems}")))?;
     let mut report = Findings::new("configuration");
     for warning in &loaded.warnings {
@@ -74,7 +69,7 @@ pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(report.exit())
 }
 
-/// Reports the skew of a remote clock.
+/// Reports the skew of the clock of `owner`, which is Redis or an issuer. Only skew beyond the uncertainty counts.
 fn check_clock(owner: &str, ahead_millis: i64, uncertainty_millis: u64, report: &mut Findings) {
     let min_skew = ahead_millis.unsigned_abs().saturating_sub(uncertainty_millis) / 1000;
     let seconds = (ahead_millis.unsigned_abs() + 500) / 1000;

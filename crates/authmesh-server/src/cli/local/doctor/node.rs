@@ -1,4 +1,4 @@
-//! Reports what the running node, if any, sees of its issuers, Redis and files.
+//! The part of `authmesh doctor` that reports what the running node, if any, sees of its issuers, Redis and files.
 
 use super::report::Findings;
 use crate::cli::common::client::AdminClient;
@@ -7,14 +7,13 @@ use crate::cli::common::text::{count, format_duration};
 use crate::cli::remote::status::{FileHealth, Health, IssuerHealth, RecheckHealth, UpstreamHealth};
 use crate::config::{Config, Validate};
 
-const TOPIC: &str = "node";
-/// A node that has been blind for less time may just be catching up. The chart's alert has the same threshold.
+/// A node that has been blind for less time may just be catching up. The Helm chart's alert has the same threshold.
 const BLIND_FAILURE_SECONDS: u64 = 15;
 
 /// Queries the configured admin API. The node's results can differ from this command's, because the node has its own
 /// environment and may still use an older version of a file.
 pub(super) fn check(config: &Config, io: &mut Io<'_>, report: &mut Findings) -> Result<(), Failure> {
-    report.topic = TOPIC;
+    report.topic = "node";
     let Some(admin) = AdminClient::from_config(config, io)? else {
         report.info(
             "no running node was checked, because the admin API has no credential. All checks ran from this machine",
@@ -33,7 +32,7 @@ pub(super) fn check(config: &Config, io: &mut Io<'_>, report: &mut Findings) -> 
         report.warn(response.problem(&[]), "Check that the node uses this configuration.");
         return Ok(());
     }
-    let health: Health = match response.read() {
+    let health: Health = match response.parse() {
         Ok(health) => health,
         Err(Failure::Message(message)) => {
             report.warn(message, "");
@@ -61,13 +60,13 @@ pub(super) fn check(config: &Config, io: &mut Io<'_>, report: &mut Findings) -> 
     for issuer in config.issuers.iter().filter(|issuer| !node_urls.contains(&&issuer.url)) {
         report.warn(
             format!("issuer {}: not configured on the running node", issuer.url),
-            OTHER_CONFIGURATION,
+            OTHER_CONFIG_ADVICE,
         );
     }
     Ok(())
 }
 
-const OTHER_CONFIGURATION: &str =
+const OTHER_CONFIG_ADVICE: &str =
     "The node runs with a different configuration. Restart the node, or check that you passed the right file.";
 
 fn check_redis(config: &Config, health: &Health, report: &mut Findings) {
@@ -81,7 +80,7 @@ fn check_redis(config: &Config, health: &Health, report: &mut Findings) {
         ),
         (_, Some(error)) => report.fail(format!("the node reports: {error}"), ""),
         ("connected", _) if config.redis.is_some() => report.ok("the node is connected to Redis"),
-        ("not_used", _) if config.redis.is_some() => report.warn("the node does not use Redis", OTHER_CONFIGURATION),
+        ("not_used", _) if config.redis.is_some() => report.warn("the node does not use Redis", OTHER_CONFIG_ADVICE),
         _ => {}
     }
 }
@@ -89,7 +88,7 @@ fn check_redis(config: &Config, health: &Health, report: &mut Findings) {
 fn check_coherence(health: &Health, report: &mut Findings) {
     let advice = "Sensitive routes return 503. `authmesh status` and the node's log name the cause.";
     match health.blind_for_seconds {
-        // An error is reported with its own advice.
+        // `check_redis` has already reported the error in `trouble`.
         _ if health.coherent || health.trouble.is_some() => {}
         Some(seconds) if seconds >= BLIND_FAILURE_SECONDS => {
             report.fail(
@@ -189,6 +188,7 @@ fn check_rechecks(recheck: &RecheckHealth, report: &mut Findings) {
     }
 }
 
+/// Reports whether the node's calls to an introspection or userinfo endpoint work.
 fn check_upstream(upstream: &UpstreamHealth, report: &mut Findings) {
     let name = &upstream.issuer;
     if upstream.open {

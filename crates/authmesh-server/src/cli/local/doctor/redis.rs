@@ -1,4 +1,5 @@
-//! Checks the version, settings, permissions and contents of Redis.
+//! The `authmesh doctor` checks of the version, settings, permissions and contents of Redis. The Redis adapter collects
+//! the facts about each server in a [`Survey`], and this module turns them into findings.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,12 @@ use authmesh_redis::survey::{Missing, SLOTS, Server, Survey, Tested, survey};
 
 use super::report::Findings;
 use crate::cli::common::text::{count, format_duration};
-use crate::cli::local::keyring::count::count as count_keys;
+use crate::cli::local::keyring::count::count_by_key;
 use crate::config::Config;
 use crate::redis;
 
 const TOPIC: &str = "redis";
-/// With a longer node timeout, a failover takes so long that nodes are blind for much of it.
+/// With a longer `cluster-node-timeout`, nodes without gossip are blind for much of a Redis failover.
 const SLOW_NODE_TIMEOUT_MILLIS: u64 = 5_000;
 const MEMORY_WARNING_PERCENT: u64 = 90;
 
@@ -42,7 +43,7 @@ pub(super) async fn check(config: &Config, ring: Option<&KeyRing>, now: Unix, re
         }
     }
     // If a check has failed, nodes would reject this Redis, so its contents do not matter.
-    if let Some(ring) = ring.filter(|_| !report.topic_failed()) {
+    if let Some(ring) = ring.filter(|_| !report.has_failure_in_topic()) {
         match RedisAdapter::connect(settings).await {
             Ok(adapter) => check_key_ring(&adapter, ring, now, report).await,
             Err(error) => report.fail(error.to_string(), ""),
@@ -50,9 +51,9 @@ pub(super) async fn check(config: &Config, ring: Option<&KeyRing>, now: Unix, re
     }
 }
 
-/// Checks that this node can decrypt what the others have written.
+/// Checks that this node can decrypt what the other nodes have written to Redis.
 async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, report: &mut Findings) {
-    let counts = match count_keys(adapter, now).await {
+    let counts = match count_by_key(adapter, now).await {
         Ok(counts) => counts,
         Err(PortError::Refused(reason)) => {
             report.fail(format!("cannot read the revocations: {reason}"), "");
@@ -64,7 +65,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
         }
     };
     let (mut revocations, mut other_values) = (0, 0);
-    for (_, usage) in counts.missing(ring, now) {
+    for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;
         other_values += usage.members + usage.statements;
     }
@@ -90,11 +91,11 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
     } else {
         report.ok("everything in Redis is encrypted with keys of the key ring");
     }
-    if counts.garbage > 0 {
+    if counts.foreign_values > 0 {
         report.warn(
             format!(
                 "{} not from authmesh: another application writes under the same prefix",
-                count(counts.garbage, "value in Redis is", "values in Redis are")
+                count(counts.foreign_values, "value in Redis is", "values in Redis are")
             ),
             "Give authmesh its own Redis user, prefix and password.",
         );
@@ -127,7 +128,7 @@ fn report_survey(survey: &Survey, allow_any_eviction: bool, report: &mut Finding
         check_requirements(server, allow_any_eviction, &mut findings);
         check_durability(server, &mut findings);
         check_permissions(server, &mut findings);
-        check_trial(server, &mut findings);
+        report_test_calls(server, &mut findings);
         if let Some(ahead) = server.clock_ahead_millis {
             let uncertainty = u64::try_from(server.clock_uncertainty.as_millis()).unwrap_or(u64::MAX);
             super::check_clock("Redis", ahead, uncertainty, &mut findings);
@@ -316,8 +317,8 @@ fn describe_missing(user: &str, missing: &[&Missing]) -> Vec<(String, String)> {
     problems
 }
 
-/// Reports what failed when the survey made the calls of a node.
-fn check_trial(server: &Server, report: &mut Findings) {
+/// Reports the failures from the survey's test run, which makes the same calls as a node on scratch keys.
+fn report_test_calls(server: &Server, report: &mut Findings) {
     if let Some(reason) = &server.refusal {
         report.fail(format!("a test revocation failed: {reason}"), "");
     }

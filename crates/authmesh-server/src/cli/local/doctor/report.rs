@@ -1,4 +1,4 @@
-//! Collects and prints the findings.
+//! Collects and prints the findings of `authmesh doctor`: one line for the result of each check.
 
 use std::io::{self, Write};
 
@@ -35,13 +35,14 @@ struct Finding {
     level: Level,
     topic: &'static str,
     message: String,
+    /// How to fix the problem. May be empty.
     advice: String,
 }
 
 /// Findings in the order of the checks.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    /// The topic of the next findings.
+    /// The area that is being checked, such as `redis`. New findings get this topic.
     pub(super) topic: &'static str,
     findings: Vec<Finding>,
 }
@@ -110,7 +111,7 @@ impl Findings {
         self.findings.iter().any(|finding| finding.level == level)
     }
 
-    pub(super) fn topic_failed(&self) -> bool {
+    pub(super) fn has_failure_in_topic(&self) -> bool {
         let mut findings = self.findings.iter().filter(|finding| finding.topic == self.topic);
         findings.any(|finding| finding.level == Level::Fail)
     }
@@ -221,11 +222,11 @@ mod tests {
         report.unknown("u", "");
         assert_eq!(report.exit(), Exit::Unknown);
         report.topic = "another";
-        assert!(!report.topic_failed());
+        assert!(!report.has_failure_in_topic());
         report.fail("f", "");
-        assert!(report.topic_failed());
+        assert!(report.has_failure_in_topic());
         assert_eq!(report.exit(), Exit::No);
         report.topic = "";
-        assert!(!report.topic_failed());
+        assert!(!report.has_failure_in_topic());
     }
 }

@@ -1,4 +1,7 @@
 //! Counts the values in Redis by the key that encrypted them, without decrypting them.
+//!
+//! Redis holds three kinds of encrypted ("sealed") values: revocations ("marks") in the revocation table, statements
+//! (the messages that announce a revocation or an invalidation) in the log, and registrations of members.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +13,13 @@ use authmesh::proto::log::{LogEntry, Payload};
 use authmesh::proto::time::Unix;
 
 const PAGE_ENTRIES: usize = 512;
-/// Nodes trim the logs, so a log never has more pages.
+/// Bounds the reading of one log. Nodes trim a log to `redis.log_entries`, which is at most 1,000,000.
 const MAX_PAGES: usize = 1_000_000 / PAGE_ENTRIES + 1;
 
-/// Allowance for clock skew, in seconds. Nodes ignore revocations that expired longer ago.
-const EXPIRY_GRACE: Unix = 3600;
-/// In seconds. Nodes have already applied older log entries, or will reload all revocations anyway.
-const MAX_NEEDED_LOG_AGE: Unix = 3600;
+/// Allowance for clock skew. Nodes ignore revocations that expired longer ago.
+const EXPIRY_GRACE_SECONDS: Unix = 3600;
+/// Nodes have already applied older log entries, or will reload all revocations anyway.
+const MAX_NEEDED_LOG_AGE_SECONDS: Unix = 3600;
 
 /// How many values in Redis are encrypted with one key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,7 +41,7 @@ impl KeyUsage {
     pub(crate) fn is_needed(&self, now: Unix) -> bool {
         let in_log = self
             .newest
-            .is_some_and(|newest| newest.saturating_add(MAX_NEEDED_LOG_AGE) >= now);
+            .is_some_and(|newest| newest.saturating_add(MAX_NEEDED_LOG_AGE_SECONDS) >= now);
         self.revocations > 0 || self.members > 0 || in_log
     }
 
@@ -52,19 +55,19 @@ impl KeyUsage {
 pub(crate) struct KeyCounts {
     pub(crate) keys: BTreeMap<SealKeyId, KeyUsage>,
     /// Values that authmesh did not write.
-    pub(crate) garbage: u64,
+    pub(crate) foreign_values: u64,
 }
 
 impl KeyCounts {
-    fn add(&mut self, kind: Kind, envelope: &[u8], add: impl FnOnce(&mut KeyUsage)) {
-        match key_of(kind, envelope) {
-            Ok(id) => add(self.keys.entry(id).or_default()),
-            Err(_) => self.garbage += 1,
+    fn add(&mut self, kind: Kind, sealed: &[u8], update: impl FnOnce(&mut KeyUsage)) {
+        match key_of(kind, sealed) {
+            Ok(id) => update(self.keys.entry(id).or_default()),
+            Err(_) => self.foreign_values += 1,
         }
     }
 
     /// Returns the keys that are needed but are not in `ring`.
-    pub(crate) fn missing(&self, ring: &KeyRing, now: Unix) -> Vec<(SealKeyId, KeyUsage)> {
+    pub(crate) fn missing_keys(&self, ring: &KeyRing, now: Unix) -> Vec<(SealKeyId, KeyUsage)> {
         let ring_keys: Vec<SealKeyId> = ring.key_ids().collect();
         let missing = self
             .keys
@@ -83,7 +86,7 @@ impl KeyCounts {
     }
 }
 
-/// A log-only entry may have no statement, and must not be counted as garbage.
+/// Returns the statement of a log entry. An entry without one must not be counted as a foreign value.
 fn sealed_statement(entry: &LogEntry) -> Option<&[u8]> {
     match &entry.payload {
         Payload::Statement(sealed) | Payload::Bare(sealed) if !sealed.is_empty() => Some(sealed),
@@ -95,21 +98,22 @@ fn sealed_statement(entry: &LogEntry) -> Option<&[u8]> {
 ///
 /// # Errors
 /// If anything could not be read. An incomplete count could lead to removing a key too early.
-pub(crate) async fn count(redis: &(impl Log + Members), now: Unix) -> Result<KeyCounts, PortError> {
+pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Result<KeyCounts, PortError> {
     let mut count = KeyCounts::default();
     for channel in ChannelId::all() {
         let table = redis.load(channel, None).await?;
         for mark in &table.marks {
-            let expires = mark.hour.saturating_mul(3600);
+            let expires_at = mark.hour.saturating_mul(3600);
             count.add(Kind::Mark, &mark.sealed, |usage| {
-                match expires.saturating_add(EXPIRY_GRACE) < now {
+                match expires_at.saturating_add(EXPIRY_GRACE_SECONDS) < now {
                     true => usage.expired += 1,
                     false => usage.revocations += 1,
                 }
             });
         }
+        // These entries were logged during a slot migration, so their revocations may not be in the table yet.
+        // `count_log` counts the foreign values among them.
         for sealed in table.bare.iter().filter_map(sealed_statement) {
-            // `count_log` counts the entry if it is garbage.
             if let Ok(id) = key_of(Kind::Statement, sealed) {
                 count.keys.entry(id).or_default().revocations += 1;
             }
@@ -128,10 +132,10 @@ async fn count_log(redis: &impl Log, channel: ChannelId, count: &mut KeyCounts) 
         nonce: Nonce([0; 16]),
     };
     for _ in 0..MAX_PAGES {
-        let slice = redis.read(channel, cursor, PAGE_ENTRIES).await?;
+        let page = redis.read(channel, cursor, PAGE_ENTRIES).await?;
         // Each page begins with the last entry of the previous one.
         let last_id = cursor.id;
-        let mut new_entries = slice
+        let mut new_entries = page
             .entries
             .iter()
             .filter(|entry| entry.head.position.id > last_id)
@@ -197,7 +201,7 @@ mod tests {
         cluster.announce(vec![1], sealed(2, Kind::Member)).await.unwrap();
         cluster.announce(vec![2], sealed(2, Kind::Mark)).await.unwrap();
 
-        let count = count(&cluster, HOUR * 3600).await.unwrap();
+        let count = count_by_key(&cluster, HOUR * 3600).await.unwrap();
         let two = count.keys[&id(2)];
         assert_eq!(
             (two.revocations, two.members, two.statements, two.newest),
@@ -209,7 +213,7 @@ mod tests {
         let four = count.keys[&id(4)];
         assert_eq!((four.revocations, four.expired), (0, 1));
         assert_eq!(
-            count.garbage, 2,
+            count.foreign_values, 2,
             "an invalid statement, and a revocation in place of a member"
         );
     }
@@ -230,9 +234,9 @@ mod tests {
             (HOUR + 2, &[4, 5], &[9]),
         ] {
             let now = hour * 3600 + 1800;
-            let count = count(&cluster, now).await.unwrap();
+            let count = count_by_key(&cluster, now).await.unwrap();
             let expected: Vec<SealKeyId> = missing.iter().map(|key| id(*key)).collect();
-            let mut found: Vec<SealKeyId> = count.missing(&ring, now).into_iter().map(|(id, _)| id).collect();
+            let mut found: Vec<SealKeyId> = count.missing_keys(&ring, now).into_iter().map(|(id, _)| id).collect();
             found.sort_by_key(|id| expected.iter().position(|other| other == id));
             assert_eq!(found, expected, "{hour}");
             let all = count.keys.iter().filter(|(_, usage)| usage.is_removable(now));
@@ -247,7 +251,7 @@ mod tests {
         for _ in 0..(2 * PAGE_ENTRIES + 3) {
             mark(&cluster, 0, HOUR + 1, 2, sealed(2, Kind::Statement)).await;
         }
-        let count = count(&cluster, 0).await.unwrap();
+        let count = count_by_key(&cluster, 0).await.unwrap();
         assert_eq!(count.keys[&id(2)].statements, (2 * PAGE_ENTRIES + 3) as u64);
         assert_eq!(count.keys[&id(2)].revocations, 1);
     }

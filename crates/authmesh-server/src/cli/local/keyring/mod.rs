@@ -129,6 +129,7 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(Exit::Yes)
 }
 
+/// Applies `change`, which returns whether the key exists, and then prints `effect` after the key's ID.
 fn change_key(
     args: &KeyArgs,
     io: &mut Io<'_>,

@@ -8,7 +8,7 @@ use authmesh::proto::time::Unix;
 use authmesh_redis::RedisAdapter;
 use clap::Args;
 
-use super::count::{KeyCounts, KeyUsage, count};
+use super::count::{KeyCounts, KeyUsage, count_by_key};
 use super::table;
 use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
@@ -50,10 +50,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
     let config = match (&config_path, &args.file) {
         // A key ring file alone needs no configuration.
         (None, Some(_)) => None,
-        (config_path, _) => {
-            let loaded = Config::load(config_path.as_deref(), io.env.iter().cloned());
-            Some(loaded.map_err(|problems| Failure::new(problems.to_string()))?.config)
-        }
+        (config_path, _) => Some(io.load_config(config_path.as_deref())?.config),
     };
     let cluster_ring = config.as_ref().and_then(|config| config.cluster.key_ring_file.clone());
     let Some(file) = args.file.clone().or(cluster_ring) else {
@@ -88,7 +85,8 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
     show(&file, &ring, count.as_ref(), io)
 }
 
-/// The naming key never changes, so it identifies a key ring across rotations.
+/// Whether `file` holds a version of `ring`. The naming key, which hashes IDs and cache keys, never changes, so it
+/// identifies a key ring across rotations.
 fn has_same_naming_key(file: &Path, ring: &KeyRing) -> bool {
     let file_ring = RingFile::read(file).ok().and_then(|file| file.ring().ok());
     file_ring.is_some_and(|file_ring| file_ring.naming_id() == ring.naming_id())
@@ -102,7 +100,8 @@ fn count_in_redis(config: &Config, now: Unix) -> Result<Option<KeyCounts>, Failu
     };
     runtime()?.block_on(async {
         let redis = RedisAdapter::connect(settings).await.map_err(|error| failure(&error))?;
-        count(&redis, now).await.map(Some).map_err(|error| failure(&error))
+        let counts = count_by_key(&redis, now).await;
+        counts.map(Some).map_err(|error| failure(&error))
     })
 }
 
@@ -129,7 +128,7 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
             table.print(io.stdout)?;
         }
         Some(counts) => {
-            missing_keys = counts.missing(ring, io.now);
+            missing_keys = counts.missing_keys(ring, io.now);
             let mut table = TextTable::new([
                 "key",
                 "use",
@@ -152,10 +151,10 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
                 table.row(cells(*id, "NOT IN FILE", usage, "", io.now));
             }
             table.print(io.stdout)?;
-            if counts.garbage > 0 {
+            if counts.foreign_values > 0 {
                 io.note(&format!(
                     "{} values in Redis are not from authmesh: another application writes under the same prefix",
-                    thousands(counts.garbage)
+                    thousands(counts.foreign_values)
                 ))?;
             }
         }
@@ -183,6 +182,7 @@ pub(super) fn warn_if_readable_by_others(file: &Path, io: &mut Io<'_>) -> Result
     Ok(())
 }
 
+/// What the key at this position of the key ring is used for.
 pub(super) fn role(index: usize) -> &'static str {
     if index == 0 { "encrypts" } else { "decrypts" }
 }

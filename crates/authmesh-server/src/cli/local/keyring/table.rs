@@ -18,6 +18,8 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
         table.key_uses().await.map_err(|error| error.to_string())
     });
     let uses = uses.map_err(|error| Failure::new(sanitize(&error)))?;
+    // These sessions do not record their key, so they may need any key.
+    let sessions_with_unknown_key = uses.untold;
     print_title(file, ring, io)?;
     let ring_keys: Vec<SealKeyId> = ring.key_ids().collect();
     let mut table = TextTable::new(["key", "use", "signing keys", "sessions", "codes", "removable"]);
@@ -37,7 +39,7 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
         let usage = uses.keys.get(id).copied().unwrap_or_default();
         let removable = match index {
             0 => "no, in use",
-            _ if usage.is_needed() || uses.untold > 0 => "not yet",
+            _ if usage.is_needed() || sessions_with_unknown_key > 0 => "not yet",
             _ => "yes",
         };
         row(*id, role(index), usage, removable);
@@ -47,11 +49,11 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
         row(*id, "NOT IN FILE", *usage, "");
     }
     table.print(io.stdout)?;
-    if uses.untold > 0 {
+    if sessions_with_unknown_key > 0 {
         io.note(&format!(
             "{} sessions do not record which key they need, because an older version of authmesh last refreshed \
              them. Keep all keys until these sessions are refreshed or expire, which takes at most 30 days",
-            thousands(uses.untold)
+            thousands(sessions_with_unknown_key)
         ))?;
     }
     warn_if_readable_by_others(file, io)?;

@@ -90,8 +90,8 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     }
     let response = admin.post("v1/explain", &request)?;
     response
-        .succeeded(&[text])?
-        .read::<Explanation>()?
+        .check_status(&[text])?
+        .parse::<Explanation>()?
         .print(UnverifiedClaims::parse(text).as_ref(), io)
 }
 
@@ -119,25 +119,31 @@ impl UnverifiedClaims {
     }
 }
 
-/// The response of `POST /v1/explain`. Older nodes omit some fields.
+/// The response of `POST /v1/explain`. Older nodes omit some fields. Times are Unix times.
 #[derive(Deserialize)]
 struct Explanation {
     decision: Decision,
+    /// The error code, if the token is not accepted.
     code: Option<String>,
     #[serde(default)]
     reason: String,
     hint: Option<String>,
+    /// How the node came to accept the token, such as `hit` or `verified`.
     outcome: Option<String>,
+    /// The cache level that had the verdict, such as `l1`.
     level: Option<String>,
+    /// Time since the signature was verified or the provider was called.
     age_seconds: Option<u64>,
     blind_for_seconds: Option<u64>,
     issuer: Option<IssuerDetails>,
+    /// Empty unless the node rejects the token's issuer.
     #[serde(default)]
     accepted_issuers: Vec<String>,
     key: Option<KeyDetails>,
     time: Option<TimeDetails>,
     binding: Option<Binding>,
     provider: Option<ProviderDetails>,
+    /// The result of confirming a signed token with the provider, if its issuer has rechecks.
     recheck: Option<String>,
     revoked: Option<RevocationDetails>,
 }
@@ -153,8 +159,10 @@ enum Decision {
 #[derive(Deserialize)]
 struct IssuerDetails {
     url: String,
+    /// Whether the node accepts this issuer.
     known: bool,
     keys_age_seconds: Option<u64>,
+    /// The version number of the issuer's JWKS.
     generation: Option<u64>,
 }
 
@@ -162,6 +170,7 @@ struct IssuerDetails {
 struct KeyDetails {
     kid: Option<String>,
     alg: String,
+    /// Whether the issuer's current JWKS contains the key.
     in_current_set: Option<bool>,
 }
 
@@ -172,6 +181,7 @@ struct TimeDetails {
     now: Unix,
 }
 
+/// The thumbprint of the DPoP key (`jkt`) or of the client certificate to which the token is bound.
 #[derive(Deserialize)]
 struct Binding {
     jkt: Option<String>,
@@ -179,19 +189,24 @@ struct Binding {
     x5t_s256: Option<String>,
 }
 
+/// The node's introspection or userinfo calls.
 #[derive(Deserialize)]
 struct ProviderDetails {
     asked_seconds_ago: Option<u64>,
+    /// Number of failed calls since the last successful one.
     failures: u64,
+    /// The most recent error.
     trouble: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct RevocationDetails {
+    /// What was revoked, such as `subject` or `session`.
     scope: String,
     at: Option<Unix>,
     by: Option<String>,
     why: Option<String>,
+    /// The revocation covers tokens that were issued in or before this second.
     not_before: Option<Unix>,
 }
 
@@ -212,11 +227,8 @@ impl Explanation {
             row(io.stdout, "served", &source)?;
         }
         if let Some(issuer) = &self.issuer {
-            row(
-                io.stdout,
-                "issuer",
-                &issuer.describe(self.provider.is_some() && self.recheck.is_none()),
-            )?;
+            let validates_remotely = self.provider.is_some() && self.recheck.is_none();
+            row(io.stdout, "issuer", &issuer.describe(validates_remotely))?;
         }
         for issuer in self.accepted_issuers.iter().take(MAX_LISTED_ISSUERS) {
             row(io.stdout, "accepts", &sanitize(issuer))?;
@@ -232,11 +244,8 @@ impl Explanation {
         }
         if let Some(key) = &self.key {
             let has_jwks = |issuer: &IssuerDetails| issuer.known && issuer.keys_age_seconds.is_some();
-            row(
-                io.stdout,
-                "key",
-                &key.describe(self.issuer.as_ref().is_some_and(has_jwks)),
-            )?;
+            let description = key.describe(self.issuer.as_ref().is_some_and(has_jwks));
+            row(io.stdout, "key", &description)?;
         }
         if let Some(binding) = &self.binding {
             let description = describe_binding(binding.jkt.as_deref(), binding.x5t_s256.as_deref());
@@ -249,11 +258,8 @@ impl Explanation {
             row(io.stdout, "provider", &provider.describe())?;
         }
         if let Some(time) = &self.time {
-            row(
-                io.stdout,
-                "time",
-                &format_validity(time.issued_at, time.expires_at, now),
-            )?;
+            let validity = format_validity(time.issued_at, time.expires_at, now);
+            row(io.stdout, "time", &validity)?;
         }
         if let Some(revoked) = &self.revoked {
             row(io.stdout, "revoked", &revoked.describe(now))?;

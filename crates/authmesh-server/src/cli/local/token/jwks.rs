@@ -6,7 +6,7 @@ use std::path::Path;
 use authmesh::jose::{KeySet, KeySetError, KeySetLimits};
 use authmesh::text;
 
-use crate::cli::common::io::{Failure, Io, read};
+use crate::cli::common::io::{Failure, Io, read_up_to};
 use crate::cli::common::text::{path_name, sanitize};
 
 const MAX_LISTED_KEYS: usize = 8;
@@ -17,7 +17,7 @@ pub(super) fn load(path: &Path, io: &mut Io<'_>) -> Result<KeySet, Failure> {
     let limit = limits.max_document_bytes as u64;
     let name = path_name(path);
 
-    let document = File::open(path).and_then(|file| read(file, limit + 1));
+    let document = File::open(path).and_then(|file| read_up_to(file, limit + 1));
     let document = document.map_err(|error| {
         Failure::new(format!(
             "{name}: cannot read the JWKS: {}. The file must contain the JSON document from the issuer's jwks_uri",

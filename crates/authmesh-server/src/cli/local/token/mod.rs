@@ -36,13 +36,13 @@ fn print_rejection(out: &mut dyn io::Write, rejection: &TokenRejection) -> io::R
     row(out, "reason", &sanitize(&rejection.reason))
 }
 
-/// `kid 2026-11-a RS256`.
+/// Names a signing key for the output: `kid 2026-11-a RS256`.
 fn key_name(kid: Option<&str>, algorithm: &str) -> String {
     let kid = kid.map_or_else(|| "without kid,".to_owned(), |kid| format!("kid {}", sanitize(kid)));
     format!("{kid} {}", sanitize(algorithm))
 }
 
-/// Describes the proof that a bound token requires.
+/// Describes the proof that a bound token requires, from the thumbprint of its DPoP key (`jkt`) or certificate.
 fn describe_binding(jkt: Option<&str>, certificate: Option<&str>) -> String {
     let key = jkt.map(|jkt| format!("to key {} (every request needs a DPoP proof)", sanitize(jkt)));
     let certificate = certificate.map(|sha256| format!("to client certificate {} (mutual TLS)", sanitize(sha256)));

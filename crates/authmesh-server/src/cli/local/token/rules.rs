@@ -40,7 +40,7 @@ pub(super) struct RuleArgs {
     now: Option<Unix>,
 }
 
-/// Options of [`RuleArgs`] about claims. They conflict with commands that ignore claims.
+/// The options of [`RuleArgs`] that concern claims. They conflict with `--jws-only`, which ignores claims.
 pub(super) const CLAIM_OPTIONS: [&str; 6] = ["issuer", "audience", "typ", "leeway", "max_token_lifetime", "now"];
 
 impl RuleArgs {

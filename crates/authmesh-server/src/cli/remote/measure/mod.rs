@@ -15,7 +15,7 @@ use serde_json::json;
 use self::probe::{Prober, TokenLocation};
 use self::series::RunOutcome;
 use crate::cli::common::client::{AdminClient, ClientArgs};
-use crate::cli::common::io::{Exit, Failure, Io, Token, extract_token, read};
+use crate::cli::common::io::{Exit, Failure, Io, Token, extract_token, read_up_to};
 use crate::cli::common::text::{TextTable, count, sanitize};
 
 const TOTAL_TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -67,6 +67,7 @@ pub(crate) struct MeasureArgs {
     client: ClientArgs,
 }
 
+/// What revokes the token: a node's admin API, or the shell command in `--revoke`.
 enum Revoker<'a> {
     Authmesh(Box<AdminClient>),
     Command(&'a str),
@@ -92,9 +93,9 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         let outcome = measurement.outcome;
         table.row([
             run.to_string(),
-            millis(outcome.revocation_time),
-            outcome.last_accepted.map_or_else(|| "before".into(), millis),
-            outcome.steady_from.map_or_else(|| "not seen".into(), millis),
+            format_millis(outcome.revocation_time),
+            outcome.last_accepted.map_or_else(|| "before".into(), format_millis),
+            outcome.steady_from.map_or_else(|| "not seen".into(), format_millis),
         ]);
         outcomes.push(outcome);
         if outcome.steady_from.is_none() || (time_left < series::SETTLE_TIME * 2 && run < args.runs) {
@@ -105,7 +106,7 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
     report(&outcomes, args.runs, io)
 }
 
-fn report(outcomes: &[RunOutcome], runs: u32, io: &mut Io<'_>) -> Result<Exit, Failure> {
+fn report(outcomes: &[RunOutcome], planned_runs: u32, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let inconclusive: u64 = outcomes.iter().map(|outcome| outcome.inconclusive).sum();
     if inconclusive > 0 {
         io.note(&format!(
@@ -116,7 +117,7 @@ fn report(outcomes: &[RunOutcome], runs: u32, io: &mut Io<'_>) -> Result<Exit, F
     let run_count = outcomes.len() as u64;
     if outcomes.iter().any(|outcome| outcome.steady_from.is_none()) {
         let last_accepted = outcomes.iter().filter_map(|outcome| outcome.last_accepted).max();
-        let last_accepted = millis(last_accepted.unwrap_or_default());
+        let last_accepted = format_millis(last_accepted.unwrap_or_default());
         writeln!(io.stdout, "\nA revoked token still worked after {last_accepted}.")?;
         return Ok(Exit::No);
     }
@@ -125,10 +126,10 @@ fn report(outcomes: &[RunOutcome], runs: u32, io: &mut Io<'_>) -> Result<Exit, F
     writeln!(
         io.stdout,
         "\nRevoked tokens worked for at most {}, in {}, with a request every 10 ms.",
-        millis(max_delay.unwrap_or_default()),
+        format_millis(max_delay.unwrap_or_default()),
         count(run_count, "run", "runs")
     )?;
-    if run_count < u64::from(runs) {
+    if run_count < u64::from(planned_runs) {
         io.note("skipped the remaining runs, because all runs together are limited to 60 s")?;
     }
     Ok(Exit::Yes)
@@ -140,7 +141,7 @@ impl Revoker<'_> {
             Self::Authmesh(admin) => {
                 let request = json!({ "token": token.as_text(), "why": "authmesh measure" });
                 let response = admin.post("v1/revocations", &request)?;
-                response.succeeded(&[token.as_text()]).map(|_| ())
+                response.check_status(&[token.as_text()]).map(|_| ())
             }
             Self::Command(command) => {
                 let mut shell = shell(command);
@@ -167,7 +168,7 @@ fn fetch_token(command: &str) -> Result<Token, Failure> {
         .spawn()
         .and_then(|mut child| {
             if let Some(stdout) = child.stdout.take() {
-                output = read(stdout, MAX_TOKEN_BYTES);
+                output = read_up_to(stdout, MAX_TOKEN_BYTES);
             }
             child.wait()
         });
@@ -176,7 +177,7 @@ fn fetch_token(command: &str) -> Result<Token, Failure> {
     extract_token(&output).map_err(|reason| Failure::new(format!("--token: the output of the command {reason}")))
 }
 
-/// Redirects the child's output to standard error, so that it does not mix with the report.
+/// Prepares a shell command. Its output goes to standard error, so that it does not mix with the report.
 fn shell(command: &str) -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdout(std::io::stderr());
@@ -194,7 +195,7 @@ fn check_exit_status(option: &str, exit_status: &std::io::Result<std::process::E
     }
 }
 
-fn millis(time: Duration) -> String {
+fn format_millis(time: Duration) -> String {
     format!("{} ms", time.as_millis())
 }
 

@@ -32,6 +32,7 @@ pub(super) enum TokenLocation<'a> {
 
 pub(super) struct Measurement {
     pub(super) outcome: RunOutcome,
+    /// How long the whole run took, including the warm-up.
     pub(super) duration: Duration,
 }
 
@@ -40,7 +41,7 @@ pub(super) struct Measurement {
 pub(super) struct Prober {
     client: Client,
     address: Url,
-    credential: (HeaderName, HeaderValue),
+    token_header: (HeaderName, HeaderValue),
 }
 
 impl Prober {
@@ -69,7 +70,7 @@ impl Prober {
         Ok(Self {
             client,
             address: address.clone(),
-            credential: (name, value),
+            token_header: (name, value),
         })
     }
 
@@ -122,6 +123,8 @@ impl Prober {
         Ok(())
     }
 
+    /// Sends the requests. After the warm-up, `start_sender` starts the revocation, and `result_receiver` gets its
+    /// result.
     async fn run(
         &self,
         time_limit: Duration,
@@ -177,7 +180,7 @@ impl Prober {
     }
 
     fn headers(&self) -> HeaderMap {
-        HeaderMap::from_iter([self.credential.clone()])
+        HeaderMap::from_iter([self.token_header.clone()])
     }
 
     async fn send(&self, headers: HeaderMap) -> reqwest::Result<u16> {

@@ -27,6 +27,7 @@ impl ProbeResult {
 /// The responses since the revocation began. All times are relative to that moment.
 #[derive(Debug, Default)]
 pub(super) struct Series {
+    /// When each request was sent, and its result.
     responses: Vec<(Duration, ProbeResult)>,
 }
 
@@ -38,6 +39,7 @@ pub(super) struct RunOutcome {
     pub(super) last_accepted: Option<Duration>,
     /// When the first of the steady rejections was sent. `None` if the run ended before they were steady.
     pub(super) steady_from: Option<Duration>,
+    /// Number of requests that were neither accepted nor rejected.
     pub(super) inconclusive: u64,
 }
 

@@ -1,4 +1,7 @@
 //! `authmesh revoke --from`: revokes the values of a file, and continues after an interruption.
+//!
+//! The first pass revokes the values in batches. If the identity provider supports it, a second pass terminates the
+//! users' sessions there. The [`Journal`] records the progress of both passes.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -23,6 +26,7 @@ const MAX_LIST_BYTES: u64 = 256 << 20;
 /// Limits of one request. The node would accept twice as many bytes.
 const MAX_BATCH_ENTRIES: usize = 1000;
 const MAX_BATCH_BYTES: usize = 1 << 20;
+/// The node's limit for `--why` and `--by`.
 const MAX_NOTE_BYTES: usize = 256;
 /// The node works on a batch for a few seconds before it responds.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,22 +34,27 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The command gives up after this long without progress.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The command stops when the node has rejected this many lines.
 const MAX_REJECTED_LINES: usize = 100;
 /// If the provider knows none of this many users, the list has the wrong IDs.
 const MAX_UNKNOWN_USERS: usize = 100;
-/// The provider handles only a few users per second.
+/// Batches of the second pass are smaller, because the provider handles only a few users per second.
 const MAX_PROVIDER_BATCH: usize = 100;
 
 /// The response of `POST /v1/revocations/bulk`.
 #[derive(Deserialize)]
 struct RevokeProgress {
+    /// Number of committed revocations, counted from the start of the batch.
     committed: usize,
     /// Number of revocations that are in effect on all nodes.
     everywhere: u64,
+    /// Members that have not confirmed every revocation.
     missing: Vec<Confirmer>,
+    /// Number of revocations that probably match no token. `first_doubt` is the first of them.
     #[serde(default)]
     doubtful: u64,
     first_doubt: Option<IdWarning>,
+    /// Whether the provider can terminate sessions, which needs the second pass.
     #[serde(default)]
     provider: bool,
     #[serde(default)]
@@ -55,8 +64,11 @@ struct RevokeProgress {
 /// The response of `POST /v1/revocations/bulk?provider=true`.
 #[derive(Deserialize)]
 struct ProviderProgress {
+    /// Number of processed entries, counted from the start of the batch.
     done: usize,
+    /// Number of those entries that the provider did not find.
     unknown: usize,
+    /// The last error.
     reason: Option<String>,
     #[serde(default)]
     receipts: Vec<SignOutResult>,
@@ -69,13 +81,14 @@ struct IdWarning {
     doubt: String,
 }
 
-/// The fields of `GET /v1/stats` that show how many more revocations the node can hold.
+/// The fields of `GET /v1/stats` that say how many revocations ("marks") the node has, and how many it can hold.
 #[derive(Deserialize)]
 struct Capacity {
     marks: usize,
     mark_cap: Option<usize>,
 }
 
+/// An error response. `at` is the index of the invalid entry in the batch, if one entry is the cause.
 #[derive(Deserialize)]
 struct BulkProblem {
     #[serde(rename = "type")]
@@ -102,7 +115,7 @@ pub(super) struct Interruption {
 }
 
 impl Interruption {
-    fn unknown(reason: impl Into<String>) -> Self {
+    fn failure(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
             exit: Exit::Unknown,
@@ -110,11 +123,14 @@ impl Interruption {
     }
 }
 
+/// The state of one run of the command.
 pub(super) struct BulkRun<'a> {
     pub(super) args: &'a RevokeArgs,
+    /// The request field for the list's values: `subject`, `session`, `client` or `jti`.
     pub(super) id_kind: &'static str,
     pub(super) list: List,
     pub(super) journal: Journal,
+    /// Where the journal is saved. `None` if the list is not a regular file and `--progress` is missing.
     pub(super) progress_file: Option<PathBuf>,
 }
 
@@ -233,7 +249,7 @@ impl BulkRun<'_> {
         self.list.entries.len() - self.journal.next_index
     }
 
-    /// `12,345 subjects`.
+    /// Formats a number with the kind of ID: `12,345 subjects`.
     pub(super) fn count(&self, number: usize) -> String {
         let (singular, plural) = match self.id_kind {
             "session" => ("session", "sessions"),
@@ -244,7 +260,8 @@ impl BulkRun<'_> {
         count(number as u64, singular, plural)
     }
 
-    /// Includes the first and the last value, so that the user can see whether the right column was read.
+    /// Describes the revocation for the prompt. Includes the first and the last value, so that the user can see whether
+    /// the right column was read.
     fn describe_effect(&self) -> String {
         let issuer = self.args.describe_issuer();
         let show = |entry: &ListEntry| match id::is_token(&entry.value) {
@@ -292,7 +309,7 @@ impl BulkRun<'_> {
             // Another cluster may not even know the issuer.
             let body: Value = match response.is_rejection() {
                 true => Value::Null,
-                false => response.succeeded(&[])?.read()?,
+                false => response.check_status(&[])?.parse()?,
             };
             let is_match = |mark: &Value| mark["kind"] == self.id_kind;
             if !body["marks"].as_array().is_some_and(|marks| marks.iter().any(is_match)) {
@@ -303,7 +320,7 @@ impl BulkRun<'_> {
                 self.journal = new_journal(self.args, self.id_kind, &self.list);
             }
         }
-        let capacity: Capacity = admin.get("v1/stats")?.succeeded(&[])?.read()?;
+        let capacity: Capacity = admin.get("v1/stats")?.check_status(&[])?.parse()?;
         let free_slots = capacity.mark_cap.map(|cap| cap.saturating_sub(capacity.marks));
         match free_slots {
             Some(free_slots) if free_slots < self.remaining() => Err(Failure::new(format!(
@@ -340,7 +357,7 @@ impl BulkRun<'_> {
                     let now = io.timer.elapsed();
                     meter.end(io)?;
                     if now - *failing_since.get_or_insert(now) >= RETRY_TIMEOUT {
-                        return Ok(Some(Interruption::unknown(reason)));
+                        return Ok(Some(Interruption::failure(reason)));
                     }
                     if failing_since == Some(now) {
                         io.note(&format!("{reason}. Retrying for up to 5 minutes"))?;
@@ -374,28 +391,29 @@ impl BulkRun<'_> {
         };
         let reason = response.problem(&[]);
         match response.status {
-            200 => match response.read() {
+            200 => match response.parse() {
                 Ok(progress) => self.record_progress(&batch, progress),
-                Err(failure) => Step::Stop(Interruption::unknown(error_message(failure))),
+                Err(failure) => Step::Stop(Interruption::failure(error_message(failure))),
             },
-            404 | 405 => Step::Stop(Interruption::unknown(format!(
+            404 | 405 => Step::Stop(Interruption::failure(format!(
                 "{reason}, and that the node is not older than the CLI"
             ))),
             408 | 429 | 502 | 503 | 504 => Step::Retry(reason, response.retry_after),
-            _ => match response.read() {
+            _ => match response.parse() {
                 Ok(BulkProblem { kind, at: Some(at) }) if kind.ends_with("/bad-value") && at < batch.len() => {
                     self.record_rejection(batch[at], reason)
                 }
                 _ if response.is_rejection() => Step::Stop(Interruption { reason, exit: Exit::No }),
-                _ => Step::Stop(Interruption::unknown(reason)),
+                _ => Step::Stop(Interruption::failure(reason)),
             },
         }
     }
 
+    /// Adds a response to the journal. `batch` has the list indexes of the entries in the request.
     fn record_progress(&mut self, batch: &[usize], progress: RevokeProgress) -> Step {
         if !(1..=batch.len()).contains(&progress.committed) {
             let reason = "the node returned an impossible number of revocations";
-            return Step::Stop(Interruption::unknown(reason));
+            return Step::Stop(Interruption::failure(reason));
         }
         let journal = &mut self.journal;
         journal.next_index = batch[progress.committed - 1] + 1;
@@ -454,7 +472,7 @@ impl BulkRun<'_> {
         }
         let path = "v1/revocations/bulk?provider=true";
         let response = admin.post_slow(path, &Value::Array(bodies), EXTRA_TIMEOUT);
-        let progress = response.and_then(|response| response.succeeded(&[])?.read());
+        let progress = response.and_then(|response| response.check_status(&[])?.parse());
         let ProviderProgress {
             done,
             unknown,
@@ -464,7 +482,8 @@ impl BulkRun<'_> {
             Ok(progress) => progress,
             Err(failure) => return Step::Retry(error_message(failure), None),
         };
-        // Tokens that were refreshed before the provider responded are revoked only if these receipts are committed.
+        // The node revokes each ID again, to cover tokens that were refreshed before the provider responded. Those
+        // revocations must be committed too.
         if !receipts.iter().all(SignOutResult::is_committed) {
             return Step::Retry("the cluster has not confirmed the revocations".to_owned(), None);
         }
@@ -491,7 +510,7 @@ impl BulkRun<'_> {
             if self.journal.is_rejected(index) {
                 continue;
             }
-            let mut body = self.args.shared_fields();
+            let mut body = self.args.bulk_fields();
             body.insert(self.id_kind.to_owned(), entry.value.as_str().into());
             if self.id_kind == "client" {
                 body.insert("confirm".to_owned(), entry.value.as_str().into());
@@ -507,7 +526,7 @@ impl BulkRun<'_> {
         (batch, bodies)
     }
 
-    /// Number of entries that the provider has processed. The journal's position also counts the skipped entries.
+    /// Number of entries that the provider has processed. `next_provider_index` also counts rejected entries.
     pub(super) fn processed_by_provider(&self) -> usize {
         let is_skipped = |failed: &&EntryProblem| failed.index < Some(self.journal.next_provider_index);
         let skipped = self.journal.failed.iter().filter(is_skipped).count();

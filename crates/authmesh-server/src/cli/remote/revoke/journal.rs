@@ -12,20 +12,22 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 use super::list::ListEntry;
-use crate::cli::common::io::{Failure, read};
+use crate::cli::common::io::{Failure, read_up_to};
 use crate::cli::common::text::{path_name, sanitize};
 use crate::serve::{Effect, EffectStatus};
 
-/// The file contains only numbers, node names and the node's messages.
+/// Size limit for reading the file, which contains only numbers, node names and the node's messages.
 const MAX_BYTES: u64 = 1 << 20;
 
+/// The progress and the totals of a list, across all runs of the command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Journal {
-    /// A hash that detects a changed list.
+    /// A hash of the values, their kind and the issuer, which detects a changed list.
     list: String,
     /// Index of the next entry to revoke.
     #[serde(rename = "finished")]
     pub(super) next_index: usize,
+    /// Number of committed revocations.
     pub(super) committed: u64,
     /// Number of revocations that are known to be in effect on all nodes.
     pub(super) everywhere: u64,
@@ -39,16 +41,18 @@ pub(super) struct Journal {
     /// Whether the provider can terminate sessions.
     #[serde(default, rename = "provider")]
     pub(super) has_provider: bool,
+    /// Index of the next entry whose sessions to terminate at the provider.
     #[serde(default, rename = "ended")]
     pub(super) next_provider_index: usize,
+    /// Number of entries that the provider did not find.
     #[serde(default, rename = "unknown")]
     pub(super) unknown_users: usize,
     #[serde(default)]
     pub(super) first_doubt: Option<EntryProblem>,
-    /// The warnings and failures in the receipts.
+    /// The warnings and failures in the receipts. An effect is one row of a receipt.
     #[serde(default)]
     pub(super) effects: Vec<EffectCount>,
-    /// An issuer at which the entries were revoked.
+    /// An issuer at which the entries were revoked. A resumed run checks there that the cluster has the revocations.
     #[serde(default)]
     pub(super) issuer: Option<String>,
 }
@@ -72,7 +76,7 @@ impl EntryProblem {
         }
     }
 
-    /// Finds the entry in the list as it is now.
+    /// Updates the line number, which changes if comments are added to the list, and fills in a missing index.
     fn relocate(&mut self, entries: &[ListEntry]) {
         let line = self.problem.line;
         self.index = self
@@ -150,7 +154,7 @@ impl Journal {
     /// Returns the saved progress, or `self` if there is none.
     pub(super) fn resume(self, path: &Path, entries: &[ListEntry]) -> Result<Self, Failure> {
         let name = path_name(path);
-        let bytes = match File::open(path).and_then(|file| read(file, MAX_BYTES)) {
+        let bytes = match File::open(path).and_then(|file| read_up_to(file, MAX_BYTES)) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(self),
             Err(error) => {

@@ -61,7 +61,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
                 list_members(&object)
             ));
         }
-        (Some(column), _) if rows.iter().any(|row| select(row, column).is_some()) => {}
+        (Some(column), _) if rows.iter().any(|row| find_column(row, column).is_some()) => {}
         (Some(column), first_object) => {
             rows = unwrap_pages(&rows, column)?;
             if rows.is_empty() {
@@ -76,7 +76,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
         let start = row.get().as_ptr().addr() - text.as_ptr().addr();
         line += text[position..start].matches('\n').count();
         position = start;
-        let value = column.map_or(Some(row), |column| select(row, column));
+        let value = column.map_or(Some(row), |column| find_column(row, column));
         match value.and_then(parse_id) {
             Some(id) => list.add(line, id)?,
             None => list.skip(line, "has no string or number as its ID"),
@@ -130,7 +130,7 @@ fn unwrap_pages<'a>(pages: &[&'a RawValue], column: &str) -> Result<Vec<&'a RawV
         if member.get().starts_with('[') {
             append_rows(&mut rows, member)?;
         }
-        if !rows[start..].iter().any(|row| select(row, column).is_some()) {
+        if !rows[start..].iter().any(|row| find_column(row, column).is_some()) {
             rows.truncate(start);
         } else if *array_name.get_or_insert_with(|| name.clone()) != name {
             return Err("several JSON arrays have the column: extract one of them, for example with `jq`".into());
@@ -147,7 +147,8 @@ fn list_members(object: &Object<'_>) -> String {
     sanitize(&object.keys().map(String::as_str).collect::<Vec<_>>().join(", "))
 }
 
-fn select<'a>(row: &'a RawValue, column: &str) -> Option<&'a RawValue> {
+/// Finds the value of `column` in a row. The column is a member name in any case, or a JSON pointer (RFC 6901).
+fn find_column<'a>(row: &'a RawValue, column: &str) -> Option<&'a RawValue> {
     let Some(pointer) = column.strip_prefix('/') else {
         let object = parse_object(row)?;
         let in_any_case = || object.iter().find(|(name, _)| name.eq_ignore_ascii_case(column));

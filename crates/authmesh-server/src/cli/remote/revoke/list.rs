@@ -10,15 +10,15 @@ use crate::names;
 
 /// The number of revocations that a node holds by default.
 pub(super) const MAX_VALUES: usize = 1_000_000;
-/// Spreadsheets round long numeric IDs, which then end in zeros. At most one in this many real IDs does so by chance.
-const ROUNDED_BY_CHANCE: usize = 20;
+/// Spreadsheets round long numeric IDs, which then end in zeros. At most one in this many intact IDs looks that way.
+const IDS_PER_CHANCE_MATCH: usize = 20;
 /// A column counts as rounded if an ID has lost this many digits, or if this many rows look rounded.
 const MIN_LOST_DIGITS: usize = 5;
 const MIN_ROUNDED_ROWS: usize = 3;
 const MAX_ROWS_BEFORE_HEADER: usize = 20;
 /// Separators of columns in files without a header.
 const SEPARATORS: &[char] = &[',', ';', '\t'];
-const SEVERAL_LINES: &str = "has a line break in its ID: remove the stray quotation mark";
+const LINE_BREAK_IN_ID: &str = "has a line break in its ID: remove the stray quotation mark";
 /// A first line with one of these values is probably a column name.
 const COMMON_HEADERS: [&str; 13] = [
     "sub",
@@ -62,8 +62,8 @@ pub(super) struct List {
     pub(super) warnings: Vec<RowNote>,
 }
 
-/// Unless the file is JSON, it is a table with a header if `column` is set, and otherwise has one value per line. `exact`
-/// skips the ID checks. Only a file that cannot be split into rows is an error, which names the line and the cause.
+/// Parses a file. Unless it is JSON, it is a table with a header if `column` is set, and otherwise has one value per
+/// line. `exact` skips the checks for damaged IDs. A row without a usable ID is skipped, and is not an error.
 pub(super) fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<List, String> {
     let text = text::decode(bytes).map_err(|error| {
         format!(
@@ -80,7 +80,7 @@ pub(super) fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<Li
         return Err(too_many_values());
     }
     if !exact {
-        list.check();
+        list.check_ids();
     }
     list.skipped.sort_by_key(|note| note.line);
     let entries = &mut list.entries;
@@ -111,7 +111,7 @@ impl List {
         self.skipped.push(RowNote { line, reason });
     }
 
-    /// Reports the further lines of a row that look like rows of their own. Many programs write cells without quoting
+    /// Notes each continuation line of `row` for which `is_row` is true. Many programs write cells without quoting
     /// them, so a quotation mark in one cell can pair up with one in a later row, and hide the rows in between.
     fn skip_swallowed_rows(&mut self, row: &Row<'_>, is_row: impl Fn(&str) -> bool) {
         const REASON: &str = "is inside a quoted cell of an earlier row: remove the stray quotation mark, or the line \
@@ -127,7 +127,8 @@ impl List {
         }
     }
 
-    fn check(&mut self) {
+    /// Skips the entries that cannot be IDs, and notes those that look rounded or mistaken.
+    fn check_ids(&mut self) {
         let mut max_lost_digits = 0;
         for entry in std::mem::take(&mut self.entries) {
             let (id, line) = (&*entry.value, entry.line);
@@ -147,7 +148,7 @@ impl List {
         }
         // Rounding changes a whole column, while a few real IDs end in zeros by chance.
         let exceeds_chance = max_lost_digits >= MIN_LOST_DIGITS || self.rounded.len() >= MIN_ROUNDED_ROWS;
-        if !exceeds_chance || self.rounded.len() <= self.entries.len() / ROUNDED_BY_CHANCE {
+        if !exceeds_chance || self.rounded.len() <= self.entries.len() / IDS_PER_CHANCE_MATCH {
             self.warnings.append(&mut self.rounded);
         }
         self.warnings.sort_by_key(|note| note.line);
@@ -161,7 +162,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
     for row in Rows::new(text, SEPARATORS) {
         let row = row?;
         if split_lines(row.text).nth(1).is_some() {
-            list.skip(row.line, SEVERAL_LINES);
+            list.skip(row.line, LINE_BREAK_IN_ID);
             list.skip_swallowed_rows(&row, |_| true);
             continue;
         }
@@ -182,7 +183,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
     }
     let mut table_rows = list.skipped.iter().filter(|note| note.reason == SEVERAL_COLUMNS);
     match (table_rows.clone().count(), table_rows.next()) {
-        // The file is a table.
+        // Most rows have several columns, so the file is a table and needs `--column`.
         (count, Some(first)) if count > list.entries.len() => Err(format!("line {} {SEVERAL_COLUMNS}", first.line)),
         _ => Ok(list),
     }
@@ -225,8 +226,8 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     // After the header, a line that starts with `#` is data, such as `#N/A`.
     rows.has_comments = false;
     let (separators, width) = (rows.separators, header.cells.len());
-    // A real cell can have several lines too, such as an address. Its lines rarely have all columns and an ID like the
-    // row's own.
+    // A line inside a quoted cell is either a row hidden by a stray quotation mark, or real text such as an address.
+    // Real text rarely has all columns and an ID that resembles `own_id`, the ID of the enclosing row.
     let is_row = |text: &str, own_id: Option<&String>| {
         let cells: Vec<_> = text.split(separators).map(text::bare).collect();
         let is_id =
@@ -259,7 +260,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
         } else if index >= used_cells || cells[index].is_empty() {
             list.skip(line, "has no value in the column");
         } else if cells[index].contains(['\r', '\n']) {
-            list.skip(line, SEVERAL_LINES);
+            list.skip(line, LINE_BREAK_IN_ID);
         } else {
             list.add(line, cells.swap_remove(index))?;
         }
@@ -298,6 +299,7 @@ struct Row<'a> {
 
 /// Iterates over rows. Quoted cells may contain separators, line breaks and doubled quotes (RFC 4180).
 struct Rows<'a> {
+    /// The text that has not been parsed yet. It begins in line `line`.
     rest: &'a str,
     line: usize,
     separators: &'a [char],

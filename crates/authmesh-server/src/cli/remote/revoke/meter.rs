@@ -14,8 +14,10 @@ pub(super) struct ProgressMeter {
     total: u64,
     /// Number of entries that were done before this run.
     initial_count: u64,
+    /// This time and `last_printed` are measured from the start of the command.
     start: Duration,
     last_printed: Duration,
+    /// Whether the terminal's cursor is still on the progress line.
     needs_newline: bool,
 }
 

@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::common::args::{deadline, require_stdin};
 use crate::cli::common::client::{AdminClient, AdminResponse, ClientArgs};
-use crate::cli::common::io::{Exit, Failure, Io, MAX_INPUT_BYTES, extract_token, read};
+use crate::cli::common::io::{Exit, Failure, Io, MAX_INPUT_BYTES, extract_token, read_up_to};
 use crate::cli::common::target::{Target, TargetArgs, read_token_text};
 use crate::cli::common::text::{count, row, sanitize};
 use crate::serve::SignOutResult;
@@ -66,6 +66,7 @@ Examples:
 
 /// Additional time that the node may need to terminate sessions at the provider.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(8);
+/// The default of `--deadline`, which is also the node's default.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Revoke tokens on every node of the cluster
@@ -149,7 +150,7 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     if let Some(argument) = &args.target.token {
         require_stdin(argument)?;
     }
-    let targets = args.target.all(args.exact)?;
+    let targets = args.target.to_targets(args.exact)?;
     let exempt_token = args.except_token_file.as_deref().map(read_token_file).transpose()?;
     let admin = AdminClient::new(&args.client, io)?;
     if let Some(broad_target) = targets.iter().find(|target| target.is_broad())
@@ -163,17 +164,17 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     }
 
     let mut bodies: Vec<Map<String, Value>> = targets.iter().map(|target| args.body(target)).collect();
-    let mut secret = exempt_token.unwrap_or_default();
-    if !secret.is_empty() {
+    let mut token_to_redact = exempt_token.unwrap_or_default();
+    if !token_to_redact.is_empty() {
         for body in &mut bodies {
-            body.insert("except_token".into(), secret.clone().into());
+            body.insert("except_token".into(), token_to_redact.clone().into());
         }
     }
     if args.target.token.is_some() {
         match read_token_text(io)? {
             Ok(token) => {
-                secret.clone_from(&token);
-                let mut body = args.base_body();
+                token_to_redact.clone_from(&token);
+                let mut body = args.common_fields();
                 body.insert("token".into(), token.into());
                 bodies.push(body);
             }
@@ -193,11 +194,11 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         200 => {
             let is_single = bodies.len() == 1 && !args.all_issuers;
             let receipts = match is_single {
-                true => vec![response.read::<SignOutResult>()?],
-                false => response.read::<Receipts>()?.receipts,
+                true => vec![response.parse::<SignOutResult>()?],
+                false => response.parse::<Receipts>()?.receipts,
             };
             if args.json {
-                let output = response.read::<Value>()?;
+                let output = response.parse::<Value>()?;
                 let output = if is_single {
                     json!({ "receipts": [output] })
                 } else {
@@ -218,17 +219,17 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         }
         _ if response.is_rejection() => {
             writeln!(io.stdout, "rejected: nothing was revoked")?;
-            row(io.stdout, "reason", &response.problem(&[&secret]))?;
+            row(io.stdout, "reason", &response.problem(&[&token_to_redact]))?;
             Ok(Exit::No)
         }
-        _ => Err(Failure::new(response.problem(&[&secret]))),
+        _ => Err(Failure::new(response.problem(&[&token_to_redact]))),
     }
 }
 
 /// Reads a token from a file. Errors do not repeat the path, because it may be the token itself.
 fn read_token_file(path: &Path) -> Result<String, Failure> {
     let bytes = File::open(path)
-        .and_then(|file| read(file, MAX_INPUT_BYTES + 1))
+        .and_then(|file| read_up_to(file, MAX_INPUT_BYTES + 1))
         .map_err(|error| {
             Failure::new(format!(
                 "--except-token-file: cannot read the file: {}. Use a file that contains the token to keep valid",
@@ -248,10 +249,12 @@ fn read_token_file(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// The body of a 409 response to a broad revocation.
+/// The body of a 409 response to a broad revocation, which is one that covers many users.
 #[derive(Deserialize)]
 struct ConfirmationRequest {
+    /// The value that the request must repeat in its field `confirm`.
     confirm: String,
+    /// Number of matching tokens in the node's cache.
     verdicts: u64,
     /// Index of the target that needs the confirmation.
     #[serde(default)]
@@ -284,9 +287,9 @@ impl RevokeArgs {
     ) -> Result<Option<AdminResponse>, Failure> {
         if self.yes {
             for (body, target) in bodies.iter_mut().zip(targets) {
-                let name = target.name(self.issuer.as_deref()).filter(|_| target.is_broad());
-                if let Some(name) = name {
-                    body.insert("confirm".into(), name.into());
+                let value = target.confirmation_value(self.issuer.as_deref());
+                if let Some(value) = value.filter(|_| target.is_broad()) {
+                    body.insert("confirm".into(), value.into());
                 }
             }
         }
@@ -301,7 +304,7 @@ impl RevokeArgs {
             if response.status != 409 || confirmations >= bodies.len() {
                 return Ok(Some(response));
             }
-            let Ok(confirmation) = response.read::<ConfirmationRequest>() else {
+            let Ok(confirmation) = response.parse::<ConfirmationRequest>() else {
                 return Ok(Some(response));
             };
             let (Some(body), Some(target)) = (bodies.get_mut(confirmation.at), targets.get(confirmation.at)) else {
@@ -344,23 +347,24 @@ impl RevokeArgs {
     }
 
     fn body(&self, target: &Target<'_>) -> Map<String, Value> {
-        let mut body = self.base_body();
+        let mut body = self.common_fields();
         body.extend(target.body());
         body
     }
 
-    /// The fields that are the same for all targets, including those that the bulk endpoint does not accept.
-    fn base_body(&self) -> Map<String, Value> {
-        let mut body = self.shared_fields();
+    /// The request fields that are the same for all targets.
+    fn common_fields(&self) -> Map<String, Value> {
+        let mut body = self.bulk_fields();
         body.extend(self.wait_fields());
         body
     }
 
-    fn shared_fields(&self) -> Map<String, Value> {
+    /// The common fields that the bulk endpoint accepts too.
+    fn bulk_fields(&self) -> Map<String, Value> {
         let exact = self.exact.then(|| ("exact".to_owned(), true.into()));
         let all_issuers = self.all_issuers.then(|| ("all_issuers".to_owned(), true.into()));
         let tokens_only = self.tokens_only.then(|| ("provider".to_owned(), false.into()));
-        let shared_fields = [
+        let text_fields = [
             ("issuer", &self.issuer),
             ("why", &self.why),
             ("by", &self.by),
@@ -368,14 +372,10 @@ impl RevokeArgs {
         ]
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_owned(), value.as_deref()?.into())));
-        shared_fields
-            .chain(exact)
-            .chain(all_issuers)
-            .chain(tokens_only)
-            .collect()
+        text_fields.chain(exact).chain(all_issuers).chain(tokens_only).collect()
     }
 
-    /// Omits default values, because nodes of versions without gossip do not know these fields.
+    /// The fields that say how long to wait. Omits default values, because older nodes do not know these fields.
     fn wait_fields(&self) -> impl Iterator<Item = (String, Value)> {
         let all_live = (self.confirm == "all-live").then(|| ("wait_for".to_owned(), "all_live".into()));
         let deadline_field = (self.deadline != DEFAULT_DEADLINE)

@@ -1,4 +1,5 @@
-//! Prints the receipt of a revocation, and selects the exit code.
+//! Prints the receipt of a revocation, and selects the exit code. A receipt lists effects: one for each part of a
+//! sign-out, such as the commit or the call to the provider.
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};
@@ -25,7 +26,8 @@ pub(super) fn print(result: &SignOutResult, target: &str, io: &mut Io<'_>) -> Re
     Ok(())
 }
 
-/// With `all_live`, every member must have confirmed the revocations.
+/// With `all_live`, every live member must have confirmed the revocations. With `strict`, an ID that probably matches
+/// no token, or has tokens at another issuer, gives exit code 3.
 pub(super) fn select_exit(results: &[SignOutResult], all_live: bool, strict: bool) -> Exit {
     let mut effects = results.iter().flat_map(SignOutResult::list_effects);
     let has_failed = effects.any(|effect| effect.status == EffectStatus::Failed);

@@ -7,7 +7,7 @@ use authmesh_tokens::TokenId;
 use clap::Args;
 use serde::Deserialize;
 
-use super::{HELP, TokenRecordPage, check_response, url_encode};
+use super::{HELP, TokenRecordPage, parse_unless_rejected, url_encode};
 use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, sanitize};
@@ -46,35 +46,35 @@ pub(super) fn run(args: &EndArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             let id = id.parse::<TokenId>();
             let id = id.map_err(|error| Failure::new(format!("{error}: see `authmesh tokens list`")))?;
             let response = AdminClient::new(&args.client, io)?.delete(&format!("v1/tokens/{id}"))?;
-            match check_response(response, io)? {
-                Ok(response) => print(&response.read()?, io),
-                Err(exit) => Ok(exit),
+            match parse_unless_rejected::<EndResponse>(&response, io)? {
+                Some(result) => print(&result, io),
+                None => Ok(Exit::No),
             }
         }
-        (None, Some(owner), Some(kind)) => end_kind(&AdminClient::new(&args.client, io)?, owner, kind, io),
+        (None, Some(owner), Some(kind)) => revoke_by_owner(&AdminClient::new(&args.client, io)?, owner, kind, io),
         _ => Err(Failure::new("pass the ID of a token, or --owner and --kind")),
     }
 }
 
-/// Stops at the first spelling of the owner that has records. Another spelling may be another user, and this
-/// revocation is permanent.
-fn end_kind(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>) -> Result<Exit, Failure> {
+/// Revokes an owner's tokens of one kind. Tries the ID as given, then percent-decoded or unquoted, and stops at the
+/// first spelling that has records. Another spelling may be another user, and this revocation is permanent.
+fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let other_spellings = id::forms(owner).into_iter().filter(|spelling| spelling != owner);
     for spelling in [owner.to_owned()].into_iter().chain(other_spellings) {
         let path = format!("v1/tokens?owner={}", url_encode(&spelling));
         let response = admin.delete(&format!("{path}&kind={}", url_encode(kind)))?;
-        let result: EndResponse = match check_response(response, io)? {
-            Ok(response) => response.read()?,
-            Err(exit) => return Ok(exit),
+        let Some(result) = parse_unless_rejected::<EndResponse>(&response, io)? else {
+            return Ok(Exit::No);
         };
         if result.rows > 0 {
             return print(&result, io);
         }
-        let page: TokenRecordPage = admin.get(&path)?.succeeded(&[])?.read()?;
+        let page: TokenRecordPage = admin.get(&path)?.check_status(&[])?.parse()?;
         let kinds: BTreeSet<_> = page.tokens.iter().filter_map(|token| token["kind"].as_str()).collect();
         if kinds.is_empty() {
             continue;
         }
+        // The owner exists. A kind that is built in or in use is not a typing error, so nothing was left to revoke.
         if kinds.contains(kind) || ["api-key", "session"].contains(&kind) {
             return print(&result, io);
         }

@@ -12,10 +12,10 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::{HELP, check_response};
+use super::{HELP, parse_unless_rejected};
 use crate::cli::common::bare_config::has_toml_extension;
 use crate::cli::common::client::{AdminClient, ClientArgs};
-use crate::cli::common::io::{Exit, Failure, Io, read};
+use crate::cli::common::io::{Exit, Failure, Io, read_up_to};
 use crate::cli::common::text::{count, path_name, sanitize, thousands};
 
 /// A batch stays well below the node's limit of 2 MiB for a request.
@@ -43,7 +43,7 @@ pub(crate) struct ImportArgs {
     client: ClientArgs,
 }
 
-/// The parser then reads such an argument as the value of `--config`.
+/// Rejects a TOML file as the input, so that `parse_with_bare_config` takes it as the value of `--config`.
 fn reject_config(path: PathBuf) -> Result<PathBuf, &'static str> {
     match has_toml_extension(&path) {
         true => Err("the keys must be JSON, and this is a configuration file"),
@@ -76,17 +76,18 @@ impl Entry<'_> {
     }
 }
 
-/// Older nodes send only `imported`.
+/// The response of `POST /v1/tokens/import`. Older nodes send only `imported`.
 #[derive(Deserialize)]
 struct ImportResponse {
     imported: u64,
+    /// Number of imported keys that have already expired.
     #[serde(default)]
     expired: u64,
     #[serde(default)]
     conflicts: Vec<Conflict>,
 }
 
-/// A key that differs from its record.
+/// A key that differs in `fields` from the existing record `id`.
 #[derive(Deserialize)]
 struct Conflict {
     /// Index of the key in the batch.
@@ -116,9 +117,8 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     while !rest.is_empty() {
         let batch;
         (batch, rest) = rest.split_at(batch_len(rest));
-        let response = match send(&admin, batch, io)? {
-            Ok(response) => response,
-            Err(exit) => return Ok(exit),
+        let Some(response) = send(&admin, batch, io)? else {
+            return Ok(Exit::No);
         };
         imported += response.imported;
         expired += response.expired;
@@ -156,8 +156,11 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 fn read_input(file: Option<&Path>, io: &mut Io<'_>) -> Result<Vec<u8>, Failure> {
     let limit = MAX_INPUT_BYTES + 1;
     let (name, bytes) = match file.filter(|path| *path != Path::new("-")) {
-        Some(path) => (path_name(path), File::open(path).and_then(|file| read(file, limit))),
-        None => ("standard input".to_owned(), read(&mut *io.stdin, limit)),
+        Some(path) => (
+            path_name(path),
+            File::open(path).and_then(|file| read_up_to(file, limit)),
+        ),
+        None => ("standard input".to_owned(), read_up_to(&mut *io.stdin, limit)),
     };
     let bytes = bytes.map_err(|error| Failure::new(format!("cannot read {name}: {error}")))?;
     match bytes.len() as u64 > MAX_INPUT_BYTES {
@@ -171,7 +174,7 @@ fn read_input(file: Option<&Path>, io: &mut Io<'_>) -> Result<Vec<u8>, Failure> 
 /// Splits a sequence of JSON objects, and of arrays of them, into keys. Fails unless all of them are objects.
 fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
     let (mut line, mut counted_bytes) = (1, 0);
-    // Takes slices of `text`, in order.
+    // Returns the line on which `part` starts. Each `part` must be a slice of `text` that follows the previous one.
     let mut find_line = |part: &str| {
         let offset = part.as_ptr().addr() - text.as_ptr().addr();
         line += text[counted_bytes..offset].matches('\n').count();
@@ -222,26 +225,25 @@ fn batch_len(entries: &[Entry<'_>]) -> usize {
     entries.iter().take(MAX_BATCH_KEYS).take_while(fits).count().max(1)
 }
 
-/// Sends a batch, and reports the keys that were rejected or differ from their records.
-fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Result<ImportResponse, Exit>, Failure> {
+/// Sends a batch, and reports the keys that differ from their records. `None` if the node rejected the request.
+fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Option<ImportResponse>, Failure> {
     let keys = batch.iter().map(Entry::parse).collect::<Result<Value, _>>()?;
     let response = admin.post_slow("v1/tokens/import", &keys, EXTRA_TIMEOUT)?;
     if response.is_rejection()
-        && let Ok(ImportProblem { at }) = response.read()
+        && let Ok(ImportProblem { at }) = response.parse()
         && let Some(entry) = batch.get(at)
     {
         io.note(&format!(
             "{entry} was rejected, and the keys before it were imported. Fix it and run the command again"
         ))?;
     }
-    let response: ImportResponse = match check_response(response, io)? {
-        Ok(response) => response.read()?,
-        Err(exit) => return Ok(Err(exit)),
+    let Some(response) = parse_unless_rejected::<ImportResponse>(&response, io)? else {
+        return Ok(None);
     };
     for Conflict { at, id, fields } in &response.conflicts {
         let entry = batch.get(*at).map_or_else(|| "a key".to_owned(), Entry::to_string);
         let (id, fields) = (sanitize(id), sanitize(&fields.join(", ")));
         io.note(&format!("{entry} differs from the record {id} in {fields}"))?;
     }
-    Ok(Ok(response))
+    Ok(Some(response))
 }

@@ -13,13 +13,13 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::cli::common::args::{self, CONFIG_VARIABLE};
+use crate::cli::common::args;
 use crate::cli::common::client::{AdminClient, AdminResponse, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
 use crate::cli::common::text::{TextTable, format_duration, format_relative, format_time, or_dash, sanitize};
-use crate::config::Config;
 use crate::serve::database;
 
 const HELP: &str = "\
@@ -129,12 +129,7 @@ pub(crate) fn run(command: &TokensCommand, io: &mut Io<'_>) -> Result<Exit, Fail
 }
 
 fn migrate(args: &MigrateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let file = args
-        .config
-        .clone()
-        .or_else(|| io.var(CONFIG_VARIABLE).map(PathBuf::from));
-    let loaded = Config::load(file.as_deref(), io.env.iter().cloned());
-    let loaded = loaded.map_err(|problems| Failure::new(problems.to_string()))?;
+    let loaded = io.load_config(args.config.as_deref())?;
     let message = "there is no tokens.database in the configuration. Set it, or pass another file with --config";
     let settings = loaded.config.tokens.ok_or_else(|| Failure::new(message))?;
     let result = runtime()?.block_on(database::migrate(&settings));
@@ -143,21 +138,20 @@ fn migrate(args: &MigrateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(Exit::Yes)
 }
 
-/// Returns the response if the request succeeded. If the node rejected it, prints why and returns the exit code.
-fn check_response(response: AdminResponse, io: &mut Io<'_>) -> Result<Result<AdminResponse, Exit>, Failure> {
-    match response.status {
-        200 | 201 => Ok(Ok(response)),
-        404 if !response.is_unknown_route() => print_rejection(&response, io).map(Err),
-        429 => print_rejection(&response, io).map(Err),
-        _ if response.is_rejection() => print_rejection(&response, io).map(Err),
-        _ => Err(Failure::new(response.problem(&[]))),
+/// Parses the body of a successful response. If the node rejected the request, prints why and returns `None`.
+fn parse_unless_rejected<T: DeserializeOwned>(response: &AdminResponse, io: &mut Io<'_>) -> Result<Option<T>, Failure> {
+    let is_rejected = match response.status {
+        200 | 201 => return response.parse().map(Some),
+        404 => !response.is_unknown_route(),
+        429 => true,
+        _ => response.is_rejection(),
+    };
+    if !is_rejected {
+        return Err(Failure::new(response.problem(&[])));
     }
-}
-
-/// Prints to standard error, because standard output may be redirected to a key file.
-fn print_rejection(response: &AdminResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
+    // Use standard error, because standard output may be redirected to a key file.
     io.note(&format!("rejected: {}", response.problem(&[])))?;
-    Ok(Exit::No)
+    Ok(None)
 }
 
 #[derive(Deserialize)]
@@ -172,11 +166,9 @@ fn create(args: &CreateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         "lifetime_seconds": args.lifetime.map(|lifetime| lifetime.as_secs()),
     });
     let response = AdminClient::new(&args.client, io)?.post("v1/tokens", &request)?;
-    let response = match check_response(response, io)? {
-        Ok(response) => response,
-        Err(exit) => return Ok(exit),
+    let Some(api_key) = parse_unless_rejected::<NewApiKey>(&response, io)? else {
+        return Ok(Exit::No);
     };
-    let api_key: NewApiKey = response.read()?;
     // Only the key goes to standard output, so that it can be redirected.
     io.note(&format!(
         "created {}. Save the key now, because it cannot be shown again:",
@@ -186,7 +178,7 @@ fn create(args: &CreateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(Exit::Yes)
 }
 
-/// A record. Nodes of other versions may omit fields.
+/// A token record. Nodes of other versions may omit fields.
 #[derive(Deserialize)]
 struct TokenSummary {
     id: String,
@@ -196,6 +188,7 @@ struct TokenSummary {
     created_at: Unix,
     expires_at: Option<Unix>,
     used_at: Option<Unix>,
+    /// When the token was revoked.
     ended_at: Option<Unix>,
     #[serde(default)]
     scopes: Vec<String>,
@@ -212,6 +205,7 @@ impl TokenSummary {
 #[derive(Deserialize)]
 struct TokenRecordPage {
     tokens: Vec<Value>,
+    /// The cursor for the next page. `None` on the last page.
     #[serde(default)]
     next: Option<TokenId>,
 }
@@ -228,9 +222,9 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let (mut tokens, mut cursor) = (Vec::new(), None::<TokenId>);
     let has_more = loop {
         let after = cursor.map_or_else(String::new, |cursor| format!("&after={cursor}"));
-        let page: TokenRecordPage = match check_response(admin.get(&format!("{path}{after}"))?, io)? {
-            Ok(response) => response.read()?,
-            Err(exit) => return Ok(exit),
+        let response = admin.get(&format!("{path}{after}"))?;
+        let Some(page) = parse_unless_rejected::<TokenRecordPage>(&response, io)? else {
+            return Ok(Exit::No);
         };
         for record in page.tokens {
             let token: TokenSummary = serde_json::from_value(record.clone()).map_err(|_| unexpected())?;
@@ -286,12 +280,15 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(Exit::Yes)
 }
 
-/// Nodes of other versions may omit every field except `replaced`.
+/// The response of `POST /v1/tokens/rotate`. Nodes of other versions may omit every field except `replaced`.
 #[derive(Deserialize)]
 struct RotateResponse {
+    /// The `kid` of the old key.
     replaced: String,
+    /// When the new key starts signing.
     #[serde(default)]
     signs_at: Unix,
+    /// Nodes that have not confirmed the rotation. They may sign with the old key for up to `for_seconds`.
     #[serde(default)]
     may_still_sign: Vec<String>,
     #[serde(default)]
@@ -301,11 +298,9 @@ struct RotateResponse {
 fn rotate(args: &RotateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let response =
         AdminClient::new(&args.client, io)?.post("v1/tokens/rotate", &json!({ "compromised": args.compromised }))?;
-    let response = match check_response(response, io)? {
-        Ok(response) => response,
-        Err(exit) => return Ok(exit),
+    let Some(rotation) = parse_unless_rejected::<RotateResponse>(&response, io)? else {
+        return Ok(Exit::No);
     };
-    let rotation: RotateResponse = response.read()?;
     writeln!(io.stdout, "replaced: {}", sanitize(&rotation.replaced))?;
     if rotation.signs_at > io.now {
         writeln!(

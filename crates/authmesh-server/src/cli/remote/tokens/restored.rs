@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{HELP, check_response};
+use super::{HELP, parse_unless_rejected};
 use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, path_name};
@@ -38,12 +38,15 @@ pub(crate) struct RestoredArgs {
 
 #[derive(Deserialize)]
 struct RestoreProgress {
+    /// Number of links and one-time codes that this request revoked.
     links: u64,
+    /// The cursor for the next request. `None` when all records are done.
     next: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct ReplayResponse {
+    /// Number of API keys that this request revoked again.
     api_keys: u64,
 }
 
@@ -57,9 +60,8 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
     let (mut links, mut cursor) = (0, None::<String>);
     loop {
         let response = admin.post_slow("v1/tokens/restored", &json!({ "after": cursor }), EXTRA_TIMEOUT)?;
-        let progress: RestoreProgress = match check_response(response, io)? {
-            Ok(response) => response.read()?,
-            Err(exit) => return Ok(exit),
+        let Some(progress) = parse_unless_rejected::<RestoreProgress>(&response, io)? else {
+            return Ok(Exit::No);
         };
         links += progress.links;
         if progress.next.is_none() {
@@ -88,10 +90,10 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
     let mut api_keys = 0;
     for batch in lines.chunks(MAX_BATCH_LINES) {
         let response = admin.post_slow("v1/tokens/restored", &json!({ "trail": batch }), EXTRA_TIMEOUT)?;
-        api_keys += match check_response(response, io)? {
-            Ok(response) => response.read::<ReplayResponse>()?.api_keys,
-            Err(exit) => return Ok(exit),
+        let Some(replay) = parse_unless_rejected::<ReplayResponse>(&response, io)? else {
+            return Ok(Exit::No);
         };
+        api_keys += replay.api_keys;
     }
     writeln!(
         io.stdout,
@@ -112,13 +114,8 @@ fn read_key_revocations(path: &Path, io: &mut Io<'_>) -> Result<Vec<Value>, Fail
     let mut line = Vec::new();
     loop {
         line.clear();
-        if source
-            .by_ref()
-            .take(MAX_LINE_BYTES)
-            .read_until(b'\n', &mut line)
-            .map_err(to_failure)?
-            == 0
-        {
+        let mut limited_source = source.by_ref().take(MAX_LINE_BYTES);
+        if limited_source.read_until(b'\n', &mut line).map_err(to_failure)? == 0 {
             break;
         }
         let Ok(event) = serde_json::from_slice::<Value>(&line) else {
