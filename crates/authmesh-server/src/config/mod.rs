@@ -152,33 +152,27 @@ impl Config {
     /// is reported.
     pub fn load(file: Option<&Path>, env: impl Iterator<Item = (String, String)>) -> Result<LoadedConfig, Problems> {
         let env = env::Environment::new(env);
-        let (mut report, mut warnings) = (Diagnostics::default(), Diagnostics::default());
+        let (mut problems, mut warnings) = (Diagnostics::default(), Diagnostics::default());
 
-        let source_file = match file.or_else(|| env.file()).map(source::read).transpose() {
-            Ok(source_file) => source_file,
-            Err(problem) => return Err(Problems::one(problem)),
-        };
-        let mut inputs = match source_file.as_ref().map(|file| file::collect(file, &mut report)) {
-            Some(Ok(inputs)) => inputs,
-            Some(Err(problems)) => return Err(problems),
+        let path = file.or_else(|| env.file());
+        let source_file = path.map(source::read).transpose().map_err(Problems::one)?;
+        let mut inputs = match &source_file {
+            Some(source_file) => file::collect(source_file, &mut problems)?,
             None => Inputs::default(),
         };
-        env::collect(&env, &mut inputs, &mut report, &mut warnings);
+        env::collect(&env, &mut inputs, &mut problems, &mut warnings);
 
-        let values = resolve::resolve(&inputs, &env, source_file.as_ref(), &mut report);
-        checks::blanks::check(&inputs, &values, &mut report, &mut warnings);
+        let values = resolve::resolve(&inputs, &env, source_file.as_ref(), &mut problems);
+        checks::blanks::check(&inputs, &values, &mut problems, &mut warnings);
         let effective = values.effective();
-        let operators = settings::operators::read(&values, &mut report);
-        let admin_token = checks::all::run(&values, !operators.is_empty(), &mut report, &mut warnings);
-        report.into_result()?;
+        let operators = settings::operators::read(&values, &mut problems);
+        let admin_token = checks::all::run(&values, !operators.is_empty(), &mut problems, &mut warnings);
+        problems.into_result()?;
 
-        match build::config(&values, admin_token, operators) {
-            Ok(config) => Ok(LoadedConfig {
-                config,
-                warnings: warnings.into_list(),
-                effective,
-            }),
-            Err(problem) => Err(Problems::one(problem)),
-        }
+        Ok(LoadedConfig {
+            config: build::config(&values, admin_token, operators).map_err(Problems::one)?,
+            warnings: warnings.into_list(),
+            effective,
+        })
     }
 }

@@ -64,7 +64,7 @@ impl ConfigProblem {
         }
     }
 
-    /// A mismatch between the table of settings and the code. Users never see it, because tests load every setting.
+    /// Reports a bug: the table of settings and the code disagree. Tests load every setting to rule this out.
     pub(crate) fn defect(setting: &str) -> Self {
         Self::new(
             Location::Missing,
@@ -88,6 +88,7 @@ impl fmt::Display for ConfigProblem {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problems {
     list: Vec<ConfigProblem>,
+    /// Number of problems beyond [`Problems::MAX`].
     omitted: usize,
 }
 
@@ -134,10 +135,11 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// Collects problems while the configuration is read.
+/// Collects problems or warnings while the configuration is read.
 #[derive(Debug, Default)]
 pub(crate) struct Diagnostics {
     list: Vec<ConfigProblem>,
+    /// Number of problems beyond [`Problems::MAX`].
     omitted: usize,
 }
 

@@ -20,7 +20,7 @@ impl Secret {
     pub const MIN_BYTES: usize = 16;
     pub const MAX_BYTES: usize = 4096;
 
-    /// Checks an admin credential. The error does not repeat it.
+    /// Checks an admin credential. The error does not repeat the credential.
     pub(crate) fn new(text: &str) -> Result<Self, String> {
         Self::with_min_length(text, Self::MIN_BYTES)
     }

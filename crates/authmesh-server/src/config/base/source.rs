@@ -20,6 +20,7 @@ pub(crate) struct ConfigFile {
     /// The base directory for relative paths in the file.
     pub(crate) folder: PathBuf,
     pub(crate) text: String,
+    /// The byte offset at which each line of `text` begins.
     line_starts: Vec<usize>,
 }
 
@@ -36,6 +37,7 @@ impl ConfigFile {
         }
     }
 
+    /// The line of a byte offset.
     pub(crate) fn location(&self, offset: usize) -> Location {
         Location::File {
             path: Arc::clone(&self.name),
@@ -44,6 +46,7 @@ impl ConfigFile {
         }
     }
 
+    /// The line and the column of a byte offset.
     pub(crate) fn exact_location(&self, offset: usize) -> Location {
         let line = self.line(offset);
         let start = self.line_starts.get(line as usize - 1).copied().unwrap_or(0);
@@ -61,7 +64,8 @@ impl ConfigFile {
         }
     }
 
-    /// Finds typographic quotation marks and invisible characters in a line, which often come from pasted text.
+    /// Describes a typographic quotation mark or an invisible character in the line of `offset`, if it has one. These
+    /// often come from pasted text.
     pub(crate) fn find_pasted_character(&self, offset: usize) -> Option<&'static str> {
         let start = self.line_starts.get(self.line(offset) as usize - 1)?;
         let line = self.text.get(*start..)?.lines().next()?;
@@ -136,6 +140,7 @@ pub(crate) enum ReadError {
     Io(String),
 }
 
+/// Reads a regular file of at most `limit` bytes. Directories, pipes and devices are errors.
 pub(crate) fn read_regular(path: &Path, limit: u64) -> Result<Vec<u8>, ReadError> {
     let file = open_regular(path)?;
     let mut bytes = Vec::new();

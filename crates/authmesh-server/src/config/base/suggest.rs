@@ -3,7 +3,7 @@
 /// Longer names are not compared, because the cost grows with the product of the lengths.
 const MAX_NAME_BYTES: usize = 80;
 
-/// The most similar candidate, if it is close enough to be a typing error. Of equally similar ones, the first.
+/// The most similar candidate, if it is close enough to be a typing error. The first candidate wins a tie.
 pub(crate) fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     if name.len() > MAX_NAME_BYTES {
         return None;

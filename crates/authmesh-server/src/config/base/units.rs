@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+/// Each unit with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
@@ -88,6 +89,7 @@ fn format_amount(amount: u128, units: &[(&str, u64)]) -> String {
         })
 }
 
+/// Splits `30s` into `30` and `s`. `expected` describes a valid value for the error message.
 fn split_unit<'a>(text: &'a str, expected: &str) -> Result<(&'a str, &'a str), String> {
     if text.is_empty() {
         return Err(format!("is empty: use {expected}"));

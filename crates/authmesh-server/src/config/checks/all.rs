@@ -1,8 +1,9 @@
-//! Runs the checks of all sections, and contains those that have no module of their own.
+//! Runs the checks of all sections, and contains those that have no module of their own. A problem rejects the
+//! configuration, and a warning does not.
 
 use std::collections::BTreeMap;
 
-use super::common::share_port;
+use super::common::check_port;
 use super::{cache_api, certificates, claims, clients, gossip, issuers, redis, routes, tokens};
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::rules::identity;
@@ -12,7 +13,8 @@ use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::catalog;
 
-/// Runs all checks and returns the admin credential from either source.
+/// Runs all checks, and returns the admin credential from its variable or its file. `has_operators` says whether any
+/// named operators have credentials for the admin API.
 pub(crate) fn run(
     settings: &ValueMap,
     has_operators: bool,
@@ -23,22 +25,19 @@ pub(crate) fn run(
     warn_if_guessable(settings, token.as_ref(), warnings);
     let file = "admin.operators_file";
     // The file is reloaded, so an empty one may get operators later.
-    let is_file_empty = !has_operators && matches!(settings.value(file), Some(Value::File(_)));
+    let is_file_empty = !has_operators && settings.file(file).is_some();
     if is_file_empty && token.is_none() {
         let message = "names a file without operators, so no one can use the admin API until it has one: write one per line, as \
                        NAME:ROLE:CREDENTIAL.";
-        warnings.push(settings.location(file), file, message);
+        warnings.report(settings, file, message);
     }
-    let has_admin = token.is_some() || has_operators || is_file_empty;
-    check_admin_listener(settings, has_admin, problems, warnings);
-    check_logout(settings, has_admin, problems, warnings);
+    let has_admin_api = token.is_some() || has_operators || is_file_empty;
+    check_admin_listener(settings, has_admin_api, problems, warnings);
+    check_logout(settings, has_admin_api, problems, warnings);
     check_headers(settings, problems);
     if settings.flag("server.header_first") && settings.text("server.cookie").is_none() {
-        warnings.push(
-            settings.location("server.header_first"),
-            "server.header_first",
-            "has no effect, because server.cookie is not set: set server.cookie, or remove this setting.",
-        );
+        let message = "has no effect, because server.cookie is not set: set server.cookie, or remove this setting.";
+        warnings.report(settings, "server.header_first", message);
     }
     clients::check(settings, problems);
     check_issuers(settings, problems, warnings);
@@ -54,25 +53,18 @@ pub(crate) fn run(
 }
 
 fn read_admin_token(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) -> Option<Secret> {
-    let file = match settings.value("admin.token_file") {
-        Some(Value::File(path)) => Some(path),
-        _ => None,
-    };
+    let file = settings.file("admin.token_file");
     if let Some(Value::Secret(secret)) = settings.value("admin.token") {
         if file.is_some() {
-            warnings.push(
-                settings.location("admin.token_file"),
-                "admin.token_file",
-                "is ignored, because AUTHMESH_ADMIN_TOKEN takes precedence. Remove one of the two.",
-            );
+            let message = "is ignored, because AUTHMESH_ADMIN_TOKEN takes precedence. Remove one of the two.";
+            warnings.report(settings, "admin.token_file", message);
         }
         return Some(secret.clone());
     }
     match issuers::read_secret(file?, Secret::MIN_BYTES) {
         Ok(secret) => Some(secret),
         Err(message) => {
-            let location = settings.location("admin.token_file");
-            problems.push(location, "admin.token_file", message);
+            problems.report(settings, "admin.token_file", message);
             None
         }
     }
@@ -82,86 +74,63 @@ fn warn_if_guessable(settings: &ValueMap, token: Option<&Secret>, warnings: &mut
     let names = ["admin.token", "admin.token_file"];
     let setting_name = names.into_iter().find(|name| settings.value(name).is_some());
     if let Some(setting) = setting_name.filter(|_| token.is_some_and(Secret::is_guessable)) {
-        warnings.push(
-            settings.location(setting),
-            setting,
-            "looks like a published example, and anyone who knows it can sign out every user: use the output of \
-             `openssl rand -hex 32`.",
-        );
+        let message = "looks like a published example, and anyone who knows it can sign out every user: use the output \
+                       of `openssl rand -hex 32`.";
+        warnings.report(settings, setting, message);
     }
 }
 
-fn check_admin_listener(settings: &ValueMap, has_admin: bool, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
+fn check_admin_listener(
+    settings: &ValueMap,
+    has_admin_api: bool,
+    problems: &mut Diagnostics,
+    warnings: &mut Diagnostics,
+) {
     let Some(admin) = settings.address("admin.listen") else {
         return;
     };
-    let location = settings.location("admin.listen");
-    if !has_admin {
+    if !has_admin_api {
         if settings.is_set("admin.listen")
             && !settings.is_invalid("admin.token")
             && !settings.is_invalid("admin.token_file")
         {
-            warnings.push(
-                location,
-                "admin.listen",
-                "is set, but the admin API is disabled because it has no credential: set admin.token_file or \
-                 AUTHMESH_ADMIN_TOKEN.",
-            );
+            let message = "is set, but the admin API is disabled because it has no credential: set admin.token_file or \
+                           AUTHMESH_ADMIN_TOKEN.";
+            warnings.report(settings, "admin.listen", message);
         }
         return;
     }
-    if settings
-        .address("server.listen")
-        .is_some_and(|server| share_port(server, admin))
-    {
-        problems.push(
-            location.clone(),
-            "admin.listen",
-            "is the same port as server.listen: use a different port for the admin API.",
-        );
-    }
+    check_port(settings, "admin.listen", &["server.listen"], "the admin API", problems);
     if !admin.ip().is_loopback() {
-        warnings.push(
-            location,
-            "admin.listen",
-            "is reachable from other machines over plain HTTP: restrict access to operators, and put TLS in front.",
-        );
+        let message = "is reachable from other machines over plain HTTP: restrict access to operators, and put TLS in \
+                       front.";
+        warnings.report(settings, "admin.listen", message);
     }
 }
 
-fn check_logout(settings: &ValueMap, has_admin: bool, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
+fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let clients = (0..settings.count("issuers")).map(|index| format!("issuers[{index}].logout.client_ids"));
     let clients: Vec<String> = clients.collect();
     let is_invalid = clients.iter().any(|path| settings.is_invalid(path));
     let first_with_clients = clients.iter().find(|path| !settings.list(path).is_empty());
-    let location = settings.location("logout.listen");
-    let Some(listen) = settings.address("logout.listen") else {
+    if settings.address("logout.listen").is_none() {
         if let Some(path) = first_with_clients.filter(|_| !settings.is_invalid("logout.listen")) {
-            warnings.push(
-                settings.location(path),
-                path.as_str(),
-                "is set, but there is no listener for logout tokens: set logout.listen.",
-            );
+            let message = "is set, but there is no listener for logout tokens: set logout.listen.";
+            warnings.report(settings, path, message);
         }
         return;
-    };
+    }
     if first_with_clients.is_none() && !is_invalid {
-        problems.push(
-            location.clone(),
-            "logout.listen",
-            "is set, but no issuer has logout.client_ids: no logout token could be accepted. Set it in a section \
-             [issuers.logout].",
-        );
+        let message = "is set, but no issuer has logout.client_ids: no logout token could be accepted. Set it in a \
+                       section [issuers.logout].";
+        problems.report(settings, "logout.listen", message);
     }
-    let listeners = [("server.listen", true), ("admin.listen", has_admin)];
-    for (other, _) in listeners.into_iter().filter(|(_, is_enabled)| *is_enabled) {
-        if settings.address(other).is_some_and(|other| share_port(other, listen)) {
-            let message = format!("is the same port as {other}: use a different port for logout tokens.");
-            problems.push(location.clone(), "logout.listen", message);
-        }
-    }
+    let mut others = vec!["server.listen"];
+    others.extend(has_admin_api.then_some("admin.listen"));
+    check_port(settings, "logout.listen", &others, "logout tokens", problems);
 }
 
+/// Rejects two settings that name the same identity header.
 fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
     // Many servers treat `_`, `-` and `.` in header names alike.
     let normalize = |name: &str| name.to_ascii_lowercase().replace(['_', '.'], "-");
@@ -181,7 +150,7 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
                 "is the same header as {other}: header names must differ in more than upper and lower case and `-`, \
                  `_`, `.`."
             );
-            problems.push(settings.location(culprit), culprit, message);
+            problems.report(settings, culprit, message);
         }
     }
     let path = "server.claim_headers";
@@ -200,34 +169,28 @@ fn check_issuers(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut
         let path = |key: &str| format!("issuers[{index}].{key}");
         for key in ["url", "jwks_url", "upstream.endpoint", "preset.admin"].map(path) {
             if !allow_http && settings.text(&key).is_some_and(|url| url.starts_with("http://")) {
-                problems.push(
-                    settings.location(&key),
-                    key.as_str(),
-                    "is plain HTTP: attackers on the network could forge tokens. Use https, or for tests set \
-                     danger.allow_http = true (AUTHMESH_DANGER_ALLOW_HTTP).",
-                );
+                let message = "is plain HTTP: attackers on the network could forge tokens. Use https, or for tests set \
+                               danger.allow_http = true (AUTHMESH_DANGER_ALLOW_HTTP).";
+                problems.report(settings, &key, message);
             }
         }
         if let Some(url) = settings.text(&path("url")) {
             if let Some(first_index) = urls.get(url) {
                 let message = format!("is the same as issuers[{first_index}].url: merge the two sections.");
-                problems.push(settings.location(&path("url")), path("url"), message);
+                problems.report(settings, &path("url"), message);
             } else {
                 urls.insert(url, index);
             }
         }
         issuers::check_preset(index, settings, problems);
         issuers::check(index, settings, problems, warnings);
-        check_at_least(
-            settings,
-            problems,
-            &path("http.total_timeout"),
-            &path("http.connect_timeout"),
-        );
+        let (total, connect) = (path("http.total_timeout"), path("http.connect_timeout"));
+        check_at_least(settings, problems, &total, &connect);
     }
     issuers::check_opaque(settings, problems);
 }
 
+/// Requires the duration in the setting `greater` to be at least that in `lesser`.
 fn check_at_least(settings: &ValueMap, problems: &mut Diagnostics, greater: &str, lesser: &str) {
     let (Some(greater_value), Some(lesser_value)) = (settings.duration(greater), settings.duration(lesser)) else {
         return;
@@ -247,33 +210,24 @@ fn check_at_least(settings: &ValueMap, problems: &mut Diagnostics, greater: &str
         ("at most", greater, greater_value)
     };
     let message = format!("must be {relation} {other}, which is {}.", format_duration(value));
-    problems.push(settings.location(culprit), culprit, message);
+    problems.report(settings, culprit, message);
 }
 
 fn warn_about_dangers(settings: &ValueMap, warnings: &mut Diagnostics) {
     if settings.flag("danger.without_issued_at") {
-        warnings.push(
-            settings.location("danger.without_issued_at"),
-            "danger.without_issued_at",
-            "is on: tokens without iat are accepted, and such a token can outlive its revocation.",
-        );
+        let message = "is on: tokens without iat are accepted, and such a token can outlive its revocation.";
+        warnings.report(settings, "danger.without_issued_at", message);
     }
     for index in 0..settings.count("issuers") {
         let audience = format!("issuers[{index}].audience");
         if settings.flag("danger.any_audience") && settings.list(&audience).is_empty() {
-            warnings.push(
-                settings.location(&audience),
-                audience,
-                "is empty, and danger.any_audience is on: tokens for any service are accepted.",
-            );
+            let message = "is empty, and danger.any_audience is on: tokens for any service are accepted.";
+            warnings.report(settings, &audience, message);
         }
         for key in ["url", "jwks_url", "upstream.endpoint"].map(|key| format!("issuers[{index}].{key}")) {
             if settings.flag("danger.allow_http") && settings.text(&key).is_some_and(|url| url.starts_with("http://")) {
-                warnings.push(
-                    settings.location(&key),
-                    key,
-                    "is plain HTTP, and danger.allow_http is on: attackers on the network can forge tokens.",
-                );
+                let message = "is plain HTTP, and danger.allow_http is on: attackers on the network can forge tokens.";
+                warnings.report(settings, &key, message);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Checks the settings of the cache API, which needs an address and a credential.
 
-use super::common::share_port;
+use super::common::check_port;
 use super::issuers;
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;
@@ -11,7 +11,7 @@ const LISTEN: &str = "cache_api.listen";
 const TOKEN: &str = "cache_api.token";
 const TOKEN_FILE: &str = "cache_api.token_file";
 
-/// Reads the credential from either source. The error does not repeat it.
+/// Reads the credential from its variable or its file. The error does not repeat the credential.
 pub(crate) fn read_credential(settings: &ValueMap) -> Result<Option<Secret>, String> {
     match (settings.value(TOKEN), settings.value(TOKEN_FILE)) {
         (Some(Value::Secret(secret)), _) => Ok(Some(secret.clone())),
@@ -23,24 +23,17 @@ pub(crate) fn read_credential(settings: &ValueMap) -> Result<Option<Secret>, Str
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let has_token = match read_credential(settings) {
         Ok(token) => token.is_some(),
-        Err(message) => return problems.push(settings.location(TOKEN_FILE), TOKEN_FILE, message),
+        Err(message) => return problems.report(settings, TOKEN_FILE, message),
     };
     let address = settings.address(LISTEN);
-    if let Some(address) = address.filter(|_| has_token) {
+    if address.is_some() && has_token {
         // The admin API is disabled without a credential.
-        let credentials = ["admin.token", "admin.token_file", "admin.operators_file"].iter();
-        let has_admin = credentials.clone().any(|path| settings.is_set(path));
-        let listeners = [
-            ("server.listen", true),
-            ("admin.listen", has_admin),
-            ("logout.listen", true),
-        ];
-        for (other, _) in listeners.into_iter().filter(|(_, is_enabled)| *is_enabled) {
-            if settings.address(other).is_some_and(|other| share_port(other, address)) {
-                let message = format!("is the same port as {other}: use a different port for the cache.");
-                problems.push(settings.location(LISTEN), LISTEN, message);
-            }
-        }
+        let credentials = ["admin.token", "admin.token_file", "admin.operators_file"];
+        let has_admin_api = credentials.iter().any(|path| settings.is_set(path));
+        let mut others = vec!["server.listen"];
+        others.extend(has_admin_api.then_some("admin.listen"));
+        others.push("logout.listen");
+        check_port(settings, LISTEN, &others, "the cache", problems);
     } else if (address.is_some() || has_token)
         && ![LISTEN, TOKEN, TOKEN_FILE].iter().any(|path| settings.is_invalid(path))
     {
@@ -55,6 +48,6 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
                  AUTHMESH_CACHE_API_TOKEN.",
             ),
         };
-        warnings.push(settings.location(setting), setting, message);
+        warnings.report(settings, setting, message);
     }
 }

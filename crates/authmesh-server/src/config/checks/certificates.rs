@@ -8,7 +8,6 @@ use authmesh_redis::check_client_certificate;
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::source;
-use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 
 /// The bundle of all public CAs has 250 KB.
@@ -18,7 +17,7 @@ const MAX_PEM_BYTES: u64 = 4 << 20;
 /// setting.
 pub(crate) fn read_certificates(path: &Path) -> Result<String, String> {
     let pem = read_pem(path, text::certificates)?;
-    // Building a client that trusts only them shows whether they are valid.
+    // The certificates are valid if a client that trusts only them can be built.
     let client = HttpClient::builder()
         .system_roots(false)
         .extra_roots_pem(pem.as_bytes());
@@ -55,23 +54,15 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
 /// Checks that the client certificate and its key can be used together.
 fn check_pair(settings: &ValueMap, problems: &mut Diagnostics) {
     let certificate = "redis.client_cert_file";
-    let file = |setting: &str| match settings.value(setting) {
-        Some(Value::File(path)) => Some(path.clone()),
-        _ => None,
-    };
-    let Some((cert, key)) = file(certificate).zip(file("redis.client_key_file")) else {
+    let Some((cert, key)) = settings.file(certificate).zip(settings.file("redis.client_key_file")) else {
         return;
     };
-    // Files that cannot be read are reported already.
-    let (Ok(cert), Ok(key)) = (read_pem(&cert, text::certificates), read_pem(&key, text::private_key)) else {
+    // `check_file` has already reported files that cannot be read.
+    let (Ok(cert), Ok(key)) = (read_pem(cert, text::certificates), read_pem(key, text::private_key)) else {
         return;
     };
     if let Err(reason) = check_client_certificate(&cert, &key) {
-        problems.push(
-            settings.location(certificate),
-            certificate,
-            format!("names a certificate that {reason}"),
-        );
+        problems.report(settings, certificate, format!("names a certificate that {reason}"));
     }
 }
 
@@ -81,9 +72,9 @@ fn check_file(
     check: impl Fn(&Path) -> Result<(), String>,
     problems: &mut Diagnostics,
 ) {
-    if let Some(Value::File(path)) = settings.value(setting)
+    if let Some(path) = settings.file(setting)
         && let Err(message) = check(path)
     {
-        problems.push(settings.location(setting), setting, message);
+        problems.report(settings, setting, message);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the headers and routes that refer to named claims.
+//! Checks the headers and routes that refer to claims by the names that `issuers[].claims` or a preset defines.
 
 use std::collections::BTreeSet;
 
@@ -36,11 +36,9 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
         for (number, text) in settings.list(&path).iter().enumerate() {
             let name = text.split_once('=').map_or(text.as_str(), |(name, _)| name);
             if !claim_names.contains(name) {
-                problems.push(
-                    settings.location(&path),
-                    format!("{path}[{number}]"),
-                    "uses a name that no issuer has for a claim: add it to issuers[].claims, as in \"tenant=/org_id\".",
-                );
+                let message = "uses a name that no issuer has for a claim: add it to issuers[].claims, as in \
+                               \"tenant=/org_id\".";
+                problems.push(settings.location(&path), format!("{path}[{number}]"), message);
             }
         }
     }

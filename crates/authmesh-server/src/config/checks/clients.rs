@@ -16,12 +16,9 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
     };
     for (number, client) in clients.iter().enumerate() {
         if !audiences.contains(&Client::parse(client).audience) {
-            problems.push(
-                settings.location(CLIENTS),
-                format!("{CLIENTS}[{number}]"),
-                "has an audience that no issuer has in issuers[].audience, so every token would be inactive for this \
-                 client: write NAME=AUDIENCE with one of those audiences, or also add it there.",
-            );
+            let message = "has an audience that no issuer has in issuers[].audience, so every token would be inactive \
+                           for this client: write NAME=AUDIENCE with one of those audiences, or also add it there.";
+            problems.push(settings.location(CLIENTS), format!("{CLIENTS}[{number}]"), message);
         }
     }
 }

@@ -7,7 +7,24 @@ use crate::config::engine::schema::Fallback;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::catalog;
 
-pub(crate) fn share_port(one: SocketAddr, other: SocketAddr) -> bool {
+/// Rejects the listener at `setting` if it needs the same port as one of `others`. `purpose` names it in the message.
+pub(crate) fn check_port(
+    settings: &ValueMap,
+    setting: &str,
+    others: &[&str],
+    purpose: &str,
+    problems: &mut Diagnostics,
+) {
+    let Some(own) = settings.address(setting) else { return };
+    for other in others {
+        if settings.address(other).is_some_and(|other| is_same_port(own, other)) {
+            let message = format!("is the same port as {other}: use a different port for {purpose}.");
+            problems.report(settings, setting, message);
+        }
+    }
+}
+
+fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
     let same_ip = one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
     one.port() != 0 && one.port() == other.port() && same_ip
 }
@@ -19,7 +36,7 @@ pub(crate) fn reject_if_set(settings: &ValueMap, switch: &str, message: &str, pr
         // Explicit defaults, as printed by `config print`, are harmless.
         let is_custom = matches!(setting.fallback, Fallback::Unset { .. }) || !settings.list(setting.path).is_empty();
         if is_custom && setting.path != switch && settings.is_set(setting.path) {
-            problems.push(settings.location(setting.path), setting.path, message);
+            problems.report(settings, setting.path, message);
         }
     }
 }

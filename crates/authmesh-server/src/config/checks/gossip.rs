@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::common::{reject_if_set, share_port};
+use super::common::{check_port, reject_if_set};
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::units::format_duration;
 use crate::config::engine::value::Value;
@@ -20,14 +20,11 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         return;
     };
     check_advertise(settings, bind, problems);
-    check_ports(settings, bind, problems);
+    check_listener(settings, problems);
     if !settings.is_set("cluster.key_ring_file") {
-        problems.push(
-            settings.location("gossip.bind"),
-            "cluster.key_ring_file",
-            "is missing: nodes that gossip need the same key ring. Create one with `authmesh keyring generate FILE`, \
-             copy it to every node, and set its path here.",
-        );
+        let message = "is missing: nodes that gossip need the same key ring. Create one with `authmesh keyring \
+                       generate FILE`, copy it to every node, and set its path here.";
+        problems.push(settings.location("gossip.bind"), "cluster.key_ring_file", message);
     }
     if settings.is_invalid("redis.url") || settings.is_invalid("gossip.expect") {
         return;
@@ -41,8 +38,8 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
              unreachable. Set the initial number of nodes, such as 3, to the same value on every node; or set \
              redis.url.",
         ),
-        (true, true) => warnings.push(
-            settings.location("gossip.expect"),
+        (true, true) => warnings.report(
+            settings,
             "gossip.expect",
             "has no effect, because redis.url is set and members register there: remove it.",
         ),
@@ -50,12 +47,9 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     }
     let is_alone = matches!(settings.value("gossip.expect"), Some(Value::Count(1)));
     if !has_redis && !is_alone && settings.list("gossip.seeds").is_empty() && !settings.is_invalid("gossip.seeds") {
-        warnings.push(
-            settings.location("gossip.seeds"),
-            "gossip.seeds",
-            "is empty, and there is no Redis: this node cannot find others, and waits until a node that has it as a \
-             seed contacts it.",
-        );
+        let message = "is empty, and there is no Redis: this node cannot find others, and waits until a node that has \
+                       it as a seed contacts it.";
+        warnings.report(settings, "gossip.seeds", message);
     }
 }
 
@@ -70,29 +64,22 @@ fn check_advertise(settings: &ValueMap, bind: SocketAddr, problems: &mut Diagnos
     } else {
         return;
     };
-    problems.push(settings.location("gossip.advertise"), "gossip.advertise", message);
+    problems.report(settings, "gossip.advertise", message);
 }
 
 /// Checks the port against the other listeners, because gossip also uses TCP.
-fn check_ports(settings: &ValueMap, bind: SocketAddr, problems: &mut Diagnostics) {
-    for other in [
+fn check_listener(settings: &ValueMap, problems: &mut Diagnostics) {
+    let others = [
         "server.listen",
         "admin.listen",
         "logout.listen",
         "cache_api.listen",
         "tokens.listen",
-    ] {
-        if settings.address(other).is_some_and(|address| share_port(address, bind)) {
-            problems.push(
-                settings.location("gossip.bind"),
-                "gossip.bind",
-                format!("is the same port as {other}: use a different port for gossip."),
-            );
-        }
-    }
+    ];
+    check_port(settings, "gossip.bind", &others, "gossip", problems);
 }
 
-/// Checks the order of durations, and reports the one that the user has set.
+/// Requires `probe_rtt` < `probe_period` <= `suspicion`, and reports the setting that the user has set.
 fn check_durations(settings: &ValueMap, problems: &mut Diagnostics) {
     for (lesser, greater, may_be_equal) in [
         ("gossip.probe_rtt", "gossip.probe_period", false),
@@ -111,6 +98,6 @@ fn check_durations(settings: &ValueMap, problems: &mut Diagnostics) {
             if may_be_equal { "at most" } else { "less than" },
             format_duration(greater_value)
         );
-        problems.push(settings.location(culprit), culprit, message);
+        problems.report(settings, culprit, message);
     }
 }

@@ -1,4 +1,7 @@
-//! Checks the settings of issuers. The SDK detects conflicts within `keys` and within `upstream`.
+//! Checks the settings of issuers. The SDK detects conflicts within `keys`, and within `upstream` (the calls to the
+//! introspection or userinfo endpoint).
+//!
+//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`.
 
 use std::path::Path;
 
@@ -12,7 +15,6 @@ use crate::config::base::secret::Secret;
 use crate::config::base::source;
 use crate::config::engine::declare::FromSettings;
 use crate::config::engine::schema::{self, Fallback};
-use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::{catalog, preset};
 
@@ -45,7 +47,7 @@ pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostic
     if mode_path(&path, settings) == path("validate") && has_recheck(&path, settings) {
         let message = "requires validate = \"signature\": otherwise the provider already validates every token. Remove \
                        recheck or validate.";
-        problems.push(settings.location(&path("recheck")), path("recheck"), message);
+        problems.report(settings, &path("recheck"), message);
     }
     match settings.text(&mode_path(&path, settings)) {
         Some("signature") => warn_unused_upstream(&path("upstream"), settings, warnings),
@@ -67,8 +69,8 @@ fn mode_path(path: &impl Fn(&str) -> String, settings: &ValueMap) -> String {
     }
 }
 
-/// Reports a conflict at the location of a setting that the user has set. Prefers `conflict_key`, then a setting that
-/// the message mentions.
+/// Reports a conflict that the SDK found for `conflict_key`, at the location of a setting that the user has set.
+/// Prefers `conflict_key` itself, then a setting that the message mentions.
 fn report_conflict(settings: &ValueMap, section: &str, conflict_key: &str, problem: &str, problems: &mut Diagnostics) {
     let path = |key: &str| format!("{section}.{key}");
     let keys = catalog::settings_in(Some("issuers")).filter(|setting| {
@@ -96,7 +98,7 @@ fn warn_unused_upstream(section: &str, settings: &ValueMap, warnings: &mut Diagn
         if settings.is_set(&path) {
             let message = "has no effect, because this issuer's tokens are checked by their signature: remove it, or \
                            set validate or recheck to \"introspection\".";
-            warnings.push(settings.location(&path), path, message);
+            warnings.report(settings, &path, message);
         }
     }
 }
@@ -110,13 +112,13 @@ pub(crate) fn has_sign_out(settings: &ValueMap, index: usize) -> bool {
     let has_requests = ["subject", "session"]
         .iter()
         .any(|key| !settings.list(&path(key)).is_empty());
-    let has_open_admin_api = || {
+    let needs_no_credentials = || {
         let plan = preset_provider(index, settings).and_then(|provider| provider.sign_out);
         plan.is_some_and(|plan| plan.credentials_optional)
     };
     has_credentials
         || has_requests
-        || (settings.is_set(&format!("issuers[{index}].preset.admin")) && has_open_admin_api())
+        || (settings.is_set(&format!("issuers[{index}].preset.admin")) && needs_no_credentials())
 }
 
 /// The provider of an issuer's preset, if it has a valid one.
@@ -133,6 +135,7 @@ fn check_sign_out(
 ) {
     let sign_out_path = |key: &str| path(&format!("sign_out.{key}"));
     let is_set = |key: &str| settings.is_set(&sign_out_path(key));
+    // Reports the setting `key` at the location of `at_key`, because a missing setting has no location of its own.
     let report_at = |report: &mut Diagnostics, at_key: &str, key: &str, message: &str| {
         report.push(settings.location(&sign_out_path(at_key)), sign_out_path(key), message);
     };
@@ -146,7 +149,7 @@ fn check_sign_out(
         let admin = path("preset.admin");
         if settings.is_set(&admin) {
             let message = "has no effect without credentials: set sign_out.client_id or sign_out.token_file, too.";
-            warnings.push(settings.location(&admin), admin.as_str(), message);
+            warnings.report(settings, &admin, message);
         }
         return;
     }
@@ -178,15 +181,13 @@ fn check_sign_out(
     {
         report_at(problems, "body", "body", "is not JSON.");
     }
-    let secret = settings
-        .value(&sign_out_path("client_secret_file"))
-        .filter(|_| !is_set("client_secret"));
-    if let Some(Value::File(name)) = secret
+    if !is_set("client_secret")
+        && let Some(name) = settings.file(&sign_out_path("client_secret_file"))
         && let Err(message) = read_secret(name, 1)
     {
         report_at(problems, "client_secret_file", "client_secret_file", &message);
     }
-    if let Some(Value::File(name)) = settings.value(&sign_out_path("private_key_file"))
+    if let Some(name) = settings.file(&sign_out_path("private_key_file"))
         && let Err(message) = read_key(name)
     {
         report_at(problems, "private_key_file", "private_key_file", &message);
@@ -216,11 +217,11 @@ fn check_credentials(
     if settings.is_set(&token) {
         if has_client {
             let message = "and a client are both set, but the node can use only one of them. Remove the other.";
-            problems.push(settings.location(&token), token.as_str(), message);
-        } else if let Some(Value::File(name)) = settings.value(&token)
+            problems.report(settings, &token, message);
+        } else if let Some(name) = settings.file(&token)
             && let Err(message) = read_secret(name, 1)
         {
-            problems.push(settings.location(&token), token.as_str(), message);
+            problems.report(settings, &token, message);
         }
     } else if has_client {
         check_client(path, settings, problems, warnings);
@@ -229,7 +230,7 @@ fn check_credentials(
     } else if settings.is_set(&endpoint) {
         let message = "is called without credentials, which most providers reject. Set upstream.client_id or \
                        upstream.token_file, unless the endpoint needs none.";
-        warnings.push(settings.location(&endpoint), endpoint.as_str(), message);
+        warnings.report(settings, &endpoint, message);
     } else {
         check_client(path, settings, problems, warnings);
     }
@@ -244,52 +245,38 @@ fn check_client(
     let (client, key) = (path("upstream.client_id"), path("upstream.private_key_file"));
     let (secret, file) = (path("upstream.client_secret"), path("upstream.client_secret_file"));
     if !settings.is_set(&client) {
-        problems.push(
-            settings.location(&mode_path(path, settings)),
-            client,
-            "is missing: introspection endpoints require authentication. Set the client ID that you have registered \
-             there.",
-        );
+        let message = "is missing: introspection endpoints require authentication. Set the client ID that you have \
+                       registered there.";
+        problems.push(settings.location(&mode_path(path, settings)), client, message);
     }
     let (has_secret, has_file, has_key) = (settings.is_set(&secret), settings.is_set(&file), settings.is_set(&key));
     if has_secret && has_file {
-        warnings.push(
-            settings.location(&file),
-            file.as_str(),
-            "is ignored, because the variable with the secret takes precedence. Remove one of the two.",
-        );
+        let message = "is ignored, because the variable with the secret takes precedence. Remove one of the two.";
+        warnings.report(settings, &file, message);
     }
     if has_key && (has_secret || has_file) {
-        problems.push(
-            settings.location(&key),
-            key.as_str(),
-            "and a client secret are both set, but the client can use only one of them. Remove the other.",
-        );
+        let message = "and a client secret are both set, but the client can use only one of them. Remove the other.";
+        problems.report(settings, &key, message);
     } else if !(has_key || has_secret || has_file) {
-        problems.push(
-            settings.location(&mode_path(path, settings)),
-            file.as_str(),
-            "is missing, and so is private_key_file: the client needs one of them to authenticate. Set one, or the \
-             variable with the secret itself.",
-        );
+        let message = "is missing, and so is private_key_file: the client needs one of them to authenticate. Set one, \
+                       or the variable with the secret itself.";
+        problems.push(settings.location(&mode_path(path, settings)), file.as_str(), message);
     }
-    if let (false, Some(Value::File(name))) = (has_secret, settings.value(&file))
+    if let (false, Some(name)) = (has_secret, settings.file(&file))
         && let Err(message) = read_secret(name, 1)
     {
-        problems.push(settings.location(&file), file.as_str(), message);
+        problems.report(settings, &file, message);
     }
-    if let Some(Value::File(name)) = settings.value(&key)
+    if let Some(name) = settings.file(&key)
         && let Err(message) = read_key(name)
     {
-        problems.push(settings.location(&key), key.as_str(), message);
+        problems.report(settings, &key, message);
     }
     let (endpoint, audience) = (path("upstream.endpoint"), path("upstream.assertion_audience"));
     if has_key && settings.is_set(&endpoint) && !settings.is_set(&audience) {
-        problems.push(
-            settings.location(&key),
-            audience,
-            "is missing: with upstream.endpoint, also set the audience of the client assertion, usually the issuer.",
-        );
+        let message = "is missing: with upstream.endpoint, also set the audience of the client assertion, usually the \
+                       issuer.";
+        problems.push(settings.location(&key), audience, message);
     }
 }
 
@@ -311,23 +298,21 @@ fn check_userinfo(
         if settings.is_set(&key) {
             let message = "has no effect, because userinfo requests use only the token: remove it, or set validate = \
                  \"introspection\".";
-            warnings.push(settings.location(&key), key.as_str(), message);
+            warnings.report(settings, &key, message);
         }
     }
     if settings.flag(&path("upstream.signed")) {
         let signed = path("upstream.signed");
         let message = "is on, but responses of userinfo endpoints are not signed: turn it off.";
-        problems.push(settings.location(&signed), signed.as_str(), message);
+        problems.report(settings, &signed, message);
     }
     // Userinfo responses contain neither audience nor iat, and opaque tokens have no claims of their own.
     let is_opaque = settings.flag(&path("upstream.opaque")) && !has_recheck(path, settings);
     if is_opaque && !(settings.flag("danger.any_audience") && settings.flag("danger.without_issued_at")) {
-        warnings.push(
-            settings.location(&path("validate")),
-            path("validate"),
-            "is \"userinfo\", which provides neither the audience nor the issue time of opaque tokens, so all of them are rejected. Use introspection, or set danger.any_audience and danger.without_issued_at and remove the \
-             audience.",
-        );
+        let message = "is \"userinfo\", which provides neither the audience nor the issue time of opaque tokens, so \
+                       all of them are rejected. Use introspection, or set danger.any_audience and \
+                       danger.without_issued_at and remove the audience.";
+        warnings.report(settings, &path("validate"), message);
     }
 }
 
@@ -375,7 +360,7 @@ pub(crate) fn read_key(path: &Path) -> Result<SigningKey, String> {
     key.map_err(|error| format!("names a file that cannot be used: {error}"))
 }
 
-/// Rejects a URL that contradicts the preset.
+/// Rejects a URL that contradicts the preset, and a missing introspection endpoint.
 pub(crate) fn check_preset(index: usize, settings: &ValueMap, problems: &mut Diagnostics) {
     let path = |key: &str| format!("issuers[{index}].{key}");
     let (Some(url), Some(provider)) = (settings.text(&path("url")), preset_provider(index, settings)) else {
@@ -387,7 +372,7 @@ pub(crate) fn check_preset(index: usize, settings: &ValueMap, problems: &mut Dia
             "contradicts the preset, which uses \"{}\". Remove the setting or the preset",
             provider.issuer
         );
-        problems.push(settings.location(&path("url")), path("url"), message);
+        problems.report(settings, &path("url"), message);
     }
 }
 

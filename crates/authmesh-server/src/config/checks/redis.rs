@@ -9,7 +9,6 @@ use super::common::reject_if_set;
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;
 use crate::config::base::source;
-use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 
 const MAX_PASSWORD_BYTES: u64 = 4096;
@@ -28,38 +27,26 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         let message = "is set, but redis.url is not: set redis.url, or remove this setting.";
         reject_if_set(settings, "redis.url", message, problems);
         if settings.flag("danger.any_eviction_policy") {
-            warnings.push(
-                settings.location("danger.any_eviction_policy"),
-                "danger.any_eviction_policy",
-                "has no effect without Redis: remove it.",
-            );
+            let message = "has no effect without Redis: remove it.";
+            warnings.report(settings, "danger.any_eviction_policy", message);
         }
         return;
     };
     let uses_tls = is_tls(first);
     if urls.iter().any(|url| is_tls(url) != uses_tls) {
-        problems.push(
-            settings.location("redis.url"),
-            "redis.url",
-            "mixes URLs with and without TLS: use rediss:// for all of them.",
-        );
+        let message = "mixes URLs with and without TLS: use rediss:// for all of them.";
+        problems.report(settings, "redis.url", message);
     } else if !uses_tls {
         check_plaintext(settings, urls, problems, warnings);
     }
     if !settings.is_set("cluster.key_ring_file") {
-        problems.push(
-            settings.location("redis.url"),
-            "cluster.key_ring_file",
-            "is missing: nodes that share a Redis need the same key ring. Create one with `authmesh keyring generate \
-             FILE`, copy it to every node, and set its path here.",
-        );
+        let message = "is missing: nodes that share a Redis need the same key ring. Create one with `authmesh keyring \
+                       generate FILE`, copy it to every node, and set its path here.";
+        problems.push(settings.location("redis.url"), "cluster.key_ring_file", message);
     }
     if settings.flag("danger.any_eviction_policy") {
-        warnings.push(
-            settings.location("danger.any_eviction_policy"),
-            "danger.any_eviction_policy",
-            "is on: Redis may evict revocations, and nodes that start later do not learn about them.",
-        );
+        let message = "is on: Redis may evict revocations, and nodes that start later do not learn about them.";
+        warnings.report(settings, "danger.any_eviction_policy", message);
     }
 }
 
@@ -67,11 +54,8 @@ fn check_client_cert_pair(settings: &ValueMap, problems: &mut Diagnostics) {
     let (cert, key) = ("redis.client_cert_file", "redis.client_key_file");
     for (setting, counterpart) in [(cert, key), (key, cert)] {
         if settings.is_set(setting) && !settings.is_set(counterpart) {
-            problems.push(
-                settings.location(setting),
-                setting,
-                format!("is set, but {counterpart} is not: mutual TLS needs both."),
-            );
+            let message = format!("is set, but {counterpart} is not: mutual TLS needs both.");
+            problems.report(settings, setting, message);
         }
     }
 }
@@ -84,7 +68,7 @@ pub(crate) fn check_password(
     warnings: &mut Diagnostics,
 ) {
     let setting = format!("{section}.password_file");
-    let Some(Value::File(path)) = settings.value(&setting) else {
+    let Some(path) = settings.file(&setting) else {
         return;
     };
     let location = settings.location(&setting);
@@ -112,23 +96,18 @@ pub(crate) fn read_password(path: &Path) -> Result<Secret, String> {
     Secret::password(&text).map_err(|error| format!("names a file that {error}"))
 }
 
+/// Checks the settings of a Redis without TLS.
 fn check_plaintext(settings: &ValueMap, urls: &[String], problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     for setting in TLS_FILES {
         if settings.is_set(setting) {
-            problems.push(
-                settings.location(setting),
-                setting,
-                "is set, but redis.url does not use TLS: use rediss://.",
-            );
+            let message = "is set, but redis.url does not use TLS: use rediss://.";
+            problems.report(settings, setting, message);
         }
     }
     if urls.iter().any(|url| !is_loopback(url)) {
-        warnings.push(
-            settings.location("redis.url"),
-            "redis.url",
-            "connects to another machine without TLS: attackers on the network can read the password and withhold \
-             revocations. Use rediss://.",
-        );
+        let message = "connects to another machine without TLS: attackers on the network can read the password and \
+                       withhold revocations. Use rediss://.";
+        warnings.report(settings, "redis.url", message);
     }
 }
 
@@ -137,7 +116,7 @@ fn is_tls(url: &str) -> bool {
 }
 
 /// Whether a URL points to this machine. The URL must not contain a user name.
-pub(crate) fn is_loopback(url: &str) -> bool {
+fn is_loopback(url: &str) -> bool {
     let authority = url.split("//").nth(1).unwrap_or("").split('/').next().unwrap_or("");
     let host = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((v6, _)) => v6,

@@ -28,13 +28,14 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     }
 }
 
-fn path(index: usize, key: &str) -> String {
+/// The path of a route's setting, such as `routes[2].host`.
+fn setting_path(index: usize, key: &str) -> String {
     format!("routes[{index}].{key}")
 }
 
 /// Public routes ignore tokens, so they cannot have requirements for them.
 fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
-    if settings.text(&path(index, "access")) != Some("public") {
+    if settings.text(&setting_path(index, "access")) != Some("public") {
         return;
     }
     for key in [
@@ -53,7 +54,7 @@ fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
         "share",
         "shadow",
     ]
-    .map(|key| path(index, key))
+    .map(|key| setting_path(index, key))
     {
         let has_value = match settings.value(&key) {
             Some(Value::List(items)) => !items.is_empty(),
@@ -63,25 +64,20 @@ fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
             None => false,
         };
         if has_value {
-            problems.push(
-                settings.location(&key),
-                key,
-                "has no effect on a public route, which ignores tokens. Remove it, or set access = \"authenticated\".",
-            );
+            let message = "has no effect on a public route, which ignores tokens. Remove it, or set access = \
+                           \"authenticated\".";
+            problems.report(settings, &key, message);
         }
     }
 }
 
 fn check_when_blind(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
-    let when_blind = path(index, "when_blind");
-    if settings.flag(&path(index, "sensitive"))
+    let when_blind = setting_path(index, "when_blind");
+    if settings.flag(&setting_path(index, "sensitive"))
         && matches!(settings.value(&when_blind), Some(Value::WhenBlind(WhenBlind::Serve(_))))
     {
-        problems.push(
-            settings.location(&when_blind),
-            when_blind,
-            "contradicts sensitive = true, which means \"deny\". Remove one of the two.",
-        );
+        let message = "contradicts sensitive = true, which means \"deny\". Remove one of the two.";
+        problems.report(settings, &when_blind, message);
     }
 }
 
@@ -103,45 +99,47 @@ fn check_audience(settings: &ValueMap, index: usize, problems: &mut Diagnostics)
     let Some(all_audiences) = audiences(settings) else {
         return;
     };
-    let key = path(index, "audience");
+    let key = setting_path(index, "audience");
     for (number, audience) in settings.list(&key).iter().enumerate() {
         if !all_audiences.contains(audience) {
-            problems.push(
-                settings.location(&key),
-                format!("{key}[{number}]"),
-                "is not in the audience of any issuer, so this route would reject every token. Also add it to \
-                 issuers[].audience.",
-            );
+            let message = "is not in the audience of any issuer, so this route would reject every token. Also add it \
+                           to issuers[].audience.";
+            problems.push(settings.location(&key), format!("{key}[{number}]"), message);
         }
     }
 }
 
 /// Rejects routes that can never match, because their protection would silently be missing.
 fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
-    let Some(route_path) = settings.text(&path(index, "path")) else {
+    let Some(route_path) = settings.text(&setting_path(index, "path")) else {
         return;
     };
     let ignore_case = settings.flag("server.ignore_path_case");
     let covering_route = (0..index).find(|earlier_index| {
-        let Some(prefix) = settings.text(&path(*earlier_index, "path")) else {
+        let Some(prefix) = settings.text(&setting_path(*earlier_index, "path")) else {
             return false;
         };
-        let host = path(*earlier_index, "host");
-        let methods = path(*earlier_index, "methods");
-        let (earlier_methods, own_methods) = (settings.list(&methods), settings.list(&path(index, "methods")));
+        let host = setting_path(*earlier_index, "host");
+        let methods = setting_path(*earlier_index, "methods");
+        let (earlier_methods, own_methods) = (settings.list(&methods), settings.list(&setting_path(index, "methods")));
         let covers_host = settings
             .text(&host)
-            .is_none_or(|host| settings.text(&path(index, "host")) == Some(host));
+            .is_none_or(|host| settings.text(&setting_path(index, "host")) == Some(host));
         let covers_methods = is_every_method(earlier_methods)
             || (!is_every_method(own_methods) && own_methods.iter().all(|method| earlier_methods.contains(method)));
-        let are_valid = [&host, &methods, &path(index, "methods"), &path(index, "host")]
-            .iter()
-            .all(|key| !settings.is_invalid(key));
+        let are_valid = [
+            &host,
+            &methods,
+            &setting_path(index, "methods"),
+            &setting_path(index, "host"),
+        ]
+        .iter()
+        .all(|key| !settings.is_invalid(key));
         are_valid && covers_host && covers_methods && covers(prefix, route_path.as_bytes(), ignore_case)
     });
     if let Some(earlier_index) = covering_route {
-        let setting = path(index, "path");
-        let line = match settings.location(&path(earlier_index, "path")) {
+        let setting = setting_path(index, "path");
+        let line = match settings.location(&setting_path(earlier_index, "path")) {
             Location::File { line: Some(line), .. } => format!(" (line {line})"),
             _ => String::new(),
         };
@@ -149,20 +147,17 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
             "can never match, because routes[{earlier_index}]{line} matches all of its requests first. Move this route \
              before it, or remove it."
         );
-        problems.push(settings.location(&setting), setting, message);
+        problems.report(settings, &setting, message);
     }
 }
 
 fn check_max_age(settings: &ValueMap, index: usize, warnings: &mut Diagnostics) {
-    let key = path(index, "max_age");
+    let key = setting_path(index, "max_age");
     if let (Some(age), Some(limit)) = (settings.duration(&key), settings.duration("cache.max_verdict_age"))
         && age > limit
     {
-        warnings.push(
-            settings.location(&key),
-            key,
-            "has no effect, because it is longer than cache.max_verdict_age, which applies to every route.",
-        );
+        let message = "has no effect, because it is longer than cache.max_verdict_age, which applies to every route.";
+        warnings.report(settings, &key, message);
     }
 }
 

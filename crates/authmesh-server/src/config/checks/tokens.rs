@@ -1,25 +1,24 @@
-//! Checks the section `[tokens]`.
+//! Checks the section `[tokens]`, which configures token records such as API keys and sessions.
 
 use authmesh_tokens::PostgresUrl;
 
-use super::common::{reject_if_set, share_port};
+use super::common::{check_port, reject_if_set};
 use super::redis::check_password;
 use crate::config::base::problem::{Diagnostics, printable_name};
 use crate::config::base::source;
-use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 
 const MAX_KEY_RING_BYTES: u64 = 64 << 10;
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    let switch = "tokens.database";
+    let database_setting = "tokens.database";
     check_password(settings, "tokens", problems, warnings);
-    if settings.is_invalid(switch) {
+    if settings.is_invalid(database_setting) {
         return;
     }
-    let Some(database) = settings.text(switch) else {
+    let Some(database) = settings.text(database_setting) else {
         let message = "is set, but tokens.database is not: set tokens.database, or remove this setting.";
-        reject_if_set(settings, switch, message, problems);
+        reject_if_set(settings, database_setting, message, problems);
         return;
     };
     for (setting, message) in [
@@ -37,7 +36,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         ),
     ] {
         if !settings.is_set(setting) && !settings.is_invalid(setting) {
-            problems.push(settings.location(switch), setting, message);
+            problems.push(settings.location(database_setting), setting, message);
         }
     }
     if let Some(url) = PostgresUrl::parse(database) {
@@ -51,12 +50,9 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
 fn check_postgres(settings: &ValueMap, url: &PostgresUrl, warnings: &mut Diagnostics) {
     let setting = "tokens.database";
     if !url.is_safe() {
-        warnings.push(
-            settings.location(setting),
-            setting,
-            "connects to another machine without verifying its host name: attackers on the network could \
-             impersonate the database. Add ?sslmode=verify-full.",
-        );
+        let message = "connects to another machine without verifying its host name: attackers on the network could \
+                       impersonate the database. Add ?sslmode=verify-full.";
+        warnings.report(settings, setting, message);
     }
     for parameter in url.ignored() {
         let message = match &**parameter {
@@ -70,7 +66,7 @@ fn check_postgres(settings: &ValueMap, url: &PostgresUrl, warnings: &mut Diagnos
                 printable_name(parameter)
             ),
         };
-        warnings.push(settings.location(setting), setting, message);
+        warnings.report(settings, setting, message);
     }
 }
 
@@ -78,19 +74,16 @@ fn check_issuer(settings: &ValueMap, problems: &mut Diagnostics) {
     let setting = "tokens.issuer";
     let Some(issuer) = settings.text(setting) else { return };
     if issuer.starts_with("http://") && !settings.flag("danger.allow_http") {
-        problems.push(
-            settings.location(setting),
-            setting,
-            "is plain HTTP: attackers on the network could forge tokens. Use https, or for tests set danger.allow_http = \
-             true.",
-        );
+        let message = "is plain HTTP: attackers on the network could forge tokens. Use https, or for tests set \
+                       danger.allow_http = true.";
+        problems.report(settings, setting, message);
     }
     for index in 0..settings.count("issuers") {
         if settings.text(&format!("issuers[{index}].url")) == Some(issuer) {
             let message = format!(
                 "is also issuers[{index}].url: remove that section, because the node accepts its own tokens without it."
             );
-            problems.push(settings.location(setting), setting, message);
+            problems.report(settings, setting, message);
         }
     }
 }
@@ -98,10 +91,7 @@ fn check_issuer(settings: &ValueMap, problems: &mut Diagnostics) {
 /// Rejects reuse of the cluster's key ring: every service in the cluster has those keys and could sign tokens.
 fn check_key_ring(settings: &ValueMap, problems: &mut Diagnostics) {
     let setting = "tokens.key_ring_file";
-    let read = |setting| match settings.value(setting) {
-        Some(Value::File(path)) => source::read_text(path, MAX_KEY_RING_BYTES).ok(),
-        _ => None,
-    };
+    let read = |setting: &str| source::read_text(settings.file(setting)?, MAX_KEY_RING_BYTES).ok();
     let keys = read(setting).filter(|keys| !keys.trim().is_empty());
     let cluster = read("cluster.key_ring_file");
     if keys
@@ -110,7 +100,7 @@ fn check_key_ring(settings: &ValueMap, problems: &mut Diagnostics) {
     {
         let message = "has the same keys as cluster.key_ring_file, so every service in the cluster could sign \
                        tokens: create a separate key ring.";
-        problems.push(settings.location(setting), setting, message);
+        problems.report(settings, setting, message);
     }
 }
 
@@ -119,17 +109,11 @@ fn check_listener(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mu
     let Some(listen) = settings.address(setting) else {
         return;
     };
-    for other in ["server.listen", "admin.listen", "logout.listen", "cache_api.listen"] {
-        if settings.address(other).is_some_and(|other| share_port(other, listen)) {
-            let message = format!("is the same port as {other}: use a different port for the API of token records.");
-            problems.push(settings.location(setting), setting, message);
-        }
-    }
+    let others = ["server.listen", "admin.listen", "logout.listen", "cache_api.listen"];
+    check_port(settings, setting, &others, "the API of token records", problems);
     if !listen.ip().is_loopback() {
-        warnings.push(
-            settings.location(setting),
-            setting,
-            "is reachable from other machines over plain HTTP: restrict access to your services, and put TLS in front.",
-        );
+        let message = "is reachable from other machines over plain HTTP: restrict access to your services, and put TLS \
+                       in front.";
+        warnings.report(settings, setting, message);
     }
 }

@@ -33,13 +33,14 @@ pub(crate) trait HasSection: FromSettings {
 /// }
 /// ```
 ///
-/// After `=` come the default and the `ValueKind`. `FromValue` converts the value to the type of the field.
+/// After `=` come the default (a `Fallback`) and the `ValueKind`.
+/// `FromValue` converts the value to the type of the field.
 ///
 /// A second form fills a type of the SDK. The defaults come from the value after `..`:
 ///
 /// ```text
 /// settings! {
-///     /// What the section is for. Without this line, the settings continue the section before.
+///     /// What the section is for. Without this line, the settings continue the previous section.
 ///     KeyPolicy in "issuers[].keys" {
 ///         /// What the setting means.
 ///         attempts: count(1, 10);

@@ -15,7 +15,7 @@ pub(crate) struct Inputs {
     aliases: BTreeMap<String, String>,
     /// The settings whose variables are empty, and so count as not set.
     pub(crate) empty_variables: BTreeMap<String, Location>,
-    /// The location of each instance of a repeated section.
+    /// For each repeated section, such as `issuers`, where each of its instances begins.
     pub(crate) instances: BTreeMap<&'static str, Vec<Location>>,
     /// Repeated sections with a syntax error. They get no second error about missing sections.
     pub(crate) malformed: BTreeSet<&'static str>,
@@ -24,8 +24,8 @@ pub(crate) struct Inputs {
 impl Inputs {
     /// Stores a value under the preferred name of its setting. `written_path` may use an alias.
     ///
-    /// The value replaces one from an earlier source. A second value from the same source is an error.
-    pub(crate) fn insert(&mut self, written_path: String, input: InputValue, report: &mut Diagnostics) {
+    /// A variable replaces a value from the file. A second value from the same source is an error.
+    pub(crate) fn insert(&mut self, written_path: String, input: InputValue, problems: &mut Diagnostics) {
         let path = alias::preferred_path(&written_path).into_owned();
         if let Some(existing) = self.values.get(&path)
             && discriminant(&existing.location) == discriminant(&input.location)
@@ -35,7 +35,7 @@ impl Inputs {
                 self.written_path(&path),
                 existing.location
             );
-            report.push(input.location, written_path, message);
+            problems.push(input.location, written_path, message);
             return;
         }
         if written_path == path {

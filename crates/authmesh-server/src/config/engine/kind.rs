@@ -36,7 +36,7 @@ pub(crate) enum ValueKind {
     },
     /// A file that exists and can be read.
     File,
-    /// A string. `description` names it in messages.
+    /// A string that must pass `rule`. `description` names it in messages.
     Text {
         description: &'static str,
         rule: fn(&str) -> RuleResult,
@@ -44,7 +44,7 @@ pub(crate) enum ValueKind {
     OneOf(&'static [&'static str]),
     /// A number from 0 to 1.
     Fraction,
-    /// A list of distinct strings. A single item needs no brackets.
+    /// A list of `min` to `max` distinct strings, each of which must pass `rule`. A single item needs no brackets.
     List {
         description: &'static str,
         min: usize,
@@ -53,6 +53,7 @@ pub(crate) enum ValueKind {
         /// Whether a single string may contain spaces. If not, such a string is reported as a mistyped list.
         allow_spaces: bool,
     },
+    /// "deny", "serve", or "serve" with a duration.
     WhenBlind,
     /// A credential that is valid in a header. Only a variable can set it.
     Secret {
@@ -93,7 +94,7 @@ impl InputValue {
     }
 }
 
-/// Minimum and maximum of the time for which a blind node may keep serving.
+/// Minimum and maximum of the duration in a `when_blind` value such as "serve 5m".
 pub(crate) const BLIND_SERVE_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(168 * 3600));
 
 impl ValueKind {
@@ -137,7 +138,7 @@ impl ValueKind {
     }
 
     /// Validates a value. Reports the problems and returns `None` if it is invalid.
-    pub(crate) fn check(self, setting: &str, input: &InputValue, report: &mut Diagnostics) -> Option<Value> {
+    pub(crate) fn check(self, setting: &str, input: &InputValue, problems: &mut Diagnostics) -> Option<Value> {
         if let Self::List {
             min,
             max,
@@ -155,7 +156,7 @@ impl ValueKind {
                         "contains several {description} in one string: use a list, as in [\"one\", \"two\"]. If it is a single \
                          value with a space or comma, use a list with one item"
                     );
-                    report.push(input.location.clone(), setting, message);
+                    problems.push(input.location.clone(), setting, message);
                     return None;
                 }
                 RawValue::Text(_) => {
@@ -163,21 +164,21 @@ impl ValueKind {
                     &single_item[..]
                 }
                 _ => {
-                    report.push(input.location.clone(), setting, self.type_error(raw));
+                    problems.push(input.location.clone(), setting, self.type_error(raw));
                     return None;
                 }
             };
             if items.len() < min || items.len() > max {
                 let message = format!("has {} entries: {min} to {max} are allowed", items.len());
-                report.push(input.location.clone(), setting, message);
+                problems.push(input.location.clone(), setting, message);
                 return None;
             }
-            return check_items(setting, items, description, rule, report);
+            return check_items(setting, items, description, rule, problems);
         }
         match self.check_scalar(&input.raw) {
             Ok(value) => Some(value),
             Err(message) => {
-                report.push(input.location.clone(), setting, message);
+                problems.push(input.location.clone(), setting, message);
                 None
             }
         }
@@ -296,7 +297,7 @@ fn check_items(
     items: &[InputValue],
     description: &str,
     rule: fn(&str) -> RuleResult,
-    report: &mut Diagnostics,
+    problems: &mut Diagnostics,
 ) -> Option<Value> {
     let mut values: Vec<String> = Vec::with_capacity(items.len());
     let mut seen_values = std::collections::BTreeSet::new();
@@ -317,7 +318,7 @@ fn check_items(
             _ => Err(format!("is not a string: use {description}, each in quotes")),
         };
         if let Err(message) = result {
-            report.push(item.location.clone(), format!("{setting}[{index}]"), message);
+            problems.push(item.location.clone(), format!("{setting}[{index}]"), message);
             is_valid = false;
         }
     }
@@ -375,10 +376,10 @@ fn parse_choice(words: &'static [&'static str], text: &str) -> Result<Value, Str
 }
 
 fn parse_fraction(number: Option<f64>) -> Result<Value, String> {
-    let share = number.filter(|share| (0.0..=1.0).contains(share));
+    let fraction = number.filter(|number| (0.0..=1.0).contains(number));
     // `abs` turns -0 into 0.
-    share
-        .map(|share| Value::Number(share.abs().to_string()))
+    fraction
+        .map(|number| Value::Fraction(number.abs().to_string()))
         .ok_or_else(|| "is not a number from 0 to 1: write it as in 0.1".to_owned())
 }
 

@@ -50,6 +50,7 @@ impl Fallback {
     }
 }
 
+/// What a [`Fallback::Computed`] default may depend on.
 #[derive(Debug)]
 pub(crate) struct DefaultContext<'a> {
     pub(crate) host_name: &'a str,
@@ -65,11 +66,11 @@ pub(crate) struct Section {
     pub(crate) path: &'static str,
     /// Empty if the settings continue the previous section.
     pub(crate) doc: &'static str,
-    /// `None` represents a nested section.
+    /// One element for each field of the section's struct. `None` stands for a field that is a nested section.
     pub(crate) settings: &'static [Option<Setting>],
 }
 
-/// A section that can be repeated.
+/// A section that can be repeated, such as `[[issuers]]`. It must have `min` to `max` instances.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) name: &'static str,

@@ -19,8 +19,8 @@ pub(crate) enum Value {
     Address(Option<SocketAddr>),
     File(PathBuf),
     Text(String),
-    /// A number with a fraction, as in TOML.
-    Number(String),
+    /// A number from 0 to 1. It is stored as text, because `f64` is not `Eq`.
+    Fraction(String),
     List(Vec<String>),
     WhenBlind(WhenBlind),
     Secret(Secret),
@@ -38,7 +38,7 @@ impl Value {
             Self::Address(None) => quoted(""),
             Self::File(value) => quoted(&value.to_string_lossy()),
             Self::Text(value) => quoted(value),
-            Self::Number(value) => value.clone(),
+            Self::Fraction(value) => value.clone(),
             Self::List(items) => {
                 let items: Vec<String> = items.iter().map(|item| quoted(item)).collect();
                 format!("[{}]", items.join(", "))
@@ -96,7 +96,7 @@ from_value! {
     u8: Value::Count(value) => u8::try_from(value).ok();
     u32: Value::Count(value) => u32::try_from(value).ok();
     usize: Value::Count(value) | Value::Size(value) => usize::try_from(value).ok();
-    f64: Value::Number(value) => value.parse().ok();
+    f64: Value::Fraction(value) => value.parse().ok();
     Duration: Value::Duration(value) => Some(value);
     SocketAddr: Value::Address(value) => value;
     PathBuf: Value::File(value) => Some(value), Value::Text(value) => Some(value.into());
@@ -134,7 +134,7 @@ impl ToVariable for Duration {
     }
 }
 
-macro_rules! as_displayed {
+macro_rules! to_variable_by_display {
     ($($type:ty)+) => {
         $(impl ToVariable for $type {
             fn to_variable(&self) -> String {
@@ -144,9 +144,9 @@ macro_rules! as_displayed {
     };
 }
 
-as_displayed!(bool u8 u32 u64 usize);
+to_variable_by_display!(bool u8 u32 u64 usize);
 
-/// What a blind node does with a request.
+/// What a node does with a request while it is blind, that is, while it cannot prove that it has every revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenBlind {
     /// Reject the request with 503.

@@ -1,29 +1,33 @@
-//! The checked value of every setting, by path.
+//! The checked value of every setting, by path, such as `issuers[3].url`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use super::schema::{self, Setting};
 use super::value::{FromValue, Value};
-use crate::config::base::problem::{ConfigProblem, Location};
+use crate::config::base::problem::{ConfigProblem, Diagnostics, Location};
 
 #[derive(Debug)]
 pub(crate) struct ValueEntry {
     pub(crate) setting: &'static Setting,
     /// `None` if the setting is unset or invalid.
     pub(crate) value: Option<Value>,
+    /// Whether the value was rejected, or is required but missing.
     pub(crate) is_invalid: bool,
     /// Where the user set the value. For a default, the location of the section.
     pub(crate) location: Location,
+    /// Whether the file or the environment contains the setting.
     pub(crate) is_set: bool,
-    /// The preset that provides the value.
+    /// The name of the provider preset that supplies the value, if one does.
     pub(crate) preset: Option<&'static str>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ValueMap {
     pub(crate) entries: BTreeMap<String, ValueEntry>,
+    /// Number of instances of each repeated section.
     pub(crate) counts: BTreeMap<&'static str, usize>,
 }
 
@@ -58,7 +62,7 @@ impl ValueMap {
         entry.is_some_and(|entry| !entry.is_set && entry.preset.is_none())
     }
 
-    /// A number, or a duration in milliseconds.
+    /// A count, or a duration in milliseconds.
     pub(crate) fn amount(&self, path: &str) -> Option<u64> {
         match self.value(path)? {
             Value::Count(number) => Some(*number),
@@ -97,6 +101,13 @@ impl ValueMap {
         }
     }
 
+    pub(crate) fn file(&self, path: &str) -> Option<&Path> {
+        match self.value(path)? {
+            Value::File(file) => Some(file),
+            _ => None,
+        }
+    }
+
     /// The address of a listener. `None` if it is disabled.
     pub(crate) fn address(&self, path: &str) -> Option<SocketAddr> {
         match self.value(path)? {
@@ -127,5 +138,12 @@ impl ValueMap {
         entry
             .and_then(|entry| T::from_value(entry.value.clone()))
             .ok_or_else(|| ConfigProblem::defect(&path))
+    }
+}
+
+impl Diagnostics {
+    /// Reports a problem of the setting at `path`, at the place where the user set it.
+    pub(crate) fn report(&mut self, settings: &ValueMap, path: &str, message: impl Into<String>) {
+        self.push(settings.location(path), path, message);
     }
 }

@@ -53,17 +53,16 @@ pub(crate) fn config(
 
 /// The file in the setting `path`, unless `overriding_setting` is set.
 fn file_unless_set(settings: &ValueMap, path: &str, overriding_setting: &str) -> Option<PathBuf> {
-    match (settings.value(path), settings.value(overriding_setting)) {
-        (Some(Value::File(path)), None) => Some(path.clone()),
-        _ => None,
-    }
+    let is_overridden = settings.value(overriding_setting).is_some();
+    settings.file(path).filter(|_| !is_overridden).map(PathBuf::from)
 }
 
 fn section<T: FromSettings>(settings: &ValueMap) -> Result<T, ConfigProblem> {
     T::from_settings(settings, 0)
 }
 
-/// Builds a section only if `switch` enables it. Otherwise `checks` has ensured that its other settings are unset.
+/// Builds a section only if the setting `switch` enables it. Otherwise `checks` has ensured that the section's other
+/// settings are unset.
 fn section_if<T: FromSettings>(settings: &ValueMap, switch: &str) -> Result<Option<T>, ConfigProblem> {
     let is_enabled = match settings.value(switch) {
         None | Some(Value::Address(None)) => false,

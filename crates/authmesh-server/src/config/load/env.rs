@@ -19,8 +19,8 @@ const PREFIX: &str = "AUTHMESH_";
 
 const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
 
-/// `AUTHMESH_` variables that are not settings: they select the file, or configure the CLI, logging or a follower.
-pub(crate) const RESERVED: [&str; 5] = [
+/// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or the Node.js and Python packages.
+pub(crate) const NON_SETTING_VARIABLES: [&str; 5] = [
     CONFIG_VARIABLE,
     "AUTHMESH_URL",
     "AUTHMESH_ADMIN_URL",
@@ -30,7 +30,7 @@ pub(crate) const RESERVED: [&str; 5] = [
 
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
-/// The relevant variables. They may contain secrets, so there is no `Debug`.
+/// The `AUTHMESH_` variables and `HOSTNAME`. They may contain secrets, so there is no `Debug`.
 pub(crate) struct Environment {
     vars: BTreeMap<String, String>,
     host_name: Option<String>,
@@ -51,6 +51,7 @@ impl Environment {
         Self { vars, host_name }
     }
 
+    /// The configuration file that `AUTHMESH_CONFIG` names.
     pub(crate) fn file(&self) -> Option<&Path> {
         let path = self.vars.get(CONFIG_VARIABLE).map(|path| bare(path));
         path.filter(|path| !path.is_empty()).map(Path::new)
@@ -74,7 +75,7 @@ fn node_name(host_name: &str) -> String {
     if name.is_empty() { "node".to_owned() } else { name }
 }
 
-/// The `AUTHMESH_` variables of this process and `HOSTNAME`, for [`Config::load`](crate::config::Config::load).
+/// All variables of this process, for [`Config::load`](crate::config::Config::load).
 ///
 /// Unlike `std::env::vars`, it does not panic if a variable is not Unicode. Invalid bytes become U+FFFD, which the
 /// rules for credentials and names reject.
@@ -88,7 +89,7 @@ pub fn process_environment() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Overrides the values of the file with variables. Unknown variables are errors, or warnings if they are empty.
-pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagnostics, warnings: &mut Diagnostics) {
+pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let mut indexes: BTreeMap<&'static str, BTreeMap<usize, Location>> = BTreeMap::new();
     for (name, value) in &env.vars {
         let location = Location::Env {
@@ -119,11 +120,11 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
                     "has an index that is too large: at most {} sections are allowed, numbered from 0",
                     group.max
                 );
-                report.push(location, group.name, message);
+                problems.push(location, group.name, message);
                 continue;
             }
             VariableMatch::Unknown => {
-                report.push(location, "", unknown_variable_message(name));
+                problems.push(location, "", unknown_variable_message(name));
                 continue;
             }
         };
@@ -133,7 +134,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
             .unwrap_or_else(|| setting.numbered(index));
         if value.len() > MAX_VALUE_BYTES {
             let message = format!("is longer than {MAX_VALUE_BYTES} bytes");
-            report.push(location, path, message);
+            problems.push(location, path, message);
             continue;
         }
         match find_comment(value) {
@@ -147,7 +148,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
                 let message = "ends with a comment (\" # ...\"), which some programs do not remove, such as `docker run \
                                --env-file`: put it on a line of its own. If it belongs to the value, put the whole value in \
                                quotation marks";
-                report.push(location, path, message);
+                problems.push(location, path, message);
                 continue;
             }
             Some(TrailingComment::Possible) => {
@@ -164,10 +165,10 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
                 .entry(index)
                 .or_insert(location.clone());
         }
-        inputs.insert(path, setting.kind.read(text, location), report);
+        inputs.insert(path, setting.kind.read(text, location), problems);
     }
     for (group, indexes) in indexes {
-        add_instances(group, &indexes, inputs, report);
+        add_instances(group, &indexes, inputs, problems);
     }
 }
 
@@ -176,7 +177,7 @@ fn add_instances(
     group: &'static str,
     indexes: &BTreeMap<usize, Location>,
     inputs: &mut Inputs,
-    report: &mut Diagnostics,
+    problems: &mut Diagnostics,
 ) {
     let instances = inputs.instances.entry(group).or_default();
     for (index, location) in indexes {
@@ -185,7 +186,7 @@ fn add_instances(
                 "is set, but there is no {group}[{}]: number the sections from 0 without gaps",
                 instances.len()
             );
-            report.push(location.clone(), format!("{group}[{index}]"), message);
+            problems.push(location.clone(), format!("{group}[{index}]"), message);
             return;
         }
         if *index == instances.len() {
@@ -195,14 +196,16 @@ fn add_instances(
 }
 
 enum VariableMatch {
+    /// The setting, and the index of its section if that is repeated.
     Setting(&'static schema::Setting, usize),
     IndexTooLarge(&'static Group),
+    /// Not a setting, but not a mistake either.
     Ignored,
     Unknown,
 }
 
 fn match_variable(name: &str, value: &str) -> VariableMatch {
-    if RESERVED.contains(&name) {
+    if NON_SETTING_VARIABLES.contains(&name) {
         return VariableMatch::Ignored;
     }
     let preferred = alias::preferred_variable(name);
@@ -335,7 +338,7 @@ fn unknown_variable_message(name: &str) -> String {
     let valid_names: BTreeSet<String> = SETTINGS
         .iter()
         .map(|setting| setting.variable(index))
-        .chain(RESERVED.map(str::to_owned))
+        .chain(NON_SETTING_VARIABLES.map(str::to_owned))
         .collect();
     // Authmesh has no separate settings for ports, only addresses.
     let listener = name.strip_suffix("_PORT").map(|section| match section {
@@ -458,7 +461,7 @@ mod tests {
         for setting in SETTINGS.iter() {
             let name = setting.variable(0);
             let is_link = is_service_link(&name, "tcp://10.0.0.9:80");
-            assert!(!is_link && !RESERVED.contains(&name.as_str()), "{name}");
+            assert!(!is_link && !NON_SETTING_VARIABLES.contains(&name.as_str()), "{name}");
         }
     }
 }

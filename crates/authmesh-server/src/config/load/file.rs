@@ -13,7 +13,7 @@ use crate::config::settings::catalog::{self, SETTINGS};
 
 /// Collects the settings of a document and reports unknown keys. Fails if the document is not valid TOML, without
 /// reporting anything else.
-pub(crate) fn collect(file: &ConfigFile, report: &mut Diagnostics) -> Result<Inputs, Problems> {
+pub(crate) fn collect(file: &ConfigFile, problems: &mut Diagnostics) -> Result<Inputs, Problems> {
     let (root, errors) = DeTable::parse_recoverable(&file.text);
     let mut syntax_errors = Diagnostics::default();
     for error in errors {
@@ -35,7 +35,7 @@ pub(crate) fn collect(file: &ConfigFile, report: &mut Diagnostics) -> Result<Inp
 
     let mut walker = TomlWalker {
         file,
-        report,
+        problems,
         inputs: Inputs::default(),
     };
     walker.collect_table(root.get_ref(), "", "");
@@ -44,7 +44,7 @@ pub(crate) fn collect(file: &ConfigFile, report: &mut Diagnostics) -> Result<Inp
 
 struct TomlWalker<'a> {
     file: &'a ConfigFile,
-    report: &'a mut Diagnostics,
+    problems: &'a mut Diagnostics,
     inputs: Inputs,
 }
 
@@ -65,12 +65,12 @@ impl TomlWalker<'_> {
                     let message = format!(
                         "must not be in the configuration file, because it would end up in backups and repositories. \
                          Put it into a separate file and set {indexed_child}_file, or set {}.",
-                        setting.variable(self.index(indexed_path))
+                        setting.variable(section_index(indexed_path))
                     );
-                    self.report.push(location, indexed_child, message);
+                    self.problems.push(location, indexed_child, message);
                 } else {
                     let input = self.read_value(value);
-                    self.inputs.insert(indexed_child, input, self.report);
+                    self.inputs.insert(indexed_child, input, self.problems);
                 }
             } else if is_plain && let Some(group) = catalog::group(&child) {
                 self.collect_group(value, location, group);
@@ -79,22 +79,17 @@ impl TomlWalker<'_> {
                     DeValue::Table(table) => self.collect_table(table, &indexed_child, &child),
                     other => {
                         let message = format!("is {}, but [{child}] is a section", type_name(other));
-                        self.report.push(location, indexed_child, message);
+                        self.problems.push(location, indexed_child, message);
                     }
                 }
             } else {
-                self.report
+                self.problems
                     .push(location, indexed_child, unknown_key_message(name, path));
             }
         }
     }
 
-    /// The index in a path, or 0 if there is none.
-    fn index(&self, indexed_path: &str) -> usize {
-        let number = indexed_path.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
-        number.and_then(|(number, _)| number.parse().ok()).unwrap_or(0)
-    }
-
+    /// Collects the instances of a repeated section, such as `[[issuers]]`.
     fn collect_group(&mut self, value: &Spanned<DeValue<'_>>, location: Location, group: &'static schema::Group) {
         let name = group.name;
         let DeValue::Array(items) = value.get_ref() else {
@@ -102,13 +97,13 @@ impl TomlWalker<'_> {
                 DeValue::Table(_) => format!("is a repeated section: use [[{name}]] with double brackets"),
                 other => format!("is {}: use a section [[{name}]] for each", type_name(other)),
             };
-            self.report.push(location, name, message);
+            self.problems.push(location, name, message);
             self.inputs.malformed.insert(name);
             return;
         };
         if items.len() > group.max {
             let message = format!("has {} entries: at most {} are allowed", items.len(), group.max);
-            self.report.push(location.clone(), name, message);
+            self.problems.push(location.clone(), name, message);
         }
         for (index, item) in items.iter().take(group.max).enumerate() {
             let location = self.file.location(item.span().start);
@@ -118,7 +113,7 @@ impl TomlWalker<'_> {
                 DeValue::Table(table) => self.collect_table(table, &indexed_path, &format!("{name}[]")),
                 other => {
                     let message = format!("is {}: use a section [[{name}]]", type_name(other));
-                    self.report.push(location, indexed_path, message);
+                    self.problems.push(location, indexed_path, message);
                 }
             }
         }
@@ -152,6 +147,12 @@ impl TomlWalker<'_> {
             _ => self.read_value(item),
         }
     }
+}
+
+/// The index in a path such as `issuers[3].keys`, or 0 if there is none.
+fn section_index(indexed_path: &str) -> usize {
+    let number = indexed_path.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
+    number.and_then(|(number, _)| number.parse().ok()).unwrap_or(0)
 }
 
 fn join(prefix: &str, name: &str) -> String {

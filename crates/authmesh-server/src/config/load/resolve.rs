@@ -60,20 +60,20 @@ pub(crate) fn resolve(
     inputs: &Inputs,
     env: &Environment,
     file: Option<&ConfigFile>,
-    report: &mut Diagnostics,
+    problems: &mut Diagnostics,
 ) -> ValueMap {
     let host_name = env.host_name();
     let mut resolver = Resolver {
         inputs,
         file,
-        report,
+        problems,
         host_name: &host_name,
         resolved: ValueMap {
             entries: BTreeMap::new(),
             counts: BTreeMap::new(),
         },
     };
-    // Settings outside groups come first, because `danger` affects what groups require.
+    // Repeated sections ("groups") come last, because `danger` affects which of their settings are required.
     for setting in catalog::settings_in(None) {
         resolver.resolve_setting(setting, 0, &Location::Missing, None);
     }
@@ -88,12 +88,12 @@ pub(crate) fn resolve(
                 line: None,
                 column: None,
             });
-            resolver.report.push(location, group.name, group.advice);
+            resolver.problems.push(location, group.name, group.advice);
         }
         resolver.resolved.counts.insert(group.name, instances.len());
         for (index, section_location) in instances.iter().enumerate() {
             let preset = match group.name {
-                "issuers" => Preset::for_issuer(index, inputs, resolver.report),
+                "issuers" => Preset::for_issuer(index, inputs, resolver.problems),
                 _ => None,
             };
             for setting in catalog::settings_in(Some(group.name)) {
@@ -108,7 +108,7 @@ pub(crate) fn resolve(
 struct Resolver<'a> {
     inputs: &'a Inputs,
     file: Option<&'a ConfigFile>,
-    report: &'a mut Diagnostics,
+    problems: &'a mut Diagnostics,
     host_name: &'a str,
     resolved: ValueMap,
 }
@@ -123,7 +123,7 @@ impl Resolver<'_> {
     ) {
         let path = setting.numbered(index);
         let preset_value = preset.and_then(|preset| preset.value(setting));
-        // Problems of the preset have already been reported.
+        // An invalid preset supplies no URL. Its problem has been reported, so do not report the URL as missing too.
         let preset_sets_url = preset.is_some() && setting.path == "issuers[].url";
         let input = self.inputs.values.get(&path);
         let location = input.map_or(section_location, |input| &input.location).clone();
@@ -131,7 +131,7 @@ impl Resolver<'_> {
         let missing_reason = match &setting.fallback {
             Fallback::Required { .. } if input.is_none() && preset_sets_url => None,
             Fallback::Required { why, unless, .. } if input.is_none_or(InputValue::is_empty) => {
-                // Avoid a second error if the switch itself was rejected.
+                // Avoid a second error if the value of the `unless` setting was rejected.
                 let is_optional = unless.is_some_and(|path| self.resolved.flag(path) || self.resolved.is_invalid(path));
                 (!is_optional).then_some(why)
             }
@@ -139,16 +139,16 @@ impl Resolver<'_> {
         };
         let value = if let Some(reason) = missing_reason {
             let state = if input.is_some() { "empty" } else { "missing" };
-            self.report
+            self.problems
                 .push(location.clone(), path.as_str(), format!("is {state}: {reason}"));
             None
         } else if let Some(input) = input {
             let written_path = self.inputs.written_path(&path);
-            let value = setting.kind.check(written_path, input, self.report);
+            let value = setting.kind.check(written_path, input, self.problems);
             value.and_then(|value| self.resolve_file(written_path, value, &location))
         } else if let Some(text) = &preset_value {
             let input = setting.kind.read(text, location.clone());
-            setting.kind.check(&path, &input, self.report)
+            setting.kind.check(&path, &input, self.problems)
         } else if preset_sets_url {
             None
         } else {
@@ -190,7 +190,7 @@ impl Resolver<'_> {
             Fallback::Required { .. } => String::new(),
         };
         let input = setting.kind.read(&text, Location::Missing);
-        setting.kind.check(path, &input, self.report)
+        setting.kind.check(path, &input, self.problems)
     }
 
     /// Resolves the path of a file and checks that it can be read. Returns other values unchanged.
@@ -207,7 +207,7 @@ impl Resolver<'_> {
             Err(error) => {
                 // Do not repeat the path, which may be the secret itself by mistake.
                 let message = format!("names a file that {error}");
-                self.report.push(location.clone(), setting, message);
+                self.problems.push(location.clone(), setting, message);
                 None
             }
         }

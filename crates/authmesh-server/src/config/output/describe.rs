@@ -8,7 +8,7 @@ use crate::config::base::rules::RuleResult;
 use crate::config::engine::alias;
 use crate::config::engine::kind::{BLIND_SERVE_LIMITS, ValueKind};
 use crate::config::engine::schema::{self, Fallback, Setting};
-use crate::config::load::env::RESERVED;
+use crate::config::load::env::NON_SETTING_VARIABLES;
 use crate::config::load::order::ORDER;
 use crate::config::settings::catalog::{GROUPS, SETTINGS};
 
@@ -32,7 +32,7 @@ pub fn settings_as_json() -> String {
         "repeated": sections,
         "order": order,
         "presets": presets,
-        "other_variables": RESERVED,
+        "other_variables": NON_SETTING_VARIABLES,
     });
     format!("{document:#}\n")
 }
@@ -113,6 +113,7 @@ fn kind_and_limits(setting: &Setting) -> (&'static str, Value) {
     }
 }
 
+/// The length limit of a string setting, and the patterns that it must (`"must": true`) or must not match.
 fn string_limits(setting: &Setting, rule: fn(&str) -> RuleResult) -> Value {
     let Some(shape) = shape::for_setting(setting.path) else {
         return json!({});
@@ -121,7 +122,7 @@ fn string_limits(setting: &Setting, rule: fn(&str) -> RuleResult) -> Value {
     if let Err(reason) = rule("") {
         checks.push(json!({"pattern": "^$", "must": false, "why": reason}));
     }
-    for (pattern, reason) in shape::UNFIT {
+    for (pattern, reason) in shape::PASTE_MISTAKES {
         checks.push(json!({"pattern": pattern, "must": false, "why": reason}));
     }
     for check in &shape.checks {

@@ -5,7 +5,7 @@ use crate::config::engine::schema::{Fallback, Setting};
 use crate::config::load::resolve::{Effective, Source};
 use crate::config::settings::catalog::{GROUPS, SECTIONS};
 
-/// Longer assignments are ignored when the comments after them are aligned.
+/// The comments in a section are aligned after its longest `key = value` that is at most this wide.
 const MAX_ALIGNED_WIDTH: usize = 56;
 
 const COMMENT_WIDTH: usize = 100;

@@ -2,7 +2,7 @@
 //!
 //! The node itself uses the functions in `rules`. The patterns have RE2 syntax, without features that Go, Rust and
 //! others interpret differently. Each pattern has a counterexample, and the rule's error for that counterexample is the
-//! reason shown to users.
+//! reason shown to users. A function that returns checks is named after the kind of string that they accept.
 
 use crate::config::base::rules::conditions::METHODS;
 use crate::config::base::rules::{
@@ -15,11 +15,11 @@ const TCHAR: &str = "!#$%&'*+.^_`|~0-9A-Za-z-";
 /// The characters that `str::trim` removes.
 const SPACE: &str = r"[\t-\r \x{85}\x{A0}\x{1680}\x{2000}-\x{200A}\x{2028}\x{2029}\x{202F}\x{205F}\x{3000}]";
 
-/// 1 to 65535.
+/// A port number, from 1 to 65535.
 const PORT: &str = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])";
 
-/// 1 to 65536.
-const MEBIBYTES: &str = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-6])";
+/// 1 to 65536, the range of `cache.memory` in MiB.
+const MEBIBYTE_COUNT: &str = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-6])";
 
 /// A number from 0 to 1.
 pub(crate) const SHARE: &str = r"^(?:[01]|1\.0*|0?\.[0-9]+|0\.|[0-9](?:\.[0-9]+)?[eE]-[1-9][0-9]?)$";
@@ -137,7 +137,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "cache.memory" => (
             16,
             vec![must_match(
-                format!("^(?:auto|0*{MEBIBYTES}MiB|0*(?:[1-9]|[1-5][0-9]|6[0-4])GiB)$"),
+                format!("^(?:auto|0*{MEBIBYTE_COUNT}MiB|0*(?:[1-9]|[1-5][0-9]|6[0-4])GiB)$"),
                 "half",
             )],
         ),
@@ -149,7 +149,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
 }
 
 /// Patterns that no string setting may match, with the reasons. They correspond to [`authmesh::text::unfit`].
-pub(crate) const UNFIT: [(&str, &str); 3] = [
+pub(crate) const PASTE_MISTAKES: [(&str, &str); 3] = [
     (
         concat!(
             r"[\x{A0}\x{AD}\x{34F}\x{61C}\x{1680}\x{180E}\x{2000}-\x{200F}\x{2028}-\x{202F}\x{205F}-\x{206F}\x{3000}",
@@ -172,6 +172,7 @@ fn appended(mut checks: Vec<PatternCheck>, check: PatternCheck) -> Vec<PatternCh
     checks
 }
 
+/// Rejects leading and trailing white space.
 fn trimmed(counterexample: &'static str) -> PatternCheck {
     must_not_match(format!("^{SPACE}|{SPACE}$"), counterexample)
 }
@@ -352,8 +353,8 @@ fn seed() -> Vec<PatternCheck> {
     ]
 }
 
-/// An IPv6 address (RFC 4291 section 2.2). Of the forms with a final IPv4 address, only `::ffff:192.0.2.1` is
-/// supported.
+/// An IPv6 address (RFC 4291 section 2.2), with `digits` as the character class of its hexadecimal digits. Of the forms
+/// with a final IPv4 address, only `::ffff:192.0.2.1` is supported.
 fn ipv6(digits: &str) -> String {
     let part = format!("[{digits}]{{1,4}}");
     let mut forms = vec![format!("(?:{part}:){{7}}{part}"), format!("(?:{part}:){{1,7}}:")];

@@ -12,6 +12,7 @@ use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
 use crate::config::engine::schema::{Group, Section, Setting};
 
+/// The sections that can be repeated.
 pub(crate) static GROUPS: &[Group] = &[
     Group {
         name: "issuers",
@@ -28,7 +29,7 @@ pub(crate) static GROUPS: &[Group] = &[
     },
 ];
 
-/// `KeyPolicy` and `UpstreamRules` add their settings to the section before them.
+/// All sections, in the order of the file. `KeyPolicy` and `UpstreamRules` add their settings to the previous section.
 pub(crate) static SECTIONS: &[Section] = &[
     Cluster::SECTION,
     Server::SECTION,

@@ -35,7 +35,7 @@ impl FromValue for Vec<Client> {
     }
 }
 
-/// The name and the parameters of a preset.
+/// The name and the parameters of a preset, which supplies the issuer settings for a known identity provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuerPreset {
     /// The name, one of [`presets::names`].
@@ -141,7 +141,7 @@ choice! {
 }
 
 impl Validate {
-    /// The endpoint of the provider that the node calls, to validate tokens or to recheck them. `Signature`: none.
+    /// Which endpoint of the provider the node calls, to validate or to recheck tokens. `Signature` means no endpoint.
     pub(crate) const fn or_recheck(self, recheck: Recheck) -> Self {
         match (self, recheck) {
             (Self::Signature, Recheck::Introspection) => Self::Introspection,

@@ -1,4 +1,4 @@
-//! Credentials of named operators.
+//! Reads the operators: named users of the admin API, each with a role and a credential.
 
 use std::path::Path;
 

@@ -19,12 +19,13 @@ const NAME_KEY: &str = "name";
 /// The settings that a preset provides for an issuer.
 #[derive(Debug)]
 pub(crate) struct Preset {
+    /// The preset's name. For an unknown preset, it is a placeholder that is never shown.
     pub(crate) name: &'static str,
     /// Values by setting path, written like environment variables. Empty if the preset is invalid.
     values: BTreeMap<&'static str, String>,
 }
 
-/// The names of all parameters in the table of settings.
+/// The keys of all preset parameters, such as `tenant` and `realm`.
 pub(crate) fn parameters() -> impl Iterator<Item = &'static str> {
     let settings = catalog::settings_in(Some("issuers")).filter(|setting| setting.section() == SECTION);
     settings.map(Setting::key).filter(|key| *key != NAME_KEY)
@@ -32,7 +33,7 @@ pub(crate) fn parameters() -> impl Iterator<Item = &'static str> {
 
 impl Preset {
     /// Evaluates the preset of an issuer, if it has one, and reports its problems.
-    pub(crate) fn for_issuer(index: usize, inputs: &Inputs, report: &mut Diagnostics) -> Option<Self> {
+    pub(crate) fn for_issuer(index: usize, inputs: &Inputs, problems: &mut Diagnostics) -> Option<Self> {
         let path = |key: &str| format!("issuers[{index}].preset.{key}");
         let text = |input: &InputValue| match &input.raw {
             RawValue::Text(text) if !text.is_empty() => Some(text.clone()),
@@ -45,7 +46,7 @@ impl Preset {
         let Some(name_input) = inputs.values.get(&path(NAME_KEY)) else {
             for (name, input) in parameter_inputs {
                 let message = "is a parameter of a preset, but there is no preset: set preset.name";
-                report.push(input.location.clone(), path(name), message);
+                problems.push(input.location.clone(), path(name), message);
             }
             return None;
         };
@@ -53,7 +54,7 @@ impl Preset {
         let Some(name) = presets::names().find(|name| *name == requested_name) else {
             let preset_names = presets::names().collect::<Vec<_>>().join(", ");
             let message = format!("is not a preset. Available: {preset_names}. `authmesh presets` describes them");
-            report.push(name_input.location.clone(), path(NAME_KEY), message);
+            problems.push(name_input.location.clone(), path(NAME_KEY), message);
             return Some(Self::invalid(NAME_KEY));
         };
         let mut parameters = BTreeMap::new();
@@ -73,9 +74,9 @@ impl Preset {
                 values: provider_values(&provider),
             }),
             Err(error) => {
-                let (key, message) = explain(&error);
+                let (key, message) = describe_error(&error);
                 let input = inputs.values.get(&path(&key)).unwrap_or(name_input);
-                report.push(input.location.clone(), path(&key), message);
+                problems.push(input.location.clone(), path(&key), message);
                 Some(Self::invalid(name))
             }
         }
@@ -121,8 +122,8 @@ fn provider_values(provider: &Provider) -> BTreeMap<&'static str, String> {
     ])
 }
 
-/// The affected setting and the message, which does not repeat any value.
-fn explain(error: &PresetError) -> (String, String) {
+/// Returns the key of the affected setting, and a message that does not repeat any value.
+fn describe_error(error: &PresetError) -> (String, String) {
     match error {
         PresetError::NoSuchParameter {
             preset,

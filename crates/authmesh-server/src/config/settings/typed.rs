@@ -20,6 +20,7 @@ pub struct Config {
     /// Tokens that are bound to a key or a client certificate.
     pub possession: Possession,
     pub admin: Admin,
+    /// Named users of the admin API, each with a role and a credential.
     pub operators: Vec<Operator>,
     /// The listener for logout tokens.
     pub logout: Logout,
@@ -27,7 +28,7 @@ pub struct Config {
     pub redis: Option<Redis>,
     /// Direct communication between nodes. Default: none.
     pub gossip: Option<Gossip>,
-    /// The section `[revocations]`.
+    /// The section `[revocations]`, which configures the snapshot on disk.
     pub marks: Marks,
     /// Sizes and lifetimes of data in memory.
     pub cache: Cache,
@@ -43,6 +44,7 @@ pub struct Config {
     pub audit: Audit,
     /// Traces and metrics for a collector.
     pub telemetry: Telemetry,
+    /// Options that weaken security.
     pub danger: Danger,
 }
 

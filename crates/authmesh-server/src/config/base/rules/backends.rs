@@ -1,4 +1,4 @@
-//! Rules for the settings of gossip, Redis and the token database.
+//! Rules for the settings of gossip, Redis and the token database. Each rule is named after the string that it accepts.
 
 use std::net::SocketAddr;
 
@@ -113,6 +113,7 @@ pub(crate) fn database_url(text: &str) -> RuleResult {
     Ok(())
 }
 
+/// The prefix of the API keys, links and refresh tokens that the node issues.
 pub(crate) fn token_prefix(text: &str) -> RuleResult {
     check_length(text, 20)?;
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();

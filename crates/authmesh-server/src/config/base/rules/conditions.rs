@@ -1,76 +1,21 @@
-//! Rules for the conditions of a route: host, path and methods.
+//! Rules for the conditions of a route: host, path and methods. Each rule is named after the string that it accepts.
 //!
 //! A condition that no request matches protects nothing, so the pattern syntax of other routers is rejected.
 
 use super::{RuleResult, check_length, is_token, is_visible_ascii};
 use crate::config::base::suggest;
 
-/// The registered methods (RFC 9110 section 16.1), then those of WebDAV servers, caches, UPnP and other software.
+#[rustfmt::skip]
 pub(crate) const METHODS: [&str; 64] = [
-    "GET",
-    "HEAD",
-    "POST",
-    "PUT",
-    "PATCH",
-    "DELETE",
-    "OPTIONS",
-    "TRACE",
-    "CONNECT",
-    "QUERY",
-    "ACL",
-    "BASELINE-CONTROL",
-    "BIND",
-    "CHECKIN",
-    "CHECKOUT",
-    "COPY",
-    "LABEL",
-    "LINK",
-    "LOCK",
-    "MERGE",
-    "MKACTIVITY",
-    "MKCALENDAR",
-    "MKCOL",
-    "MKREDIRECTREF",
-    "MKWORKSPACE",
-    "MOVE",
-    "ORDERPATCH",
-    "PRI",
-    "PROPFIND",
-    "PROPPATCH",
-    "REBIND",
-    "REPORT",
-    "SEARCH",
-    "UNBIND",
-    "UNCHECKOUT",
-    "UNLINK",
-    "UNLOCK",
-    "UPDATE",
-    "UPDATEREDIRECTREF",
-    "VERSION-CONTROL",
-    "BAN",
-    "BCOPY",
-    "BDELETE",
-    "BITS_POST",
-    "BMOVE",
-    "BPROPFIND",
-    "BPROPPATCH",
-    "CCM_POST",
-    "DEBUG",
-    "LIST",
-    "M-SEARCH",
-    "NOTIFY",
-    "POLL",
-    "PURGE",
-    "PUSH",
-    "REFRESH",
-    "RPC_IN_DATA",
-    "RPC_OUT_DATA",
-    "SOURCE",
-    "SUBSCRIBE",
-    "TRACK",
-    "UNSUBSCRIBE",
-    "VIEW",
-    "X-MS-ENUMATTS",
+    // The registered methods (RFC 9110 section 16.1).
+    "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "CONNECT", "QUERY", "ACL", "BASELINE-CONTROL",
+    "BIND", "CHECKIN", "CHECKOUT", "COPY", "LABEL", "LINK", "LOCK", "MERGE", "MKACTIVITY", "MKCALENDAR", "MKCOL",
+    "MKREDIRECTREF", "MKWORKSPACE", "MOVE", "ORDERPATCH", "PRI", "PROPFIND", "PROPPATCH", "REBIND", "REPORT", "SEARCH",
+    "UNBIND", "UNCHECKOUT", "UNLINK", "UNLOCK", "UPDATE", "UPDATEREDIRECTREF", "VERSION-CONTROL",
+    // Methods of WebDAV servers, caches, UPnP and other software.
+    "BAN", "BCOPY", "BDELETE", "BITS_POST", "BMOVE", "BPROPFIND", "BPROPPATCH", "CCM_POST", "DEBUG", "LIST", "M-SEARCH",
+    "NOTIFY", "POLL", "PURGE", "PUSH", "REFRESH", "RPC_IN_DATA", "RPC_OUT_DATA", "SOURCE", "SUBSCRIBE", "TRACK",
+    "UNSUBSCRIBE", "VIEW", "X-MS-ENUMATTS",
 ];
 
 const METHOD_SEPARATORS: [char; 5] = ['|', '/', '+', '&', ','];

@@ -1,4 +1,4 @@
-//! Rules for the settings that name claims and clients.
+//! Rules for the settings that name claims and clients. Each rule is named after the string that it accepts.
 
 use authmesh::ClaimNames;
 use authmesh_tower::policy::RoutePolicy;
@@ -52,7 +52,7 @@ pub(crate) fn client_name(text: &str) -> RuleResult {
     }
 }
 
-/// An entry of `server.clients`.
+/// An entry of `server.clients`: `NAME` or `NAME=AUDIENCE`.
 pub(crate) fn client(text: &str) -> RuleResult {
     check_length(text, MAX_CLIENT_NAME_BYTES + 1 + 1024)?;
     printable(text)?;

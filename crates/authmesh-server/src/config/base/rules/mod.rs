@@ -1,7 +1,7 @@
 //! Validation rules for strings: names, header names, scopes, URLs.
 //!
-//! Errors continue a sentence that begins with the name of the setting. They do not repeat the value, which may be a
-//! misplaced secret.
+//! A rule is a function that is named after the kind of string that it accepts. Its error continues a sentence that
+//! begins with the name of the setting. The error does not repeat the value, which may be a misplaced secret.
 
 pub(crate) mod backends;
 pub(crate) mod conditions;
@@ -15,8 +15,8 @@ use super::units;
 
 pub(crate) type RuleResult = Result<(), String>;
 
-/// The algorithms that can be configured, as spelled in RFC 7518 section 3.1 and RFC 8037 section 3.1. RFC 9864 calls the last one
-/// `Ed25519`.
+/// The algorithms that can be configured, as spelled in RFC 7518 section 3.1 and RFC 8037 section 3.1. `Ed25519` is the
+/// name that RFC 9864 gives to `EdDSA` with that curve.
 pub(crate) const ALGORITHMS: [&str; 10] = [
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519",
 ];
@@ -27,7 +27,7 @@ pub(crate) fn is_visible_ascii(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_graphic())
 }
 
-/// `tchar` of RFC 9110 section 5.6.2.
+/// Whether the text is a `token` in the grammar of HTTP (RFC 9110 section 5.6.2), as header names and methods are.
 pub(crate) fn is_token(text: &str) -> bool {
     !text.is_empty()
         && text
@@ -35,6 +35,7 @@ pub(crate) fn is_token(text: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
+/// Rejects an empty string, and one with more than `max` bytes.
 pub(crate) fn check_length(text: &str, max: usize) -> RuleResult {
     if text.is_empty() {
         return Err("is empty".into());
@@ -251,7 +252,7 @@ pub(crate) fn typ(text: &str) -> RuleResult {
     Err("is not a media type: write it as in \"at+jwt\" (RFC 7515 section 4.1.9)".into())
 }
 
-/// The name or a parameter of a preset. The preset does the remaining validation.
+/// The name or a parameter of a provider preset. The preset does the remaining validation.
 pub(crate) fn preset_value(text: &str) -> RuleResult {
     check_length(text, MAX_URL_BYTES)
 }
@@ -275,7 +276,7 @@ pub(crate) fn audience(text: &str) -> RuleResult {
     no_stray_punctuation(text)
 }
 
-/// One line that is sent to an issuer, such as a header value.
+/// A single line of text, such as a header value.
 pub(crate) fn line(text: &str) -> RuleResult {
     check_length(text, 1024)?;
     printable(text)?;
@@ -327,7 +328,7 @@ pub(crate) fn absolute_path(text: &str) -> RuleResult {
     }
 }
 
-/// An issuer identifier (OpenID Connect Discovery 1.0 section 3). The scheme is checked with `danger.allow_http` later.
+/// An issuer identifier (OpenID Connect Discovery 1.0 section 3).
 pub(crate) fn issuer_url(text: &str) -> RuleResult {
     url(text)?;
     if text.contains('?') {
@@ -345,7 +346,7 @@ pub(crate) fn issuer_url(text: &str) -> RuleResult {
     Ok(())
 }
 
-/// The identifier of a protected resource (RFC 9728 section 1.2). It is quoted in a header.
+/// The identifier of a protected resource (RFC 9728 section 1.2). It must fit into a quoted string in a header.
 pub(crate) fn resource(text: &str) -> RuleResult {
     url(text)?;
     if text.contains(['?', '"', '\\']) {
@@ -354,7 +355,7 @@ pub(crate) fn resource(text: &str) -> RuleResult {
     Ok(())
 }
 
-/// Only a scheme and a host.
+/// A URL with only a scheme, a host and an optional port.
 pub(crate) fn origin(text: &str) -> RuleResult {
     url(text)?;
     let rest = text.split_once("://").map_or("", |(_, rest)| rest);
@@ -390,7 +391,7 @@ pub(crate) fn request(text: &str) -> RuleResult {
     }
 }
 
-/// A URL for requests. The scheme is checked with `danger.allow_http` later.
+/// A URL for requests. Plain HTTP passes here, and a later check rejects it unless `danger.allow_http` is on.
 pub(crate) fn url(text: &str) -> RuleResult {
     check_length(text, MAX_URL_BYTES)?;
     if text.trim() != text {

@@ -1,8 +1,8 @@
-//! Rules for the section `[telemetry]`.
+//! Rules for the section `[telemetry]`. Each rule is named after the string that it accepts.
 
 use super::{RuleResult, check_length, printable, url};
 
-/// The base URL of a collector.
+/// The base URL of an OpenTelemetry collector.
 pub(crate) fn collector(text: &str) -> RuleResult {
     url(text)?;
     if text.contains('?') || text.ends_with("/v1/traces") || text.ends_with("/v1/metrics") {

@@ -1,4 +1,7 @@
 //! Settings of issuers: their identity, requests to them, and their keys.
+//!
+//! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
+//! is a fixed default, and `Unset` means that there is none.
 
 use authmesh::{KeyPolicy, Rules, UpstreamRules};
 
@@ -6,10 +9,10 @@ use super::*;
 use crate::config::engine::value::ToVariable;
 use crate::config::settings::fields::{AuthMethod, IssuerPreset, LogoutCovers, Recheck, Validate};
 
-/// Any `u32`. The SDK checks for contradictions.
+/// Any `u32`. The SDK rejects values that contradict other settings.
 const ANY_COUNT: ValueKind = count(0, u32::MAX as u64);
 const ONE_OR_MORE: ValueKind = count(1, u32::MAX as u64);
-/// Any duration up to the limit of the JWKS policy.
+/// Any duration up to the longest time for which the SDK can trust a JWKS.
 const KEY_DURATION: ValueKind = ValueKind::Duration {
     min: Duration::ZERO,
     max: KeyPolicy::MAX_TRUST_AGE,
@@ -365,7 +368,7 @@ settings! {
         backoff_floor: millis(1, 600_000);
         /// Maximum delay before a probe call while the circuit breaker is open.
         backoff_ceiling: millis(1, 600_000);
-        // Accepts no token until the server sets the rules for tokens.
+        // The audience is a placeholder that accepts no token. The server replaces it with the issuer's rules.
         ..UpstreamRules::new(Rules::for_audiences([""]))
     }
 }

@@ -33,6 +33,7 @@ pub use tokens::Tokens;
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
+/// In seconds.
 const HOUR: u64 = 3600;
 
 const fn count(min: u64, max: u64) -> ValueKind {
@@ -54,10 +55,12 @@ const fn millis(min: u64, max: u64) -> ValueKind {
     }
 }
 
+/// A string that must pass `rule`. `description` names the value in messages.
 const fn text(description: &'static str, rule: fn(&str) -> rules::RuleResult) -> ValueKind {
     ValueKind::Text { description, rule }
 }
 
+/// A list of `min` to `max` strings, each of which must pass `rule`.
 const fn list(description: &'static str, min: usize, max: usize, rule: fn(&str) -> rules::RuleResult) -> ValueKind {
     ValueKind::List {
         description,

@@ -1,4 +1,7 @@
-//! Settings of routes, logging, telemetry and dangerous options.
+//! Settings of routes, logging, the audit trail, telemetry and dangerous options.
+//!
+//! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
+//! is a fixed default, and `Unset` means that there is none.
 
 use super::*;
 use crate::config::base::rules::{conditions, identity, telemetry};
