@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::verify::verifier::{VerdictSource, VerifierState};
 
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+/// How often to check whether a node has cleared all verdicts.
 const CLEAR_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What [`AuthMesh::cleanup`](crate::AuthMesh::cleanup) removed.
@@ -23,8 +24,8 @@ pub struct Cleaned {
     pub entries: usize,
 }
 
-/// Removes expired entries from L1, and after a clear also all invalidated verdicts. Otherwise invalidated verdicts
-/// stay, because the rate limit for provider calls reserves a share for tokens that were seen before.
+/// Removes expired entries from L1. With `is_cleared`, it also removes all invalidated verdicts. Otherwise those stay,
+/// because provider calls about tokens that are still in L1 get reserved capacity.
 pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Cleaned {
     let shared = Arc::clone(shared);
     // Scanning every entry would delay the requests on this thread.

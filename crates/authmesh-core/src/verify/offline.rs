@@ -1,4 +1,4 @@
-//! Verification without a node, by a JWKS, rules and a time.
+//! Verifies a token without a node, given a JWKS, rules and a time.
 //!
 //! For tools, and for questions such as "was this token valid at noon?". It does no I/O, and does not know revocations.
 

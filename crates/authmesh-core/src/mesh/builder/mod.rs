@@ -26,6 +26,7 @@ use crate::verify::issuer::{Factory, IssuerTemplate};
 use crate::verify::policy::{Policy, ProofMemory, Rules};
 use crate::verify::verifier::VerifierState;
 
+/// See [`Builder::at_start`].
 type StartStep = Box<dyn FnOnce(Builder) -> Result<Builder, BuildError> + Send>;
 
 type RegisterMetrics = Box<dyn FnOnce(&Arc<VerifierState>, &Arc<Observer>) + Send>;
@@ -38,10 +39,11 @@ pub struct Builder {
     cluster: String,
     unique_names: bool,
     claim_revocations: bool,
-    /// Why the cluster is known to have revocations, and how to start without them.
-    evidence: Option<String>,
+    /// If the cluster is known to have revocations: a message that says why, and how to start without them.
+    revocation_evidence: Option<String>,
     former_ring_file: Option<PathBuf>,
     ring: Option<KeyRing>,
+    /// `None` for a node without Redis.
     adapters: Option<Adapters>,
     gossip: Option<Arc<dyn Gossip>>,
     gossip_config: GossipConfig,
@@ -58,14 +60,14 @@ pub struct Builder {
     verdict_bytes: u64,
     entry_bytes: u64,
     cache_memory: Option<CacheMemory>,
-    mark_cap: usize,
+    max_revocations: usize,
     snapshot: Option<PathBuf>,
     max_token_lifetime: Option<Duration>,
     metrics: Option<RegisterMetrics>,
     observe_every: Option<Duration>,
-    log_refusals: u32,
-    warm_from_peers: usize,
-    steps: Vec<StartStep>,
+    refusal_logs_per_minute: u32,
+    entries_to_warm: usize,
+    start_steps: Vec<StartStep>,
     proof_memory: ProofMemory,
     key_store: Option<Arc<dyn KeyStore>>,
 }
@@ -99,7 +101,7 @@ impl Builder {
             cluster: Self::DEFAULT_CLUSTER.into(),
             unique_names: false,
             claim_revocations: true,
-            evidence: None,
+            revocation_evidence: None,
             former_ring_file: None,
             ring: None,
             adapters: None,
@@ -118,14 +120,14 @@ impl Builder {
             verdict_bytes: 64 << 20,
             entry_bytes: 64 << 20,
             cache_memory: None,
-            mark_cap: limits::REVOCATIONS,
+            max_revocations: limits::REVOCATIONS,
             snapshot: None,
             max_token_lifetime: None,
             metrics: None,
             observe_every: None,
-            log_refusals: 0,
-            warm_from_peers: 0,
-            steps: Vec::new(),
+            refusal_logs_per_minute: 0,
+            entries_to_warm: 0,
+            start_steps: Vec::new(),
             proof_memory: ProofMemory::default(),
             key_store: None,
         }
@@ -180,7 +182,7 @@ impl Builder {
     pub fn existing_cluster(mut self, exists: bool) -> Self {
         let cause = "cluster.existing is set, so this node waits for the revocations from Redis or another node. To start \
                      without them, set cluster.existing = false";
-        self.evidence = exists.then(|| cause.to_owned());
+        self.revocation_evidence = exists.then(|| cause.to_owned());
         self
     }
 
@@ -188,7 +190,7 @@ impl Builder {
     /// remedy.
     #[doc(hidden)]
     pub fn expect_revocations(mut self, cause: impl Into<String>) -> Self {
-        self.evidence = Some(cause.into());
+        self.revocation_evidence = Some(cause.into());
         self
     }
 
@@ -306,8 +308,8 @@ impl Builder {
     }
 
     /// Accepts logout tokens from an issuer that was added with [`Builder::issuer`], or from those of a template, named
-    /// by its pattern. An issuer that was added with [`Builder::upstream`] also needs [`Builder::logout_keys`]. Default:
-    /// from no issuer. See [`AuthMesh::back_channel_logout`].
+    /// by its pattern. An issuer that was added with [`Builder::upstream`] also needs [`Builder::logout_keys`].
+    /// Default: from no issuer. See [`AuthMesh::back_channel_logout`].
     pub fn logout(mut self, issuer: impl Into<String>, rules: LogoutRules) -> Self {
         self.logouts.insert(issuer.into(), rules);
         self
@@ -356,7 +358,7 @@ impl Builder {
 
     /// This node makes no more revocations once the cluster has this many. Default: 1,000,000.
     pub fn mark_cap(mut self, cap: usize) -> Self {
-        self.mark_cap = cap;
+        self.max_revocations = cap;
         self
     }
 
@@ -408,11 +410,11 @@ impl Builder {
         self
     }
 
-    /// Logs up to this many rejected requests per minute and reason, and the number of the others. A line has the
+    /// Logs up to this many rejected requests per minute and reason, and the number of omitted ones. A line has the
     /// reason, method, host and path, and the token's issuer, audience, client and key; never the token, its subject or
     /// the query. Target `authmesh::refused`, level info. Default: 0, none.
     pub fn log_refusals(mut self, each_minute: u32) -> Self {
-        self.log_refusals = each_minute;
+        self.refusal_logs_per_minute = each_minute;
         self
     }
 
@@ -421,7 +423,7 @@ impl Builder {
     ///
     /// Verdicts are not warmed, because their cache keys depend on a secret that never leaves the process.
     pub fn warm_from_peers(mut self, names: usize) -> Self {
-        self.warm_from_peers = names;
+        self.entries_to_warm = names;
         self
     }
 
@@ -429,7 +431,7 @@ impl Builder {
     /// or depend on settings that come later in the chain ([`Builder::cluster_name`]). Steps run in the order of these
     /// calls. Default: none.
     pub fn at_start(mut self, step: impl FnOnce(Self) -> Result<Self, BuildError> + Send + 'static) -> Self {
-        self.steps.push(Box::new(step));
+        self.start_steps.push(Box::new(step));
         self
     }
 
@@ -439,8 +441,8 @@ impl Builder {
         &self.cluster
     }
 
-    /// Copies the signing keys of the configured issuers into a store, where other programs read them. A key stays there
-    /// for as long as it is trusted, and is removed when it leaves the issuer's set. Default: none.
+    /// Copies the signing keys of the configured issuers into a store, where other programs read them. A key stays
+    /// there for as long as it is trusted, and is removed when it leaves the issuer's JWKS. Default: none.
     ///
     /// The Redis adapter is such a store, [`MemoryKeys`](crate::memory::MemoryKeys) another, and you can write one.
     pub fn publish_keys(mut self, store: Arc<dyn KeyStore>) -> Self {

@@ -1,4 +1,4 @@
-//! Starts a node.
+//! Checks the builder's settings, assembles the node, and starts its background tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -37,7 +37,7 @@ use crate::verify::misses::Misses;
 use crate::verify::policy::{Policy, Rules};
 use crate::verify::possession::ReplayCache;
 use crate::verify::recheck::Rechecker;
-use crate::verify::verifier::{TemporaryLimit, VERDICTS, Verifier, VerifierState};
+use crate::verify::verifier::{TemporaryLimit, VERDICT_NAMESPACE, Verifier, VerifierState};
 
 /// How long `start` waits for the revocations. After that the node starts blind, and keeps loading them.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,8 +46,9 @@ const MIN_OBSERVE_PERIOD: Duration = Duration::from_secs(1);
 
 /// With more issuers than this, the first JWKS fetches are spread over time.
 const MAX_IMMEDIATE_FETCHES: usize = 16;
-/// The spread of the first fetches: this much per issuer, and at most this much in total.
-const FETCH_SPREAD: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(10));
+/// The window over which the first fetches are spread grows by this much per issuer, up to a limit.
+const FETCH_WINDOW_PER_ISSUER: Duration = Duration::from_millis(25);
+const MAX_FETCH_WINDOW: Duration = Duration::from_secs(10);
 
 impl Builder {
     /// Starts the node in the current tokio runtime. Waits at most 2 s for the revocations and, with gossip, for the
@@ -67,7 +68,7 @@ impl Builder {
     /// # Errors
     /// As [`start`](Self::start).
     pub async fn start_without_waiting(mut self) -> Result<AuthMesh, BuildError> {
-        for step in std::mem::take(&mut self.steps) {
+        for step in std::mem::take(&mut self.start_steps) {
             self = step(self)?;
         }
         let max_token_lifetime = self.check()?;
@@ -88,7 +89,7 @@ impl Builder {
         });
         let now = self.clock.boot();
         let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
-        let caches = Caches::new(&entry_pool, self.warm_from_peers, &codec.namer, &*self.entropy);
+        let caches = Caches::new(&entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
         let (caches, registry) = (Arc::new(caches), Arc::new(Registry::default()));
         let node = Node::new(NodeParts {
             name: self.name,
@@ -97,7 +98,7 @@ impl Builder {
             ports: Ports::new(adapters, self.clock, self.entropy, has_log),
             codec,
             follower: self.follower,
-            mark_cap: self.mark_cap,
+            mark_cap: self.max_revocations,
             max_skew: Duration::from_secs(30),
             max_token_lifetime,
             is_alone,
@@ -115,12 +116,16 @@ impl Builder {
                  addresses that its seeds resolve to"
             );
         }
+        let new_issuer = |url: &str, source, key_policy: KeyPolicy| match key_policy.check() {
+            Ok(()) => Ok(Issuer::new(url, source, key_policy, now, &node)),
+            Err(conflict) => Err(BuildError::new(
+                conflict.setting,
+                format!("{url}: {}", conflict.problem),
+            )),
+        };
         let mut issuers = BTreeMap::new();
         for (url, source, key_policy, rules) in self.issuers {
-            key_policy
-                .check()
-                .map_err(|conflict| BuildError::new(conflict.setting, format!("{url}: {}", conflict.problem)))?;
-            let issuer = Arc::new(Issuer::new(&url, source, key_policy, now, &node).with_claims(&rules.claims));
+            let issuer = Arc::new(new_issuer(&url, source, key_policy)?.with_claims(&rules.claims));
             registry.add(&issuer);
             if issuers.insert(Arc::clone(&issuer.url), issuer).is_some() {
                 return Err(BuildError::new("issuers", format!("{url} is configured twice")));
@@ -129,15 +134,12 @@ impl Builder {
         }
         let mut logout_issuers = BTreeMap::new();
         for (url, (source, key_policy)) in self.logout_keys {
-            key_policy
-                .check()
-                .map_err(|conflict| BuildError::new(conflict.setting, format!("{url}: {}", conflict.problem)))?;
-            let issuer = Arc::new(Issuer::new(&url, source, key_policy, now, &node).for_logout_only());
+            let issuer = Arc::new(new_issuer(&url, source, key_policy)?.for_logout_only());
             registry.add(&issuer);
             logout_issuers.insert(Arc::clone(&issuer.url), issuer);
         }
         let templates = build_templates(self.templates, &mut self.policy, now, &registry)?;
-        let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICTS, b"");
+        let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
         node.validity.track_clears(all_verdicts);
         let mut upstreams = BTreeMap::new();
         for (issuer, source, rules) in self.upstreams {
@@ -172,7 +174,7 @@ impl Builder {
             rechecks,
             latencies: Latencies::default(),
             misses: Misses::default(),
-            forms: IdFormats::new(has_several_issuers),
+            id_formats: IdFormats::new(has_several_issuers),
             replays: ReplayCache::new(self.proof_memory),
             temporary_limit: TemporaryLimit::default(),
             all_verdicts,
@@ -186,7 +188,7 @@ impl Builder {
             let loaded = snapshot.load(&node, identities).await?;
             (state, writer) = (loaded.0, Some(loaded.1));
         }
-        node.decide_start(state, self.evidence, is_alone);
+        node.decide_start(state, self.revocation_evidence, is_alone);
         let gossip = match self.gossip {
             Some(port) => Some(open_gossip(&node, port, self.gossip_config).await?),
             None => None,
@@ -196,7 +198,7 @@ impl Builder {
         }
         start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
-        node.reports.log_refusals(self.log_refusals);
+        node.reports.log_refusals(self.refusal_logs_per_minute);
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
         node.tasks.spawn(keep_sealed(Arc::clone(&node)));
         let issuer_count = shared.issuers.len() + shared.logout_issuers.len();
@@ -260,7 +262,7 @@ impl Builder {
         for (issuer, _, rules) in &self.upstreams {
             rules.check(issuer)?;
         }
-        if self.warm_from_peers > MAX_HOT {
+        if self.entries_to_warm > MAX_HOT {
             return Err(BuildError::new("warm_from_peers", "must be at most 1,000"));
         }
         self.proof_memory.check()?;
@@ -321,7 +323,7 @@ impl Builder {
     }
 }
 
-/// The identities under which a single node may have written its snapshot before it was configured for a cluster.
+/// The key rings and cluster names with which a single node may have encrypted its snapshot before it joined a cluster.
 fn former_identities(ring_file: Option<&Path>, current_ring: &KeyRing, cluster: &str) -> Vec<FormerIdentity> {
     let Some((ring_file, Ok(ring))) = ring_file.map(|path| (path, keyring::load(path))) else {
         return Vec::new();
@@ -344,10 +346,8 @@ fn first_fetch_delay(issuers: usize, random: u32) -> Duration {
     if issuers <= MAX_IMMEDIATE_FETCHES {
         return Duration::ZERO;
     }
-    let (per_issuer, max_window) = FETCH_SPREAD;
-    let window = per_issuer
-        .saturating_mul(u32::try_from(issuers).unwrap_or(u32::MAX))
-        .min(max_window);
+    let issuers = u32::try_from(issuers).unwrap_or(u32::MAX);
+    let window = FETCH_WINDOW_PER_ISSUER.saturating_mul(issuers).min(MAX_FETCH_WINDOW);
     window.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 

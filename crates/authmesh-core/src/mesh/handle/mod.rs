@@ -33,6 +33,7 @@ use crate::verify::verifier::{AgeLimit, Verifier, VerifierState};
 
 pub use status::{Health, RedisHealth, Stats, Status, Validations};
 
+/// Bounds the search of [`AuthMesh::example_session`].
 const MAX_SCANNED_VERDICTS: usize = 4096;
 
 /// A running node. Cheap to clone; clones share it.
@@ -198,7 +199,9 @@ impl AuthMesh {
     /// `issued_at`. Services that issue tokens must not give such a session new tokens.
     #[must_use]
     pub fn is_session_revoked(&self, issuer: &str, subject: &str, session: &str, issued_at: Unix) -> bool {
-        self.0.revoker.is_session_revoked(issuer, subject, session, issued_at)
+        let ids = [(ScopeKind::Subject, subject), (ScopeKind::Session, session)];
+        let values = ids.map(|(kind, id)| (kind, id.as_bytes()));
+        self.revoked_by(issuer, issued_at, &values).is_some()
     }
 
     /// The kind of an active revocation that covers a token with these values. For authmesh's own crates, which revoke
@@ -310,7 +313,7 @@ impl AuthMesh {
     /// The limit that [`AuthMesh::limit_verdict_age`] has set, while it is in effect.
     #[must_use]
     pub fn verdict_age_limit(&self) -> Option<AgeLimit> {
-        self.0.shared.temporary_limit.shown(self.0.shared.now())
+        self.0.shared.temporary_limit.status(self.0.shared.now())
     }
 
     /// A namespace of the generic cache, for values of type `V`.
@@ -347,7 +350,10 @@ impl AuthMesh {
     /// # Errors
     /// [`VerifyError::CouldNotAsk`] if no valid JWKS was received. The previous JWKS stays in use.
     pub async fn refresh_keys(&self, issuer: &str) -> Option<Result<(), VerifyError>> {
-        self.0.shared.refresh(issuer).await
+        let shared = &self.0.shared;
+        let logout_only = shared.logout_issuers.get(issuer).cloned();
+        let issuer = logout_only.or_else(|| shared.issuer(issuer))?;
+        Some(issuer.refresh(&shared.node).await)
     }
 
     /// Replaces the key ring without a restart. From now on the node encrypts with the first encryption key of `ring`,
@@ -401,7 +407,7 @@ impl AuthMesh {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let node = self.node();
-        !node.is_forgotten() && (node.was_coherent() || self.0.revoker.verifier.admit(node.now()).is_ok())
+        !node.is_forgotten() && (node.was_coherent() || self.0.revoker.verifier.check_coherence(node.now()).is_ok())
     }
 
     /// Whether a restart of this node loses its revocations: it has no Redis, no gossip and no
@@ -412,8 +418,8 @@ impl AuthMesh {
         !node.ports.has_log && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
     }
 
-    /// Whether all members of the cluster support a kind of statements. In a rolling upgrade, a new kind is used after
-    /// the last node of the old version has gone.
+    /// Whether all members of the cluster support this kind of wire message (statement). In a rolling upgrade, a new
+    /// kind is used after the last node of the old version has gone.
     #[must_use]
     pub fn may_send(&self, kind: u16) -> bool {
         self.node().may_send(kind)
@@ -448,8 +454,8 @@ impl AuthMesh {
         urls.map(|issuer| &**issuer)
     }
 
-    /// The named claims of an issuer ([`Rules::named_claim`](crate::Rules::named_claim)), also of one that matches a template,
-    /// or of a template by its pattern. `None`: the mesh does not know the issuer.
+    /// The named claims ([`Rules::named_claim`](crate::Rules::named_claim)) of an issuer, of an issuer that matches a
+    /// template, or of a template by its pattern. `None`: the mesh does not know the issuer.
     #[must_use]
     pub fn claim_names(&self, issuer: &str) -> Option<&ClaimNames> {
         self.0.shared.claim_names(issuer)

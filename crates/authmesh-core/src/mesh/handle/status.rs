@@ -129,13 +129,6 @@ pub struct Validations {
 }
 
 impl Validations {
-    fn from_counts(counts: &Counts) -> Self {
-        Self {
-            total: counts.answers(),
-            successful: counts.accepted(),
-        }
-    }
-
     /// The share of accepted tokens, from 0 to 1.
     #[must_use]
     pub fn share(&self) -> Option<f64> {
@@ -225,20 +218,21 @@ impl AuthMesh {
         let upstreams: Vec<_> = self.0.shared.upstreams.values().map(|up| up.status()).collect();
         let rechecks: Vec<_> = self.0.shared.rechecks.values().map(|one| one.status(now)).collect();
         // Learned issuers without a verified token do not count, since anyone can write a token that names one.
-        let proven = issuers.iter().filter(|issuer| !issuer.on_trial);
+        let mut proven = issuers.iter().filter(|issuer| !issuer.on_trial);
         let commit_error = self.node().commit_failure().map(|failure| {
             format!(
                 "commits to Redis fail, so other nodes may accept tokens that were revoked on this node: {}",
                 failure.error
             )
         });
-        let is_degraded = proven.into_iter().any(|issuer| !issuer.trusted || issuer.failures > 0)
+        let is_degraded = proven.any(|issuer| !issuer.trusted || issuer.failures > 0)
             || upstreams.iter().any(|upstream| upstream.open)
             || rechecks.iter().any(|recheck| recheck.open || recheck.all_inactive)
             || commit_error.is_some();
         let log_error = self.node().log_error();
-        // Redis may serve the heads of the logs, and reject another call that a blind node needs.
+        // Redis may report the positions of the logs, and yet reject another call that a blind node needs.
         let call_error = self.node().reports.call_error(now).filter(|_| !coherence.is_coherent());
+        let counts = self.node().counters.read();
         Health {
             status: match coherence {
                 Coherence::Coherent if is_degraded => Status::Degraded,
@@ -257,7 +251,10 @@ impl AuthMesh {
                 (Some(_), true) => RedisHealth::Unavailable,
             },
             trouble: self.node().trouble(log_error.or(call_error)).or(commit_error),
-            validations: Validations::from_counts(&self.node().counters.read()),
+            validations: Validations {
+                total: counts.answers(),
+                successful: counts.accepted(),
+            },
             issuers,
             upstreams,
             rechecks,

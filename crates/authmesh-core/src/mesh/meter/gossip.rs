@@ -1,6 +1,6 @@
 //! Gossip metrics.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
@@ -9,8 +9,9 @@ use super::{observe_node, with_description};
 use crate::cluster::node::{GossipHealth, GossipStats, Node};
 use crate::ports::GossipCounts;
 
-/// A counter of the adapter: the metric's name, the label's name, and one row per label value.
+/// A counter of the gossip adapter: the metric's name, the label's name, and one row per label value.
 type AdapterCounter = (&'static str, &'static str, &'static [CounterRow]);
+/// A label value, and the function that reads its count.
 type CounterRow = (&'static str, fn(&GossipCounts) -> u64);
 
 const COUNTERS: [AdapterCounter; 3] = [
@@ -78,7 +79,9 @@ pub(super) fn register(meter: &Meter, node: &Arc<Node>) {
         let node = Arc::downgrade(node);
         with_description(meter.u64_observable_counter(name))
             .with_callback(move |observer| {
-                let Some((node, counts)) = counts(&node) else { return };
+                let Some(node) = node.upgrade() else { return };
+                let Some(gossip) = node.gossip() else { return };
+                let counts = gossip.counts();
                 for (value, read) in rows {
                     let labels = [KeyValue::new("node", node.name.clone()), KeyValue::new(label, *value)];
                     observer.observe(read(&counts), &labels);
@@ -90,10 +93,4 @@ pub(super) fn register(meter: &Meter, node: &Arc<Node>) {
         let read = move |node: &Node| read(&node.gossip_stats()?, &node.gossip_health()?);
         observe_node(meter.f64_observable_gauge(name), node, read).build();
     }
-}
-
-fn counts(node: &Weak<Node>) -> Option<(Arc<Node>, GossipCounts)> {
-    let node = node.upgrade()?;
-    let counts = node.gossip()?.counts();
-    Some((node, counts))
 }

@@ -2,11 +2,10 @@
 
 mod gossip;
 
-use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
+use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrumentBuilder, Histogram, Meter};
-use opentelemetry::{KeyValue, Value};
 
 use crate::Builder;
 use crate::base::telemetry::{Counts, Metric, MetricKind, Timing, Timings};
@@ -16,20 +15,21 @@ use crate::verify::introspection::Upstream;
 use crate::verify::issuer::IssuerStatus;
 use crate::verify::verifier::VerifierState;
 
-/// In seconds, from a signature check to a call that times out.
+/// The histogram buckets, in seconds. They range from a signature check to a call that times out.
 const BUCKET_BOUNDS: [f64; 18] = [
     0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0,
     2.5, 5.0, 10.0,
 ];
 
 impl Builder {
-    /// Registers metrics with an OpenTelemetry meter, which drops them when the node is gone. Needs the feature `opentelemetry`,
-    /// which is on by default. Default: none.
+    /// Registers metrics with an OpenTelemetry meter, which drops them when the node is gone. Needs the feature
+    /// `opentelemetry`, which is on by default. Default: none.
     pub fn meter(self, meter: Meter) -> Self {
         self.metrics(move |shared, observer| register(&meter, shared, observer))
     }
 }
 
+/// Creates the latency histograms, and returns the callback that records into them.
 fn timings(meter: &Meter, node: &str) -> Timings {
     let histogram = |(_, name): (Timing, &'static str)| {
         let metric = Metric::named(name).filter(|metric| metric.kind == MetricKind::Histogram);
@@ -41,27 +41,19 @@ fn timings(meter: &Meter, node: &str) -> Timings {
             .with_boundaries(BUCKET_BOUNDS.to_vec())
             .build()
     };
-    // In the order of the variants.
+    // `Timing::ALL` is in the order of the variants, so `timing as usize` is an index into this list.
     let histograms: Vec<Histogram<f64>> = Timing::ALL.into_iter().map(histogram).collect();
     let node: Arc<str> = node.into();
     Timings::new(move |timing, duration, attributes| {
         let mut labels = Vec::with_capacity(1 + attributes.len());
         labels.push(KeyValue::new("node", Arc::clone(&node)));
-        let with_values = attributes
-            .iter()
-            .filter_map(|(name, value)| Some((*name, value.clone()?)));
-        labels.extend(with_values.map(|(name, value)| KeyValue::new(name, text(value))));
+        for (name, value) in attributes {
+            labels.extend(value.clone().map(|value| KeyValue::new(*name, value)));
+        }
         if let Some(histogram) = histograms.get(timing as usize) {
             histogram.record(duration.as_secs_f64(), &labels);
         }
     })
-}
-
-fn text(text: Cow<'static, str>) -> Value {
-    match text {
-        Cow::Borrowed(text) => text.into(),
-        Cow::Owned(text) => text.into(),
-    }
 }
 
 fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>) {

@@ -1,4 +1,5 @@
-//! Serves the consistency checks of other members.
+//! Serves the consistency checks of other nodes (members). They compare revocations by digests: first one per channel
+//! (its *root*), then one per *bucket* of a channel, and finally one per revocation (an *element*).
 
 use std::sync::Arc;
 
@@ -87,6 +88,7 @@ async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
     reply
 }
 
+/// The digest and fill time of the value that L1 would serve for this key.
 fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<Held> {
     let entry = caches.entries.get(&name.into())?;
     is_served(node, &entry).then_some(Held {

@@ -1,4 +1,4 @@
-//! Compares L1 with L2.
+//! Compares a sample of the generic cache's L1 entries with L2, for the consistency check.
 
 use std::sync::Arc;
 
@@ -14,9 +14,10 @@ use crate::verify::verifier::VerifierState;
 
 const MAX_CONCURRENT_READS: usize = 8;
 
-pub(super) struct DifferentEntry {
+pub(super) struct L2Mismatch {
     name: EntryName,
     entry: Arc<Entry>,
+    /// The digest and fill time of the value in L2.
     l2_value: Held,
 }
 
@@ -33,6 +34,7 @@ pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
     node.boot() < entry.until && entry.is_current(&node.validity)
 }
 
+/// Whether L1 still has this very entry, and would serve it.
 pub(super) fn is_still_served(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>) -> bool {
     let current = shared.caches.entries.get(&name.into());
     current.is_some_and(|current| Arc::ptr_eq(&current, entry)) && is_served(&shared.node, entry)
@@ -45,11 +47,12 @@ pub(super) fn seconds_different(node: &Node, entry: &Entry, other_value: &Held) 
         .saturating_sub(entry.summary.filled_at.max(other_value.filled_at))
 }
 
+/// Returns the entries that differ from L2, and counts the comparisons in `checked`.
 pub(super) async fn compare(
     shared: &Arc<VerifierState>,
     sample: &[(EntryName, Arc<Entry>)],
     checked: &mut Checked,
-) -> Vec<DifferentEntry> {
+) -> Vec<L2Mismatch> {
     let served = sample.iter().filter(|(_, entry)| is_served(&shared.node, entry));
     let comparisons = compare_entries(shared, served.map(|(name, entry)| (*name, Arc::clone(entry))).collect()).await;
     let mut suspects = Vec::new();
@@ -61,7 +64,7 @@ pub(super) async fn compare(
             Comparison::Different(l2_value) => {
                 checked.in_l2 += 1;
                 if suspects.len() < MAX_TRACKED {
-                    suspects.push(DifferentEntry { name, entry, l2_value });
+                    suspects.push(L2Mismatch { name, entry, l2_value });
                 }
             }
         }
@@ -69,12 +72,13 @@ pub(super) async fn compare(
     suspects
 }
 
-pub(super) async fn recheck(shared: &Arc<VerifierState>, suspects: &mut Vec<DifferentEntry>) {
+/// Keeps only the suspects that still differ.
+pub(super) async fn recheck(shared: &Arc<VerifierState>, suspects: &mut Vec<L2Mismatch>) {
     let suspected = std::mem::take(suspects);
     let entries = suspected.into_iter().map(|suspect| (suspect.name, suspect.entry));
     for (name, entry, comparison) in compare_entries(shared, entries.collect()).await {
         if let Comparison::Different(l2_value) = comparison {
-            suspects.push(DifferentEntry { name, entry, l2_value });
+            suspects.push(L2Mismatch { name, entry, l2_value });
         }
     }
 }
@@ -113,8 +117,8 @@ async fn compare_entry(shared: &VerifierState, name: &EntryName, entry: &Arc<Ent
     }
 }
 
-impl DifferentEntry {
-    pub(super) fn explain(self, node: &Node, age_secs: u64) -> LastingDifference {
+impl L2Mismatch {
+    pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let wall = node.now().wall;
         let ago = |filled_at| wall.saturating_sub(filled_at);
         LastingDifference {
@@ -128,7 +132,7 @@ impl DifferentEntry {
                 name: hex::encode(self.name.as_bytes()),
                 channel: self.name.slot().channel.number(),
                 peer: None,
-                age_seconds: age_secs.max(seconds_different(node, &self.entry, &self.l2_value)),
+                age_seconds: seconds_tracked.max(seconds_different(node, &self.entry, &self.l2_value)),
             },
         }
     }

@@ -1,4 +1,4 @@
-//! Compares the verdicts in L1 with this node's revocations.
+//! Compares the verdicts in L1 with this node's revocations, for the consistency check.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,9 +11,10 @@ use crate::cluster::l1::Row as _;
 use crate::cluster::node::Node;
 use crate::verify::verifier::{VerdictEntry, VerifierState};
 
+/// A verdict that L1 would serve although a revocation covers it.
 pub(super) struct MissedRevocation {
     entry: Arc<VerdictEntry>,
-    voided: Voided,
+    revocation: Voided,
 }
 
 pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut Checked) -> Vec<MissedRevocation> {
@@ -23,10 +24,10 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
             continue;
         }
         checked.verdicts += 1;
-        if let Some(voided) = node.find_revocation(&entry.verdict.revocable()) {
+        if let Some(revocation) = node.find_revocation(&entry.verdict.revocable()) {
             suspects.push(MissedRevocation {
                 entry: Arc::clone(entry),
-                voided,
+                revocation,
             });
         }
     }
@@ -36,11 +37,10 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
 /// Whether a hit would serve the verdict without checking the revocations again.
 fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
     let now = node.now();
+    let edition = entry.key_edition.load(Ordering::Acquire);
     (entry.from..entry.verdict.until).contains(&now.wall)
         && node.validity.versions.all_current(&entry.stamps)
-        && entry
-            .source
-            .is_valid(entry.key_edition.load(Ordering::Acquire), now.boot)
+        && entry.source.is_valid(edition, now.boot)
         && entry.revocation_counter.load(Ordering::Acquire) == node.validity.revocation_counter.load()
 }
 
@@ -53,9 +53,9 @@ impl MissedRevocation {
             && node.find_revocation(&self.entry.verdict.revocable()).is_some()
     }
 
-    pub(super) fn explain(self, node: &Node, age_secs: u64) -> LastingDifference {
+    pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let scopes = || self.entry.verdict.revocable_by.iter();
-        let revoked_scope = scopes().find(|(kind, _)| *kind == self.voided.kind);
+        let revoked_scope = scopes().find(|(kind, _)| *kind == self.revocation.kind);
         let token_scope = scopes().find(|(kind, _)| *kind == ScopeKind::Token);
         let scope = revoked_scope.or(token_scope).map(|(_, scope)| scope);
         LastingDifference {
@@ -63,12 +63,12 @@ impl MissedRevocation {
             explained: Explained {
                 what: format!(
                     "L1 would serve a verdict although a revocation on this node ({}) covers it",
-                    self.voided.kind
+                    self.revocation.kind
                 ),
                 name: scope.map(|scope| hex::encode(scope.as_bytes())).unwrap_or_default(),
                 channel: scope.map_or(0, |scope| scope.slot().channel.number()),
                 peer: None,
-                age_seconds: age_secs.max(node.now().wall.saturating_sub(self.voided.note.at)),
+                age_seconds: seconds_tracked.max(node.now().wall.saturating_sub(self.revocation.note.at)),
             },
         }
     }

@@ -1,8 +1,8 @@
 //! An observer that checks consistency, like Meta's Polaris: does any node still serve outdated data?
 //!
-//! A round compares a random sample of L1 with the node's revocations, L2 and other members. It also compares the
-//! revocations with Redis and other members. Differences are normal while a statement propagates, so they only count
-//! after `Observation::settle`. The observer repairs nothing, and reports only keyed names.
+//! A round compares a random sample of L1 with the node's revocations, L2 and other nodes (members). It also compares
+//! the revocations with Redis and other members. Differences are normal while an update propagates, so they only count
+//! after `Observation::settle`. The observer repairs nothing, and reports only keyed hashes.
 
 mod answer;
 mod level2;
@@ -27,7 +27,7 @@ use crate::verify::verifier::VerifierState;
 pub(crate) use answer::ObserverResponder;
 pub use report::{Checked, Explained, Findings, Inconsistency, ObserveError, Report};
 
-/// Settings of a round.
+/// Settings for one round of consistency checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Observation {
@@ -38,7 +38,7 @@ pub struct Observation {
     /// How many channels to compare with Redis. At most 64. Default: 8.
     pub channels: usize,
     /// How long a difference must last to count. Default and minimum: the coherence lease plus two intervals between
-    /// reads of the log. After that time, every coherent node has applied a statement.
+    /// reads of the log. After that time, every coherent node has applied a revocation or an invalidation.
     pub settle: Duration,
 }
 
@@ -99,6 +99,7 @@ pub(crate) struct Observer {
     /// Allows one round at a time.
     rounds: Arc<Semaphore>,
     logged: LoggedKinds,
+    /// See [`Observer::oldest_seconds`].
     oldest: AtomicU64,
 }
 
@@ -153,6 +154,7 @@ impl Observer {
     }
 }
 
+/// One bit for each kind of inconsistency that has been logged.
 #[derive(Debug, Default)]
 struct LoggedKinds(AtomicU8);
 

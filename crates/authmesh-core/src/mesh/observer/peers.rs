@@ -1,4 +1,5 @@
-//! Compares this node with members: revocations by the digests of their buckets, values by keyed digests.
+//! Compares this node with other nodes (members), for the consistency check. Revocations are compared by digests: first
+//! one per *bucket* of a channel, then one per revocation (an *element*). Cached values are compared by digests too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,13 +22,14 @@ use crate::verify::verifier::VerifierState;
 
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct DifferentPeer {
+pub(super) struct PeerMismatch {
     peer: GossipPeer,
     difference: Difference,
 }
 
 enum Difference {
-    Mark(MissingElement),
+    Revocation(MissingElement),
+    /// A cache key, this node's entry, and the digest and fill time of the member's value.
     Value(EntryName, Arc<Entry>, Held),
 }
 
@@ -35,18 +37,20 @@ struct MissingElement {
     channel: ChannelId,
     bucket: usize,
     element: Element,
+    /// Whether this node or the member lacks the revocation.
     lacks: Lacks,
     /// The revocation's scope and creation time. `None` if this node does not have it.
     scope_and_time: Option<(ScopeId, Unix)>,
 }
 
+/// Returns the differences from `peers` random members. `failure_count` counts those that could not be compared.
 pub(super) async fn compare(
     shared: &VerifierState,
     sample: &[(EntryName, Arc<Entry>)],
     peers: usize,
     checked: &mut Checked,
     failure_count: &mut u64,
-) -> Vec<DifferentPeer> {
+) -> Vec<PeerMismatch> {
     let mut suspects = Vec::new();
     for peer in shared.node.random_members(peers) {
         let Some(differences) = compare_peer(shared, &peer, sample, checked).await else {
@@ -56,7 +60,7 @@ pub(super) async fn compare(
         checked.peers += 1;
         let room = MAX_TRACKED - suspects.len().min(MAX_TRACKED);
         let differences = differences.into_iter().take(room);
-        suspects.extend(differences.map(|difference| DifferentPeer::new(&peer, difference)));
+        suspects.extend(differences.map(|difference| PeerMismatch::new(&peer, difference)));
     }
     suspects
 }
@@ -92,12 +96,8 @@ async fn compare_peer(
     let seed = u64::from_le_bytes(node.random());
     let buckets = reservoir(MAX_BUCKETS, seed, buckets.into_iter());
     if !buckets.is_empty() {
-        diffs.extend(
-            find_missing(node, peer, buckets)
-                .await?
-                .into_iter()
-                .map(Difference::Mark),
-        );
+        let missing = find_missing(node, peer, buckets).await?;
+        diffs.extend(missing.into_iter().map(Difference::Revocation));
     }
     Some(diffs)
 }
@@ -106,6 +106,7 @@ fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, peer_va
     peer_value.digest != entry.summary.digest && is_still_served(shared, name, entry)
 }
 
+/// Finds the revocations that only one side has. `buckets` holds pairs of a channel number and a bucket number.
 async fn find_missing(node: &Node, peer: &GossipPeer, buckets: Vec<(u8, u8)>) -> Option<Vec<MissingElement>> {
     let question = Question {
         buckets,
@@ -130,7 +131,7 @@ fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingE
         let elements: Vec<Element> = entries.iter().map(|entry| entry.element).collect();
         for (element, lacks) in unequal(&elements, peer_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
-            // Ignore lifetime guarantees: members renew them, and they revoke nothing.
+            // Ignore token lifetime limits: they are stored as revocations but revoke nothing, and members renew them.
             if entry.is_some_and(|entry| entry.scope == guarantee_scope) {
                 continue;
             }
@@ -160,14 +161,14 @@ async fn ask(node: &Node, peer: &GossipPeer, question: &Question) -> Option<Repl
     }
 }
 
-pub(super) async fn recheck(shared: &VerifierState, suspects: &mut Vec<DifferentPeer>) {
+pub(super) async fn recheck(shared: &VerifierState, suspects: &mut Vec<PeerMismatch>) {
     let mut by_peer: BTreeMap<GossipPeer, Vec<Difference>> = BTreeMap::new();
-    for DifferentPeer { peer, difference } in suspects.drain(..) {
+    for PeerMismatch { peer, difference } in suspects.drain(..) {
         by_peer.entry(peer).or_default().push(difference);
     }
     for (peer, differences) in by_peer {
         let remaining = recheck_peer(shared, &peer, differences).await.into_iter();
-        suspects.extend(remaining.map(|difference| DifferentPeer::new(&peer, difference)));
+        suspects.extend(remaining.map(|difference| PeerMismatch::new(&peer, difference)));
     }
 }
 
@@ -177,7 +178,7 @@ async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Ve
     let (mut buckets, mut suspected, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for difference in differences {
         match difference {
-            Difference::Mark(missing) => {
+            Difference::Revocation(missing) => {
                 buckets.insert((missing.channel.number(), missing.bucket as u8));
                 suspected.insert((missing.element, missing.lacks));
             }
@@ -194,7 +195,7 @@ async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Ve
     };
     let marks = diff_buckets(node, &question, &reply).into_iter();
     let marks = marks.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
-    let mut remaining: Vec<Difference> = marks.map(Difference::Mark).collect();
+    let mut remaining: Vec<Difference> = marks.map(Difference::Revocation).collect();
     for ((name, entry), peer_value) in entries.into_iter().zip(&reply.entries) {
         if let Some(peer_value) = peer_value
             && differs(shared, &name, &entry, peer_value)
@@ -205,16 +206,16 @@ async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Ve
     remaining
 }
 
-impl DifferentPeer {
+impl PeerMismatch {
     fn new(peer: &GossipPeer, difference: Difference) -> Self {
         let peer = peer.clone();
         Self { peer, difference }
     }
 
-    pub(super) fn explain(self, node: &Node, age_secs: u64) -> LastingDifference {
+    pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let wall = node.now().wall;
         let (kind, what, name, channel, age) = match &self.difference {
-            Difference::Mark(missing) => (
+            Difference::Revocation(missing) => (
                 Inconsistency::PeerMarks,
                 match missing.lacks {
                     Lacks::There => {
@@ -250,7 +251,7 @@ impl DifferentPeer {
                 name,
                 channel: channel.number(),
                 peer: Some(self.peer.name),
-                age_seconds: age_secs.max(age),
+                age_seconds: seconds_tracked.max(age),
             },
         }
     }

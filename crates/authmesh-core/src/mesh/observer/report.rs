@@ -1,4 +1,4 @@
-//! The report of a round.
+//! The report of one round of consistency checks.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A round of the observer. It follows each difference until it disappears or has lasted long enough to count.
+//! One round of consistency checks. It follows each difference until it disappears or has lasted long enough to count.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +13,8 @@ use crate::verify::verifier::VerifierState;
 
 /// The longest delay between applying a revocation and incrementing the revocation counter.
 const MAX_COUNTER_DELAY: Duration = Duration::from_secs(1);
-/// How long a revocation may be known only by gossip: if its origin has died, other nodes wait up to 6 s before they
-/// commit it.
+/// How long a revocation may be known only by gossip: if the node that made it has died, other nodes wait up to 6 s
+/// before they commit it.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(8);
 /// How often a difference is checked again before it counts.
 const RECHECKS: u32 = 4;
@@ -25,9 +25,9 @@ pub(super) const MAX_TRACKED: usize = 200;
 #[derive(Default)]
 struct Suspects {
     in_l1: Vec<marks::MissedRevocation>,
-    in_l2: Vec<level2::DifferentEntry>,
-    in_table: Vec<table::DifferentTable>,
-    at_peers: Vec<peers::DifferentPeer>,
+    in_l2: Vec<level2::L2Mismatch>,
+    in_table: Vec<table::TableMismatch>,
+    at_peers: Vec<peers::PeerMismatch>,
 }
 
 impl Suspects {
@@ -35,7 +35,7 @@ impl Suspects {
         self.in_l1.len() + self.in_l2.len() + self.in_table.len() + self.at_peers.len()
     }
 
-    /// Moves the differences that have lasted long enough to `findings`.
+    /// Moves the differences that have lasted long enough to `findings`. `settle` is how long most kinds must last.
     fn collect_lasting(
         &mut self,
         node: &Node,
@@ -43,16 +43,16 @@ impl Suspects {
         settle: Duration,
         findings: &mut Vec<LastingDifference>,
     ) {
-        let age_secs = elapsed.as_secs();
+        let seconds = elapsed.as_secs();
         if elapsed >= MAX_COUNTER_DELAY {
-            findings.extend(self.in_l1.drain(..).map(|suspect| suspect.explain(node, age_secs)));
+            findings.extend(self.in_l1.drain(..).map(|suspect| suspect.explain(node, seconds)));
         }
         if elapsed >= settle {
-            findings.extend(self.in_l2.drain(..).map(|suspect| suspect.explain(node, age_secs)));
-            findings.extend(self.at_peers.drain(..).map(|suspect| suspect.explain(node, age_secs)));
+            findings.extend(self.in_l2.drain(..).map(|suspect| suspect.explain(node, seconds)));
+            findings.extend(self.at_peers.drain(..).map(|suspect| suspect.explain(node, seconds)));
         }
         if elapsed >= settle.max(MAX_COMMIT_DELAY) {
-            findings.extend(self.in_table.drain(..).map(|suspect| suspect.explain(node, age_secs)));
+            findings.extend(self.in_table.drain(..).map(|suspect| suspect.explain(node, seconds)));
         }
     }
 

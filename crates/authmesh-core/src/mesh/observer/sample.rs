@@ -1,4 +1,4 @@
-//! A random sample of L1.
+//! Takes a random sample of L1 for the consistency check.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use crate::base::random::reservoir;
 use crate::cluster::cache::Entry;
 use crate::verify::verifier::{VerdictEntry, VerifierState};
 
+#[derive(Default)]
 pub(super) struct Sample {
     pub(super) verdicts: Vec<Arc<VerdictEntry>>,
     pub(super) entries: Vec<(EntryName, Arc<Entry>)>,
@@ -18,6 +19,7 @@ pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
     let seeds = [(); 2].map(|()| u64::from_le_bytes(shared.node.random()));
     let shared = Arc::clone(shared);
     let task = tokio::task::spawn_blocking(move || {
+        // Nodes may hold different valid values for entries that are refreshed before they expire.
         let entries = shared.caches.entries.rows().filter(|entry| !entry.summary.renews);
         Sample {
             verdicts: reservoir(size, seeds[0], shared.verdicts.rows()),
@@ -25,8 +27,5 @@ pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
         }
     });
     // `Err`: the runtime is shutting down.
-    task.await.unwrap_or(Sample {
-        verdicts: Vec::new(),
-        entries: Vec::new(),
-    })
+    task.await.unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Compares the revocations with the table in Redis.
+//! Compares this node's revocations with the table in Redis, for the consistency check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,15 +16,16 @@ use crate::cluster::node::{Node, compare_table};
 /// A revocation that one side lacks. If it is extended meanwhile, it counts as a different revocation.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MissingRevocation {
+    /// Whether this node or Redis lacks the revocation.
     lacks: Lacks,
     key: MarkKey,
     not_before: Unix,
     expires: Unix,
 }
 
-pub(super) struct DifferentTable {
+pub(super) struct TableMismatch {
     channel: ChannelId,
-    /// `None`: the table contradicts its log.
+    /// The revocation and its creation time. `None` if the table in Redis contradicts its log.
     missing: Option<(MissingRevocation, Unix)>,
 }
 
@@ -33,7 +34,7 @@ pub(super) async fn compare(
     channels: usize,
     checked: &mut Checked,
     failure_count: &mut u64,
-) -> Vec<DifferentTable> {
+) -> Vec<TableMismatch> {
     // Without Redis there is no shared log.
     if node.gossip().is_some() && !node.ports.has_log {
         return Vec::new();
@@ -55,9 +56,9 @@ pub(super) async fn compare(
     suspects
 }
 
-async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<DifferentTable>> {
+async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMismatch>> {
     let differences = compare_table(node, channel).await?;
-    let damaged = (!differences.whole).then_some(DifferentTable { channel, missing: None });
+    let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
     let to_difference = |lacks| {
         move |mark: Mark| {
             let missing = MissingRevocation {
@@ -66,7 +67,7 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<Differen
                 not_before: mark.not_before,
                 expires: mark.expires,
             };
-            DifferentTable {
+            TableMismatch {
                 channel,
                 missing: Some((missing, mark.note.at)),
             }
@@ -77,14 +78,14 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<Differen
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
 }
 
-pub(super) async fn recheck(node: &Arc<Node>, suspects: &mut Vec<DifferentTable>) {
+pub(super) async fn recheck(node: &Arc<Node>, suspects: &mut Vec<TableMismatch>) {
     let mut by_channel: BTreeMap<ChannelId, BTreeSet<Option<MissingRevocation>>> = BTreeMap::new();
     for suspect in suspects.drain(..) {
         let missing = suspect.missing.map(|(missing, _)| missing);
         by_channel.entry(suspect.channel).or_default().insert(missing);
     }
     for (channel, suspected) in by_channel {
-        // If the table cannot be read, there is no difference.
+        // A difference that cannot be confirmed, because the table cannot be read, is dropped.
         let Some(differences) = compare_channel(node, channel).await else {
             continue;
         };
@@ -95,12 +96,10 @@ pub(super) async fn recheck(node: &Arc<Node>, suspects: &mut Vec<DifferentTable>
     }
 }
 
-impl DifferentTable {
-    pub(super) fn explain(self, node: &Node, age_secs: u64) -> LastingDifference {
-        let age = self
-            .missing
-            .as_ref()
-            .map_or(0, |(_, at)| node.now().wall.saturating_sub(*at));
+impl TableMismatch {
+    pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
+        let created_at = self.missing.as_ref().map(|(_, at)| *at);
+        let age = created_at.map_or(0, |at| node.now().wall.saturating_sub(at));
         let (what, name) = match self.missing {
             None => (
                 "the revocation table in Redis contradicts the revocation log",
@@ -121,7 +120,7 @@ impl DifferentTable {
                 name,
                 channel: self.channel.number(),
                 peer: None,
-                age_seconds: age_secs.max(age),
+                age_seconds: seconds_tracked.max(age),
             },
         }
     }

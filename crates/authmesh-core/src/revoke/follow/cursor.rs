@@ -1,4 +1,4 @@
-//! The cursor with which a follower resumes the stream at any node.
+//! The cursor with which a follower (a service that verifies tokens itself) resumes its revocation stream at any node.
 //!
 //! A cursor describes the content of the revocation table, not a position in one node's stream. It has a fingerprint of
 //! each channel, and a node skips the channels for which it computes the same fingerprint.
@@ -12,18 +12,18 @@ const FINGERPRINT_BYTES: usize = 8;
 /// Change this if the stream starts to carry revocations that it used to omit, so that older cursors match nothing.
 const FINGERPRINT_LABEL: &[u8] = b"follow cursor 1";
 
-/// The state of the revocation table at one position of the feed.
+/// The state of the revocation table at one position of the feed, which lists revocations as this node applies them.
 pub(super) struct Checkpoint {
     /// A follower that has read the feed up to this position has every revocation that `roots` covers.
     pub(super) feed_end: u64,
-    /// The root digest of each channel.
+    /// The root digest of each channel, which summarizes all revocations in that channel.
     pub(super) roots: Vec<Digest>,
 }
 
 impl Checkpoint {
     pub(super) fn take(node: &Node) -> Self {
-        // The machine changes the table first and the feed second. Without its lock, a digest could cover a revocation
-        // that is not in the feed yet, and a follower that resumes would never get that revocation.
+        // The node's state machine changes the table first and the feed second. Without its lock, a digest could cover
+        // a revocation that is not in the feed yet, and a follower that resumes would never get that revocation.
         let _machine = node.machine();
         let feed_end = node.feed.end();
         let table = node.revocations();

@@ -1,4 +1,5 @@
-//! What a follower needs to know about revoked signing keys. It sees only a token's `kid`, and not the node's JWKS.
+//! Tells a follower (a service that verifies tokens itself) about revoked signing keys. A follower sees only a token's
+//! `kid`, and not the node's JWKS. A *mark* is a revocation, and its *scope* is the keyed hash of the revoked key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +28,8 @@ impl KeyRevocations {
     /// A message for the follower, at the start of a stream and whenever the revocations or a JWKS have changed.
     pub(super) fn update(&mut self, verifier: &Verifier) -> Option<Value> {
         if self.marks.is_empty() {
-            return self
-                .jwks_changes
-                .replace(0)
-                .is_none()
-                .then(|| json!({ "withdrawn": [] }));
+            let is_first = self.jwks_changes.replace(0).is_none();
+            return is_first.then(|| json!({ "withdrawn": [] }));
         }
         let shared = &verifier.shared;
         let editions = shared.all_issuers().map(|issuer| issuer.edition());
@@ -58,7 +56,7 @@ impl KeyRevocations {
                 rows.extend(marks.map(|mark| row(mark, by_kid)));
             }
         }
-        // Without a JWKS, a key that is still in use would look withdrawn.
+        // A revoked key is *withdrawn* once no JWKS has it. While a JWKS is missing, that cannot be decided.
         let is_withdrawn = |scope: &ScopeId| has_every_jwks && !published.contains(scope);
         let scopes = self.marks.keys().map(|key| key.scope);
         let withdrawn: BTreeSet<String> = scopes.filter(is_withdrawn).map(encode_scope).collect();

@@ -1,7 +1,7 @@
 //! The revocation stream for services that verify tokens themselves (followers). It carries revocations and leases.
 //!
 //! `docs/follow.md` describes the messages. A lease is read before the revocations and sent after them, so a follower
-//! with a lease rejects every token that this node rejects. The *feed* lists newly applied revocations.
+//! with a lease rejects every token that this node rejects. The *feed* lists newly applied revocations (*marks*).
 
 mod cursor;
 mod keys;
@@ -52,17 +52,19 @@ pub struct Follower {
     lease: Option<(Moment, Checkpoint)>,
     /// The feed position of the next revocation to send.
     feed_at: u64,
-    /// The key after which the next page of the table starts. `None` once the whole table has been sent.
+    /// `Some(after)` while the table is being sent: the next page starts after that key, or at the start for `None`.
     page: Option<Option<MarkKey>>,
     /// The channels of the table that the follower already has.
     skipped_channels: Vec<ChannelId>,
     /// The digests behind the last cursor that was sent.
     sent_roots: Vec<Digest>,
+    /// The JSON pointers of revoked claims that the follower already knows.
     sent_claims: BTreeSet<String>,
     key_revocations: KeyRevocations,
-    sent_limits: Vec<(Unix, u64)>,
+    /// The maximum token lifetimes that were sent last.
+    sent_lifetimes: Vec<(Unix, u64)>,
     blind_since: Option<Instant>,
-    has_begun: bool,
+    has_sent_header: bool,
     has_ended: bool,
 }
 
@@ -96,9 +98,9 @@ impl Follower {
             sent_roots: Vec::new(),
             sent_claims: BTreeSet::new(),
             key_revocations: KeyRevocations::default(),
-            sent_limits: Vec::new(),
+            sent_lifetimes: Vec::new(),
             blind_since: None,
-            has_begun: false,
+            has_sent_header: false,
             has_ended: false,
         })
     }
@@ -140,7 +142,7 @@ impl Follower {
 
     fn poll_message(&mut self) -> Option<Value> {
         let node = Arc::clone(&self.verifier.shared.node);
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !std::mem::replace(&mut self.has_sent_header, true) {
             let key = base64url::encode(node.codec.namer.scope_key());
             return Some(json!({ "key": key, "issuers": self.issuers(), "past": node.past() }));
         }
@@ -155,13 +157,13 @@ impl Follower {
         if !is_lease_next {
             return self.next_from_feed();
         }
-        // The feed does not contain the first two.
+        // The feed reports neither changed lifetimes nor changed keys, so they are sent just before the lease.
         self.changed_lifetimes()
             .or_else(|| self.key_revocations.update(&self.verifier))
             .or_else(|| self.take_lease())
     }
 
-    /// The message for the pending lease, with a cursor if the table has changed.
+    /// The message for the pending lease, with a cursor if the table has changed. `until` counts from `received_at`.
     fn take_lease(&mut self) -> Option<Value> {
         let node = &self.verifier.shared.node;
         let (lease, checkpoint) = self.lease.take()?;
@@ -219,10 +221,10 @@ impl Follower {
     /// A message with the maximum token lifetimes, if they have changed.
     fn changed_lifetimes(&mut self) -> Option<Value> {
         let limits = self.verifier.shared.node.lifetime_limits();
-        if limits == self.sent_limits {
+        if limits == self.sent_lifetimes {
             return None;
         }
-        self.sent_limits.clone_from(&limits);
+        self.sent_lifetimes.clone_from(&limits);
         Some(json!({ "lifetimes": limits }))
     }
 
@@ -237,7 +239,7 @@ impl Follower {
         page.marks.retain(|mark| {
             mark.kind == ScopeKind::SigningKey || !self.skipped_channels.contains(&mark.key.scope.slot().channel)
         });
-        (!page.marks.is_empty()).then(|| self.message(&page.marks))
+        (!page.marks.is_empty()).then(|| self.revocations_message(&page.marks))
     }
 
     /// A message with the next revocations of the feed. Starts over with the table if the feed has dropped them.
@@ -261,12 +263,12 @@ impl Follower {
             let marks: Vec<Mark> = marks.filter(|mark| mark.kind.is_about_tokens()).collect();
             drop(table);
             if !marks.is_empty() {
-                return Some(self.message(&marks));
+                return Some(self.revocations_message(&marks));
             }
         }
     }
 
-    fn message(&mut self, marks: &[Mark]) -> Value {
+    fn revocations_message(&mut self, marks: &[Mark]) -> Value {
         let claims = marks.iter().filter_map(|mark| mark.extension.as_ref());
         let claims = claims.flat_map(|extension| &extension.claims);
         let new_claims: BTreeSet<String> = claims
@@ -290,21 +292,13 @@ fn encode_scope(scope: ScopeId) -> String {
     base64url::encode(scope.as_bytes())
 }
 
+/// A revocation as the JSON array that followers get, under the keyed hash `scope`.
 fn row(mark: &Mark, scope: ScopeId) -> Value {
     let not_before = mark.kind.compares_time().then_some(mark.not_before);
-    match mark.key.condition {
-        Condition::None => json!([encode_scope(scope), not_before, mark.expires]),
-        Condition::Except(other) => json!([
-            encode_scope(scope),
-            not_before,
-            mark.expires,
-            format!("-{}", encode_scope(other))
-        ]),
-        Condition::Only(other) => json!([
-            encode_scope(scope),
-            not_before,
-            mark.expires,
-            format!("+{}", encode_scope(other))
-        ]),
-    }
+    let condition = match mark.key.condition {
+        Condition::None => return json!([encode_scope(scope), not_before, mark.expires]),
+        Condition::Except(other) => format!("-{}", encode_scope(other)),
+        Condition::Only(other) => format!("+{}", encode_scope(other)),
+    };
+    json!([encode_scope(scope), not_before, mark.expires, condition])
 }

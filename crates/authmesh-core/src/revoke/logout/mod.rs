@@ -1,7 +1,7 @@
 //! OpenID Connect Back-Channel Logout 1.0: an issuer ends one session, or all sessions of a subject.
 //!
-//! The revocation depends only on the logout token: its scope on `iss` and `sid` (else `sub`), its times on `iat`. So a
-//! replay to any node makes the same revocation again and changes nothing, and nodes need not remember tokens.
+//! The revocation depends only on the logout token: its target on `iss` and `sid` (else `sub`), and its times on `iat`.
+//! So a replay to any node makes the same revocation again and changes nothing, and nodes need not remember tokens.
 
 mod error;
 mod rules;
@@ -43,10 +43,7 @@ impl Revoker {
         let node = self.node();
         let counters = &node.counters;
         match &result {
-            Ok(Receipt {
-                state: CommitState::Committed,
-                ..
-            }) => counters.logouts.add(),
+            Ok(receipt) if receipt.state == CommitState::Committed => counters.logouts.add(),
             Ok(_) => counters.logouts_unconfirmed.add(),
             Err(error) => {
                 let code = error.code();
@@ -55,10 +52,8 @@ impl Revoker {
                     crate::Fault::Service => counters.logouts_failed.add(),
                 }
                 // Rate-limited, because anyone who can reach the endpoint can cause these log lines.
-                if node
-                    .reports
-                    .admits(node.boot(), Topic::Logout, code, MAX_LOGGED_PER_MINUTE)
-                {
+                let reports = &node.reports;
+                if reports.admits(node.boot(), Topic::Logout, code, MAX_LOGGED_PER_MINUTE) {
                     tracing::info!(target: "authmesh::audit", code, why = error.to_string(), "a logout token was rejected");
                 }
             }
@@ -84,7 +79,7 @@ impl Revoker {
     /// Warns if the logout of a single session revokes less than the operator expects.
     fn warn_if_ineffective(&self, issuer: &Issuer, logout: &token::Logout) {
         let node = self.node();
-        let lacks_sessions = self.verifier.shared.forms.lacks_sessions(&issuer.url);
+        let lacks_sessions = self.verifier.shared.id_formats.lacks_sessions(&issuer.url);
         if lacks_sessions {
             node.counters.logouts_without_session.add();
         }
@@ -114,7 +109,7 @@ impl Revoker {
         }
     }
 
-    /// The revocation of a logout. Apart from its expiry, it only depends on the token.
+    /// Builds the revocation (`Mark`) for a logout. Apart from its expiry, it depends only on the token.
     fn logout_mark(&self, issuer: &Issuer, logout: token::Logout) -> Mark {
         let node = self.node();
         let namer = &node.codec.namer;
@@ -151,11 +146,11 @@ impl Revoker {
         // Keys are only ever fetched from the issuer in `iss`.
         let url = claims::issuer(&payload)?;
         let find_rules = |url: &str| -> Option<(&LogoutRules, &Rules, KnownIssuer<'_>)> {
-            let issuer_entry = shared.find_logout_issuer(url)?;
-            let name = issuer_entry.name(url);
-            Some((logout_rules.get(name)?, policy.issuers.get(name)?, issuer_entry))
+            let known_issuer = shared.find_logout_issuer(url)?;
+            let name = known_issuer.name(url);
+            Some((logout_rules.get(name)?, policy.issuers.get(name)?, known_issuer))
         };
-        let (logout, rules, issuer_entry) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
+        let (logout, rules, known_issuer) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
         let algorithm = jws.header().algorithm();
         let algorithms = logout.accepted(rules.algorithms);
         if !algorithms.contains(algorithm) {
@@ -163,7 +158,7 @@ impl Revoker {
         }
         let check = || token::check(logout, rules, jws.header().typ(), self.node().now().wall, &payload);
         // Do not add a new issuer (from a template) for a token whose claims are invalid anyway.
-        let issuer = shared.issuer_for(&issuer_entry, url, || check().map(drop))?;
+        let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
         let key = check_signature(&keys, &jws, algorithms)?;
         key.identity(algorithm)

@@ -21,11 +21,11 @@ pub struct LogoutRules {
     /// Whether there must be an `exp`. Drafts of the specification had none, and some issuers still do not send it. If
     /// this is `false`, such a token is valid for 2 min after its `iat`. Default: `true`.
     pub require_expiry: bool,
-    /// Whether a token that names both a session and a subject ends all sessions of the subject. For issuers whose access
-    /// tokens do not name their session, such as Auth0: otherwise the logout would end nothing. Default: `false`.
+    /// Whether a token that names both a session and a subject ends all sessions of the subject. Use it if access
+    /// tokens do not name their session, as at Auth0: otherwise the logout would end nothing. Default: `false`.
     pub whole_subject: bool,
-    /// The algorithms of logout tokens, which are those of ID tokens and not of access tokens (Back-Channel Logout 1.0 section
-    /// 2.6). Default: empty, which accepts RS256 (the default for ID tokens) and the algorithms of access tokens.
+    /// The algorithms of logout tokens, which are those of ID tokens (Back-Channel Logout 1.0 section 2.6). Default:
+    /// empty, which accepts RS256 (the default for ID tokens) and the algorithms of access tokens.
     pub algorithms: AlgorithmSet,
 }
 

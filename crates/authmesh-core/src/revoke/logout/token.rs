@@ -17,6 +17,7 @@ const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// The revocation that a logout token asks for.
 #[derive(Debug)]
 pub(super) struct Logout {
+    /// Whether `value` is the ID of a session or of a subject.
     pub(super) kind: ScopeKind,
     pub(super) value: Box<str>,
     pub(super) issued_at: Unix,
@@ -46,10 +47,13 @@ pub(super) fn check(
     if claims.contains_key("nonce") {
         return Err(LogoutError::HasNonce);
     }
-    check_audience(logout, claims)?;
+    let audiences = claims::strings(claims, "aud")?.ok_or_else(|| VerifyError::MissingClaim("aud".into()))?;
+    if !claims::has_accepted_audience(&audiences, &logout.client_ids) {
+        return Err(VerifyError::WrongAudience.into());
+    }
     let issued_at = check_times(logout, rules, now, claims)?;
     let missing = |name: &str| VerifyError::MissingClaim(name.to_owned());
-    // The specification requires it. It is not needed to detect replays, which change nothing.
+    // The specification requires `jti`. This node does not need it to detect replays, which change nothing.
     if claims::text(claims, "jti")?.ok_or_else(|| missing("jti"))?.is_empty() {
         return Err(VerifyError::InvalidClaim("jti").into());
     }
@@ -69,14 +73,6 @@ pub(super) fn check(
         has_subject,
         wants_subject: logout.whole_subject,
     })
-}
-
-fn check_audience(logout: &LogoutRules, claims: &Map<String, Value>) -> Result<(), VerifyError> {
-    let audiences = claims::strings(claims, "aud")?.ok_or_else(|| VerifyError::MissingClaim("aud".into()))?;
-    match claims::has_accepted_audience(&audiences, &logout.client_ids) {
-        true => Ok(()),
-        false => Err(VerifyError::WrongAudience),
-    }
 }
 
 /// Checks the times like those of an access token, and returns `iat`.

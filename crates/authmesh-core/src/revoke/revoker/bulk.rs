@@ -1,4 +1,5 @@
 //! Bulk revocation. It works in portions (small atomic batches), throttled so that single revocations are not starved.
+//! An *order* is one target with its options, and a *statement* is one message for the revocation log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::IntoFuture;
@@ -82,6 +83,7 @@ pub struct BulkProgress {
 #[derive(Debug)]
 struct PendingOrder {
     receipt: PendingReceipt,
+    /// Reports the progress of the commit and of the other nodes' confirmations.
     ticket: Tickets,
     /// The deadline for the members' confirmations. `None` until the order is committed.
     confirm_by: Option<Instant>,
@@ -101,11 +103,13 @@ pub struct BulkRevocation<'a, I> {
     per_second: Option<u32>,
     why: Option<String>,
     by: Option<String>,
+    /// The position in the caller's list of the next order to read.
     next_index: usize,
     /// Orders that are not submitted yet, with their indexes.
     portion: VecDeque<(usize, RevocationOrder)>,
     /// Submitted, and not confirmed by all members yet.
     submitted: VecDeque<PendingOrder>,
+    /// The members that have missed a confirmation, by the ID of their run. See [`BulkProgress`] for the counts.
     missing: BTreeMap<String, Confirmer>,
     committed: u64,
     everywhere: u64,
@@ -167,7 +171,7 @@ where
     /// An error with an index means that this target was rejected, and the next call skips it. After other errors, the
     /// next call retries. [`RevokeError::Busy`] means that the log has accepted no commit for 10 s.
     pub async fn next(&mut self) -> Result<Option<BulkProgress>, BatchError> {
-        self.commit().await?;
+        self.await_commits().await?;
         if !self.fill_portion(1) {
             return Ok(None);
         }
@@ -176,16 +180,12 @@ where
         self.fill_portion(self.per_second.map_or(pace.size, |limit| pace.size.min(limit as usize)));
         let start = Instant::now();
         let count = self.submit().await?;
-        let committed = self.commit().await;
-        pace.adapt(
-            count,
-            start,
-            *committed.as_ref().unwrap_or(&STALL_TIMEOUT),
-            self.per_second,
-        );
+        let committed = self.await_commits().await;
+        let commit_time = *committed.as_ref().unwrap_or(&STALL_TIMEOUT);
+        pace.adapt(count, start, commit_time, self.per_second);
         drop(pace);
         committed?;
-        self.confirm(MAX_UNCONFIRMED).await;
+        self.collect_confirmations(MAX_UNCONFIRMED).await;
         Ok(Some(self.progress()))
     }
 
@@ -207,7 +207,7 @@ where
     /// Like [`Self::finish`]. After [`Self::keep_receipts`], it also returns the receipts of the committed revocations,
     /// in order. Their `confirmed_by` is empty, so that their size does not depend on the size of the cluster.
     pub async fn finish_with_receipts(mut self) -> (BulkProgress, Vec<Receipt>) {
-        self.confirm(0).await;
+        self.collect_confirmations(0).await;
         (self.progress(), self.receipts.unwrap_or_default())
     }
 
@@ -264,16 +264,12 @@ where
     }
 
     /// Waits until all submitted revocations are committed. Returns the time between the first and the last commit.
-    async fn commit(&mut self) -> Result<Duration, BatchError> {
+    async fn await_commits(&mut self) -> Result<Duration, BatchError> {
         let deadline = Instant::now() + STALL_TIMEOUT;
         let mut first_commit = None;
         for order in self.submitted.iter_mut().filter(|order| order.confirm_by.is_none()) {
-            if !order
-                .ticket
-                .wait(deadline, |progress| progress.committed)
-                .await
-                .committed
-            {
+            let progress = order.ticket.wait(deadline, |progress| progress.committed).await;
+            if !progress.committed {
                 let error = match self.revoker.node().is_shutting_down() {
                     true => RevokeError::ShutDown,
                     false => RevokeError::Busy,
@@ -290,7 +286,7 @@ where
 
     /// Counts and removes the orders that all members have confirmed, or whose deadline has passed. Waits as long as
     /// more than `max_pending` orders remain.
-    async fn confirm(&mut self, max_pending: usize) {
+    async fn collect_confirmations(&mut self, max_pending: usize) {
         loop {
             let should_wait = self.submitted.len() > max_pending;
             let Some(PendingOrder {
@@ -303,6 +299,7 @@ where
             };
             let deadline = if should_wait { *confirm_by } else { Instant::now() };
             let progress = ticket.wait(deadline, |progress| progress.whole).await;
+            // `whole`: every coherent node has applied the revocation.
             if !progress.whole && Instant::now() < *confirm_by {
                 return;
             }
@@ -311,10 +308,9 @@ where
                 false => ticket.confirmers(self.revoker.node()).1,
             };
             self.everywhere += u64::from(missing.is_empty());
-            let members = missing
-                .iter()
-                .map(|member| (member.incarnation.clone(), member.clone()));
-            self.missing.extend(members);
+            for member in &missing {
+                self.missing.insert(member.incarnation.clone(), member.clone());
+            }
             if let (Some(order), Some(receipts)) = (self.submitted.pop_front(), &mut self.receipts) {
                 receipts.push(order.receipt.into_receipt(progress, Vec::new(), missing));
             }

@@ -19,8 +19,8 @@ const MAX_SUBJECTS: usize = 4096;
 /// The suffix of the issuer name under which token records issue API keys.
 pub const API_KEYS_SUFFIX: &str = "/api-keys";
 
-/// The exception of a subject revocation that replaces ("collapses") token revocations. Every token record has this
-/// scope, and no token does. The caller did not ask to sign the user out, so the user's session records must survive.
+/// A subject revocation that replaces token revocations exempts this made-up ID. Every token record has it, and no
+/// token does. The caller did not ask to sign the user out, so the user's session records must survive.
 pub(super) const TOKEN_RECORDS_SCOPE: ScopeId = ScopeId([0xff; 16]);
 
 /// The subject and `iat` of a verified token, for collapsing its revocation into a revocation of the subject.
@@ -37,7 +37,7 @@ struct RevokedToken {
     expires: Unix,
 }
 
-/// The tokens that this node has revoked, per subject.
+/// The tokens that this node has revoked: by the keyed hash of the subject, then by that of the token.
 #[derive(Debug, Default)]
 pub(crate) struct SubjectCounts(Mutex<BTreeMap<ScopeId, BTreeMap<ScopeId, RevokedToken>>>);
 

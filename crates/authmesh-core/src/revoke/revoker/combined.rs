@@ -1,4 +1,5 @@
-//! Revocations by the value of any claim, and by two targets that must both match, such as a user and a client.
+//! Revocations by the value of any claim, and by two targets that must both match, such as a user and a client. A
+//! *scope* is a resolved target: the keyed hash that a revocation stores instead of the revoked value.
 
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_proto::ident::ScopeId;
@@ -57,8 +58,9 @@ impl Claim {
         })
     }
 
+    /// A warning if the issuer's tokens probably never have this value.
     pub(super) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
-        let formats = &revoker.verifier.shared.forms;
+        let formats = &revoker.verifier.shared.id_formats;
         let pointer = self.pointer(revoker).ok()?;
         formats.doubt(&self.issuer, ScopeKind::Claim, Some(pointer), &self.value)
     }
@@ -87,7 +89,7 @@ impl Claim {
     }
 }
 
-/// Rejects a revocation that would exceed [`limits::REVOKED_CLAIMS`].
+/// Rejects a revocation if its issuer's revocations would then use more than [`limits::REVOKED_CLAIMS`] claims.
 pub(super) fn check_claim_limit<'a>(
     revoker: &Revoker,
     mut claims: impl Iterator<Item = &'a ClaimPlace>,
@@ -147,7 +149,7 @@ macro_rules! only {
 only!(Session Subject Claim Client);
 
 impl Scope {
-    /// The intersection of two scopes. All nodes choose the same main scope, so that equal revocations merge.
+    /// The intersection of two scopes. All nodes put the two in the same order, so that equal revocations merge.
     pub(super) fn combine(one: Self, other: Self) -> Result<Self, RevokeError> {
         let order = [
             ScopeKind::Session,

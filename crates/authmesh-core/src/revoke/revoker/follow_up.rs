@@ -1,8 +1,9 @@
 //! Follow-up revocations, which repeat a revocation at a later time.
 //!
 //! The plan to do so must survive the node that made it. It is therefore stored as a *reminder*: an entry of the
-//! revocation table in a scope that no token has. Nodes commit, distribute and save a reminder like any revocation, and
-//! every node executes the reminders that are due. See `docs/decisions/0067-follow-up-revocations-are-stored.md`.
+//! revocation table (a `Mark`) whose scope (the hashed ID that it revokes) no token has. Nodes commit, distribute and
+//! save a reminder like any revocation, and every node executes the reminders that are due. See
+//! `docs/decisions/0067-follow-up-revocations-are-stored.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ const REMINDER_NAME: &str = "authmesh:follow-up";
 /// Members reject a revocation whose `not_before` is further ahead than this.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a scan, as a multiple of the scan's duration. It bounds the CPU time after a long list of users.
+/// The pause after a scan, as a multiple of the scan's duration. It bounds the CPU time if there are many reminders.
 const SCAN_PAUSE_FACTOR: u32 = 50;
 
 /// The 256 scopes that hold reminders, sorted. The table searches one scope linearly, so a single one would be slow.
@@ -42,7 +43,8 @@ impl Reminders {
         self.0.binary_search(&scope).is_ok()
     }
 
-    /// The reminder to repeat `revocation` with a cutoff that is `delay` later.
+    /// The reminder to repeat `revocation` after `delay`. Its `not_before` is the due time, and its `why` holds the ID
+    /// of the revocation.
     pub(super) fn build(&self, node: &Node, revocation: &Mark, delay: Duration) -> Mark {
         let now = Now {
             wall: revocation.note.at,
@@ -53,10 +55,8 @@ impl Reminders {
         let id = MarkId::from_mark(revocation).to_string();
         // The key includes the time, because a later reminder with the same key would postpone this one.
         let name = format!("{id} {due}");
-        let name = node
-            .codec
-            .namer
-            .scope(ScopeKind::Session, REMINDER_NAME, name.as_bytes());
+        let namer = &node.codec.namer;
+        let name = namer.scope(ScopeKind::Session, REMINDER_NAME, name.as_bytes());
         Mark {
             key: MarkKey {
                 scope: self.0[usize::from(name.0[0])],

@@ -1,7 +1,7 @@
-//! Lists the revocations of a node, and finds those of one subject, session or client.
+//! Lists the revocations (*marks*) of a node, and finds those of one subject, session or client.
 //!
-//! A revocation stores a keyed hash instead of the revoked ID, so neither Redis nor this list reveals a subject. To
-//! find the revocations of a subject, search by its ID ([`Revoker::marks_against`]).
+//! A revocation stores a keyed hash (its *scope*) instead of the revoked ID, so neither Redis nor this list reveals a
+//! subject. To find the revocations of a subject, search by its ID ([`Revoker::marks_against`]).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,7 +21,7 @@ use super::{Revoker, Target};
 use crate::base::error::RevokeError;
 use crate::cluster::node::Revocable;
 
-const MAX_LIMIT: usize = 1000;
+const MAX_PAGE_SIZE: usize = 1000;
 /// Limits the scan for one page, so that listing cannot hold the lock and delay new revocations for long.
 const MAX_SCANNED: usize = 16_384;
 
@@ -179,7 +179,7 @@ impl Revoker {
     pub(crate) fn marks(&self, query: MarkQuery) -> MarkPage {
         let limit = match query.limit {
             0 => 100,
-            limit => limit.min(MAX_LIMIT),
+            limit => limit.min(MAX_PAGE_SIZE),
         };
         let is_wanted = |kind: ScopeKind| match query.kind {
             Some(only) => kind == only,
@@ -187,7 +187,7 @@ impl Revoker {
         };
         let after = query.after.map(|id| id.0);
         let page = self.node().revocations().page(after, limit, MAX_SCANNED, is_wanted);
-        // Hide lifetime guarantees and reminders, which are stored as revocations but revoke nothing.
+        // Hide token lifetime limits and follow-up reminders, which are stored as revocations but revoke nothing.
         let is_shown =
             |mark: &Mark| !is_guarantee(mark.kind, &mark.key.condition) && !self.reminders.has_scope(mark.key.scope);
         MarkPage {
@@ -198,7 +198,7 @@ impl Revoker {
 
     /// The newest revocations of tokens, the newest first.
     pub(crate) fn newest(&self, limit: usize) -> Vec<MarkInfo> {
-        let limit = limit.min(MAX_LIMIT);
+        let limit = limit.min(MAX_PAGE_SIZE);
         // Read the counter before the scan, so that a change during the scan invalidates the cached list.
         let counter = self.node().validity.revocation_counter.load();
         let key = (counter, self.node().revocations().len(), limit);
@@ -258,16 +258,7 @@ impl Revoker {
         Ok(matches.map(MarkInfo::from).collect())
     }
 
-    /// Whether a revocation covers a session that began at `issued_at`.
-    pub(crate) fn is_session_revoked(&self, issuer: &str, subject: &str, session: &str, issued_at: Unix) -> bool {
-        let values = [
-            (ScopeKind::Subject, subject.as_bytes()),
-            (ScopeKind::Session, session.as_bytes()),
-        ];
-        self.revoked_by(issuer, issued_at, &values).is_some()
-    }
-
-    /// The kind of revocation, if any, that covers a token record with these scope values.
+    /// The kind of revocation, if any, that covers a token record with these IDs, such as its subject and session.
     pub(crate) fn revoked_by(&self, issuer: &str, issued_at: Unix, values: &[(ScopeKind, &[u8])]) -> Option<ScopeKind> {
         self.revoked_by_claims(issuer, issued_at, values, &Vec::new)
     }

@@ -1,7 +1,8 @@
 //! Revocations, and their receipts.
 //!
-//! A [`Revocation`] resolves its target to a scope, and submits a statement to the node ([`Node::submit`]), where it
-//! takes effect at once. The machine in [`authmesh_proto::node`] commits the statement and sends it to other nodes.
+//! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds a `Mark`, the stored
+//! form of a revocation, and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
+//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*).
 
 mod bulk;
 mod collapse;
@@ -53,6 +54,7 @@ pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
 /// The clocks of Redis and the issuer count as agreeing if they differ by at most this many seconds.
 const MAX_CLOCK_DIFFERENCE: Unix = 60;
 
+/// Makes and lists the revocations of one node.
 #[derive(Debug)]
 pub(crate) struct Revoker {
     /// Uses the default policy. Only tokens that this policy accepts can be revoked.
@@ -62,7 +64,9 @@ pub(crate) struct Revoker {
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
     by_claim: bool,
     pub(crate) reminders: Reminders,
+    /// Counts the revoked tokens of each subject.
     subjects: SubjectCounts,
+    /// Throttles all bulk revocations together.
     pace: tokio::sync::Mutex<Pace>,
     newest: Mutex<NewestCache>,
 }
@@ -121,7 +125,7 @@ impl Revoker {
     /// The issuers from which this node has accepted a token of the subject that no revocation of the subject covers.
     pub(crate) fn issuers_accepting(&self, subject: &str) -> Vec<String> {
         let shared = &self.verifier.shared;
-        let Some(seen) = &shared.forms.subjects else {
+        let Some(seen) = &shared.id_formats.subjects else {
             return Vec::new();
         };
         let values = [(ScopeKind::Subject, subject.as_bytes())];
@@ -391,12 +395,14 @@ impl<'a> IntoFuture for RevocationBatch<'a> {
 /// A receipt before its revocation is confirmed.
 pub(crate) struct PendingReceipt {
     issuer: String,
+    /// The revoked ID, for the audit log. For a token, its subject.
     audit_id: Option<String>,
     mark: MarkId,
     by: String,
     why: String,
     scope: &'static str,
     not_before: Option<Unix>,
+    /// See [`Receipt::collapsed`].
     collapsed: bool,
     expires: Unix,
 }
@@ -409,7 +415,6 @@ impl std::fmt::Debug for PendingReceipt {
 }
 
 impl PendingReceipt {
-    /// `audit_id`: the subject, session or client that is revoked, for the audit trail. For a token, its subject.
     pub(crate) fn new(issuer: String, audit_id: Option<String>, mark: &Mark, collapsed: bool) -> Self {
         Self {
             issuer,

@@ -1,4 +1,5 @@
-//! A revocation order: a target with its options. Preparing an order builds the revocations to submit.
+//! A revocation order: a target with its options. Preparing an order resolves the target to *scopes* (keyed hashes of
+//! the revoked IDs), and builds the revocations (*marks*) to submit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,11 +101,8 @@ impl RevocationOrder {
     /// Builds one revocation for each spelling of the order's IDs (as given, unquoted, percent-decoded), without
     /// submitting them. Verifies any tokens in the order.
     pub(super) async fn prepare(&self, revoker: &Revoker) -> Result<PreparedOrder, RevokeError> {
-        if [&self.by, &self.why]
-            .into_iter()
-            .flatten()
-            .any(|note| note.len() > MAX_NOTE_BYTES)
-        {
+        let is_too_long = |note: &String| note.len() > MAX_NOTE_BYTES;
+        if self.by.iter().chain(&self.why).any(is_too_long) {
             return Err(RevokeError::BadValue("`by` and `why` may have at most 256 bytes each"));
         }
         let mut order = PreparedOrder::default();
@@ -121,17 +119,10 @@ impl RevocationOrder {
     }
 
     async fn build_mark(&self, revoker: &Revoker, scope: Scope) -> Result<(PendingReceipt, Mark), RevokeError> {
-        let (by, why) = (
-            self.by.clone().unwrap_or_default(),
-            self.why.clone().unwrap_or_default(),
-        );
-        let except = exception_scope(
-            revoker,
-            &scope,
-            self.except_session.as_deref(),
-            self.except_token.as_ref(),
-        )
-        .await?;
+        let by = self.by.clone().unwrap_or_default();
+        let why = self.why.clone().unwrap_or_default();
+        let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
+        let except = exception_scope(revoker, &scope, session, token).await?;
         let condition = match (scope.only, except) {
             (None, None) => Condition::None,
             (None, Some(except)) => Condition::Except(except),
@@ -181,7 +172,7 @@ impl RevocationOrder {
             note: Note { at: now.wall, by, why },
             extension,
         };
-        // After too many single tokens of a subject, revoke the subject instead, unless the order is restricted.
+        // After too many single tokens of a subject, revoke the subject, unless the order has a time or a condition.
         let subject_revocation = scope
             .token_subject
             .filter(|_| is_unrestricted)
@@ -192,13 +183,12 @@ impl RevocationOrder {
             mark.kind = ScopeKind::Subject;
             mark.not_before = not_before;
         }
-        Ok((
-            PendingReceipt::new(scope.issuer, scope.audit_id, &mark, subject_revocation.is_some()),
-            mark,
-        ))
+        let receipt = PendingReceipt::new(scope.issuer, scope.audit_id, &mark, subject_revocation.is_some());
+        Ok((receipt, mark))
     }
 }
 
+/// The scope of the session or token that is exempt from the revocation, if any.
 async fn exception_scope(
     revoker: &Revoker,
     target: &Scope,
@@ -222,7 +212,7 @@ async fn exception_scope(
                 target.kind,
                 ScopeKind::Subject | ScopeKind::Client | ScopeKind::Claim | ScopeKind::Issuer
             );
-            Ok(Some(match token.record_session().filter(|_| spans_sessions) {
+            Ok(Some(match token.token_record_session().filter(|_| spans_sessions) {
                 Some(session) => namer.scope(ScopeKind::Session, issuer, session.as_bytes()),
                 None => namer.scope(ScopeKind::Token, issuer, &verified.token_hash),
             }))

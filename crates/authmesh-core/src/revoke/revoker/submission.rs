@@ -1,5 +1,5 @@
-//! Submits orders. An order makes one revocation for each form (spelling) of its IDs: as given, unquoted and
-//! percent-decoded. The order gets one receipt for all of them.
+//! Submits revocation orders (targets with their options). An order makes one revocation for each form (spelling) of
+//! its IDs: as given, unquoted and percent-decoded. The order gets one receipt for all of them.
 
 use authmesh_proto::statement::{Body, Mark};
 use tokio::time::Instant;
@@ -20,10 +20,11 @@ pub(super) struct PreparedOrder {
     pub(super) marks: Vec<Mark>,
 }
 
+/// Handles that report how far each revocation of one order has been committed and confirmed.
 #[derive(Debug)]
 pub(super) struct Tickets(Vec<Ticket>);
 
-/// Submits all orders or none by `submit_all`, and writes the audit lines.
+/// Submits the revocations of all orders in one atomic call of `submit_all`, and writes the audit lines.
 pub(super) fn submit(
     node: &Node,
     orders: Vec<PreparedOrder>,
@@ -39,12 +40,9 @@ pub(super) fn submit(
         form_receipts.iter().for_each(PendingReceipt::log);
         let forms = form_receipts.len();
         // A key always has several forms: its thumbprint and its `kid`.
-        if forms > 1
-            && form_receipts.iter().all(|receipt| receipt.scope != "key")
-            && node
-                .reports
-                .admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS)
-        {
+        let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
+        let reports = &node.reports;
+        if has_spellings && reports.admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS) {
             tracing::warn!(
                 target: "authmesh::revoke", forms,
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"

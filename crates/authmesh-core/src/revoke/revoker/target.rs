@@ -1,4 +1,4 @@
-//! The targets of revocations.
+//! The targets of revocations, and how each resolves to a [`Scope`].
 
 use std::collections::BTreeSet;
 
@@ -14,6 +14,7 @@ use crate::base::limits;
 use crate::base::text::{bare, id};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, Doubt};
+use crate::verify::verdict::Verdict;
 
 macro_rules! targets {
     ($($(#[$doc:meta])* $name:ident => $kind:ident;)*) => {
@@ -106,7 +107,7 @@ targets! {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SigningKey {
     issuer: String,
-    by: KeyName,
+    name: KeyName,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,7 +122,7 @@ impl SigningKey {
     pub fn thumbprint(issuer: impl Into<String>, thumbprint: impl Into<String>) -> Self {
         Self {
             issuer: issuer.into(),
-            by: KeyName::Thumbprint(thumbprint.into()),
+            name: KeyName::Thumbprint(thumbprint.into()),
         }
     }
 
@@ -130,21 +131,21 @@ impl SigningKey {
     pub fn kid(issuer: impl Into<String>, kid: impl Into<String>) -> Self {
         Self {
             issuer: issuer.into(),
-            by: KeyName::Kid(kid.into()),
+            name: KeyName::Kid(kid.into()),
         }
     }
 
     fn name(&self) -> &str {
-        match &self.by {
+        match &self.name {
             KeyName::Thumbprint(name) | KeyName::Kid(name) => name,
         }
     }
 
-    /// The scopes of the key's `kid`s. Followers see only the `kid` of a token, and once the key has left the JWKS, no
-    /// node can look it up for them. For a key that has already left, this assumes that its `kid` was its thumbprint,
-    /// as it is for the keys of token records.
+    /// The scopes of the key's `kid`s. Services that follow the revocation stream see only the `kid` of a token, and
+    /// once the key has left the JWKS, no node can look it up for them. For a key that has already left, this assumes
+    /// that its `kid` was its thumbprint, as it is for the keys of token records.
     fn kid_scopes(&self, revoker: &Revoker) -> Result<Vec<Scope>, RevokeError> {
-        let thumbprint = self.resolve(revoker)?;
+        let thumbprint = self.resolve_thumbprint(revoker)?;
         let issuer = revoker.verifier.shared.issuer(&self.issuer);
         let keys = issuer.and_then(|issuer| issuer.current_keys());
         let copies = keys.iter().flat_map(|keys| keys.set.iter());
@@ -154,14 +155,14 @@ impl SigningKey {
             kids.insert(self.name());
         }
         let scope = |kid: &str| {
-            let (issuer, label) = (self.issuer.clone(), Some(kid.to_owned()));
-            Scope::new(revoker, ScopeKind::SigningKey, issuer, kid.as_bytes(), label)
+            let (issuer, audit_id) = (self.issuer.clone(), Some(kid.to_owned()));
+            Scope::new(revoker, ScopeKind::SigningKey, issuer, kid.as_bytes(), audit_id)
         };
         kids.into_iter().map(scope).collect()
     }
 
-    fn resolve(&self, revoker: &Revoker) -> Result<Vec<u8>, RevokeError> {
-        match &self.by {
+    fn resolve_thumbprint(&self, revoker: &Revoker) -> Result<Vec<u8>, RevokeError> {
+        match &self.name {
             KeyName::Thumbprint(text) => base64url::decode(text.as_bytes())
                 .filter(|bytes| bytes.len() == 32)
                 .ok_or(RevokeError::BadValue(
@@ -248,11 +249,9 @@ impl Token {
         let (issuer, token_hash, subject, issued_at) = match verifier.provider_query(&self.0)? {
             Some(query) => (
                 query.upstream.issuer().to_owned(),
-                query.token_scope().to_vec(),
+                query.token_hash().to_vec(),
                 // Taken from the provider's response. An inactive token has no subject.
-                verdict
-                    .as_ref()
-                    .and_then(|verdict| verdict.subject().map(str::to_owned)),
+                verdict.as_deref().and_then(Verdict::subject).map(str::to_owned),
                 verdict.as_ref().and_then(|verdict| verdict.issued_at()),
             ),
             None => {
@@ -262,8 +261,8 @@ impl Token {
                 (
                     claims::issuer(&claims)?.to_owned(),
                     jws.signing_input_sha256().to_vec(),
-                    claims::subject(&claims)?.map(String::from),
-                    claims::issued_at(&claims)?,
+                    claims::text(&claims, "sub")?.map(String::from),
+                    claims::time(&claims, "iat")?,
                 )
             }
         };
@@ -284,12 +283,10 @@ impl Token {
             token_subject,
         })
     }
-}
 
-impl Token {
     /// The token's `sid`, if it names a session of the token records. Their IDs are UUIDs of version 8, so a node
     /// without the token table recognizes them too. Does not verify the token.
-    pub(super) fn record_session(&self) -> Option<String> {
+    pub(super) fn token_record_session(&self) -> Option<String> {
         let claims = jose::json::parse_object(CompactJws::parse(&self.0).ok()?.payload()).ok()?;
         let session = claims.get("sid")?.as_str()?;
         let is_uuid = session.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
@@ -318,13 +315,16 @@ pub(super) struct VerifiedToken {
     token_subject: Option<TokenSubject>,
 }
 
+/// A resolved target.
 #[derive(Debug, Clone)]
 pub(crate) struct Scope {
     pub(crate) kind: ScopeKind,
     pub(crate) issuer: String,
     /// The revoked ID, for the audit log. For a token, its subject.
     pub(crate) audit_id: Option<String>,
+    /// The keyed hash of the kind, the issuer and the revoked ID. Revocations store it instead of the ID.
     pub(crate) id: ScopeId,
+    /// Set for a single token whose revocation may be replaced by a revocation of its subject.
     pub(super) token_subject: Option<TokenSubject>,
     /// What a token must also match.
     pub(super) only: Option<(ScopeKind, ScopeId)>,
@@ -370,7 +370,7 @@ impl Target {
     /// Finds the scope of one form. Verifies the token that it names, which may fetch keys.
     async fn resolve(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
         let mut token_subject = None;
-        let (kind, issuer, value, label) = match &self.0 {
+        let (kind, issuer, value, audit_id) = match &self.0 {
             TargetKind::Both(both) => {
                 return Scope::combine(both.0.resolve_id(revoker)?, both.1.resolve_id(revoker)?);
             }
@@ -378,8 +378,9 @@ impl Target {
                 return self.resolve_id(revoker);
             }
             TargetKind::Key(key) => {
-                let label = Some(key.name().to_owned());
-                (ScopeKind::SigningKey, key.issuer.clone(), key.resolve(revoker)?, label)
+                let audit_id = Some(key.name().to_owned());
+                let thumbprint = key.resolve_thumbprint(revoker)?;
+                (ScopeKind::SigningKey, key.issuer.clone(), thumbprint, audit_id)
             }
             TargetKind::Token(token) => {
                 let verified = token.resolve(revoker).await?;
@@ -387,13 +388,13 @@ impl Target {
                 (ScopeKind::Token, verified.issuer, verified.token_hash, verified.subject)
             }
         };
-        let scope = Scope::new(revoker, kind, issuer, &value, label)?;
+        let scope = Scope::new(revoker, kind, issuer, &value, audit_id)?;
         Ok(Scope { token_subject, ..scope })
     }
 
     /// A warning if the target probably matches no token.
     pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
-        let formats = &revoker.verifier.shared.forms;
+        let formats = &revoker.verifier.shared.id_formats;
         match &self.0 {
             TargetKind::Scope(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
             TargetKind::AnyForm(kind, issuer, value) => {
@@ -416,11 +417,11 @@ impl Target {
     fn resolve_id(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
         match &self.0 {
             TargetKind::Scope(kind, issuer, value) | TargetKind::AnyForm(kind, issuer, value) => {
-                let label = Some(value.clone()).filter(|value| !value.is_empty());
+                let audit_id = Some(value.clone()).filter(|value| !value.is_empty());
                 if (value.is_empty() && *kind != ScopeKind::Issuer) || value.len() > limits::REVOKED_VALUE {
                     return Err(BAD_LENGTH);
                 }
-                Scope::new(revoker, *kind, issuer.clone(), value.as_bytes(), label)
+                Scope::new(revoker, *kind, issuer.clone(), value.as_bytes(), audit_id)
             }
             TargetKind::Claim(claim) => claim.resolve(revoker),
             TargetKind::Both(_) | TargetKind::Key(_) | TargetKind::Token(_) => Err(NOT_COMBINED),
@@ -434,7 +435,7 @@ impl Scope {
         kind: ScopeKind,
         issuer: String,
         value: &[u8],
-        label: Option<String>,
+        audit_id: Option<String>,
     ) -> Result<Self, RevokeError> {
         if !revoker.verifier.shared.has_issuer(&issuer) {
             return Err(RevokeError::UnknownIssuer);
@@ -443,7 +444,7 @@ impl Scope {
             kind,
             id: revoker.node().codec.namer.scope(kind, &issuer, value),
             issuer,
-            audit_id: label,
+            audit_id,
             token_subject: None,
             only: None,
             claims: Vec::new(),

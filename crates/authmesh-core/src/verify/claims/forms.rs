@@ -44,7 +44,7 @@ struct IdFormat {
     /// For example `auth0|`.
     prefix: Box<str>,
     kind: FormatKind,
-    /// Minimum and maximum number of characters after the prefix. Only set for `Digits`, `Hex` and `Random`.
+    /// Minimum and maximum number of characters after the prefix. Zeros, except for `Digits`, `Hex` and `Random`.
     length: (usize, usize),
     /// The letter cases in which the IDs were seen, without their prefix.
     cases: BTreeSet<LetterCase>,
@@ -86,10 +86,10 @@ enum FormatKind {
     Hex,
     /// Randomly generated letters and digits.
     Random,
-    /// A distinguished name (LDAP).
-    Distinguished,
-    Words,
-    Word,
+    /// A distinguished name, such as `cn=ann,dc=example`.
+    LdapName,
+    WithSpaces,
+    PlainName,
 }
 
 impl IdFormat {
@@ -103,10 +103,10 @@ impl IdFormat {
         };
         let (prefix, rest) = value.split_at(prefix_end);
         let kind = FormatKind::classify(rest);
-        let is_id = !matches!(kind, FormatKind::Word | FormatKind::Words | FormatKind::Distinguished);
+        let is_id = ![FormatKind::PlainName, FormatKind::WithSpaces, FormatKind::LdapName].contains(&kind);
         let is_namespace = prefix.ends_with('|') || (prefix.ends_with(':') && rest.contains(':'));
         let (prefix, kind, text) = match FormatKind::classify(value) {
-            FormatKind::Word | FormatKind::Random if is_prefix(prefix) && (is_id || is_namespace) => {
+            FormatKind::PlainName | FormatKind::Random if is_prefix(prefix) && (is_id || is_namespace) => {
                 (prefix, kind, rest)
             }
             whole_kind => ("", whole_kind, value),
@@ -123,7 +123,7 @@ impl IdFormat {
         }
     }
 
-    /// Whether `value` can have this format. A random string may happen to have no digits, or only digits.
+    /// Whether `value` can have this format, even if it looks like another: a random string may have only digits.
     fn matches_value(&self, value: &str) -> bool {
         let Some(rest) = value.strip_prefix(&*self.prefix) else {
             return false;
@@ -151,10 +151,6 @@ impl IdFormat {
         };
         (!is_plausible && !self.cases.is_empty() && !self.cases.contains(&case)).then_some(case)
     }
-
-    fn is_same_kind(&self, other: &Self) -> bool {
-        self.prefix == other.prefix && self.kind == other.kind
-    }
 }
 
 impl fmt::Display for IdFormat {
@@ -173,9 +169,9 @@ impl fmt::Display for IdFormat {
             FormatKind::Digits => write!(f, "a number of {number} digits"),
             FormatKind::Hex => write!(f, "{number} hexadecimal digits"),
             FormatKind::Random => write!(f, "a random string of {number} characters"),
-            FormatKind::Distinguished => f.write_str("a distinguished name"),
-            FormatKind::Words => f.write_str("a string with spaces"),
-            FormatKind::Word => f.write_str("a name"),
+            FormatKind::LdapName => f.write_str("a distinguished name"),
+            FormatKind::WithSpaces => f.write_str("a string with spaces"),
+            FormatKind::PlainName => f.write_str("a name"),
         }
     }
 }
@@ -209,13 +205,13 @@ impl FormatKind {
         } else if bytes.len() >= 16 && all(u8::is_ascii_hexdigit) {
             Self::Hex
         } else if value.contains('=') && value.contains(',') {
-            Self::Distinguished
+            Self::LdapName
         } else if value.contains(char::is_whitespace) {
-            Self::Words
+            Self::WithSpaces
         } else if bytes.len() >= 14 && bytes.iter().copied().all(is_id_byte) && digit_switches >= 3 {
             Self::Random
         } else {
-            Self::Word
+            Self::PlainName
         }
     }
 }
@@ -234,7 +230,8 @@ struct ClaimFormats {
 impl ClaimFormats {
     fn add(&mut self, value: &str) {
         let format = IdFormat::classify(value);
-        if let Some(known) = self.formats.iter_mut().find(|known| known.is_same_kind(&format)) {
+        let is_same_kind = |known: &IdFormat| known.prefix == format.prefix && known.kind == format.kind;
+        if let Some(known) = self.formats.iter_mut().find(|known| is_same_kind(known)) {
             known.length = (known.length.0.min(format.length.0), known.length.1.max(format.length.1));
             known.cases.extend(format.cases);
         } else if let Some(known) = self.formats.iter_mut().find(|known| known.matches_value(value)) {
@@ -254,7 +251,7 @@ type IssuerFormats = BTreeMap<Box<str>, ClaimFormats>;
 #[derive(Debug)]
 pub(crate) struct IdFormats {
     by_issuer: Mutex<HashMap<Box<str>, IssuerFormats>>,
-    /// `None` if the node has only one issuer.
+    /// The subjects that this node has seen at each issuer. `None` if the node has only one issuer.
     pub(crate) subjects: Option<SeenSubjects>,
 }
 
@@ -282,12 +279,10 @@ impl IdFormats {
             (ScopeKind::Session, &token.session),
             (ScopeKind::Client, &token.client),
         ];
-        let values = values
-            .into_iter()
-            .filter_map(|(kind, value)| Some((kind, value.as_deref()?)));
-        let replaced = token.replaced.iter().map(|(kind, value)| (*kind, &**value));
+        let values = values.iter().filter_map(|(kind, id)| Some((*kind, id.as_deref()?)));
+        let other_ids = token.other_ids.iter().map(|(kind, value)| (*kind, &**value));
         let standard_ids = values
-            .chain(replaced)
+            .chain(other_ids)
             .filter_map(|(kind, value)| Some((standard_claim(kind)?, value)));
         if let Some(subjects) = &self.subjects {
             for (_, subject) in standard_ids.clone().filter(|(claim, _)| *claim == "sub") {
@@ -312,7 +307,7 @@ impl IdFormats {
             claims.insert("".into(), ClaimFormats::default());
         }
         let mut add = |claim: &str, value: &str| match claims.get_mut(claim) {
-            Some(history) => history.add(value),
+            Some(seen) => seen.add(value),
             None => claims.entry(claim.into()).or_default().add(value),
         };
         for (claim, value) in standard_ids {
@@ -340,16 +335,16 @@ impl IdFormats {
             return Some(Doubt::NotKnownYet);
         };
         let claim_name = claim.trim_start_matches('/');
-        let Some(history) = claims.get(claim) else {
+        let Some(seen) = claims.get(claim) else {
             // Only standard and named claims are tracked, so nothing is known about other JSON pointers.
             let message = format!("the tokens of this issuer have no `{claim_name}`. Probably no token matches");
             return pointer.is_none().then_some(Doubt::Unlike(message));
         };
-        if history.has_too_many {
+        if seen.has_too_many {
             return None;
         }
         let mut mismatch = None;
-        for format in history.formats.iter().filter(|format| format.matches_value(value)) {
+        for format in seen.formats.iter().filter(|format| format.matches_value(value)) {
             // A format that matches in its letter case too leaves no doubt.
             mismatch = Some((format, format.unusual_case(value)?));
         }
@@ -362,7 +357,7 @@ impl IdFormats {
             )));
         }
         let value_format = IdFormat::classify(value);
-        let descriptions: Vec<String> = history.formats.iter().map(IdFormat::to_string).collect();
+        let descriptions: Vec<String> = seen.formats.iter().map(IdFormat::to_string).collect();
         Some(Doubt::Unlike(format!(
             "`{claim_name}` of this issuer is {}; you gave {value_format}. Probably no token matches",
             descriptions.join(" or ")

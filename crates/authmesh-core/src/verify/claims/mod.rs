@@ -30,6 +30,7 @@ pub(crate) const LOGOUT_TYPE: &str = "logout+jwt";
 /// The end of the year 9999.
 const MAX_TIMESTAMP: f64 = 253_402_300_799.0;
 
+/// The standard claims of a token that [`check`] has accepted.
 #[derive(Debug)]
 pub(crate) struct Claims {
     pub(crate) subject: Option<Box<str>>,
@@ -38,18 +39,18 @@ pub(crate) struct Claims {
     pub(crate) session: Option<Box<str>>,
     pub(crate) jwt_id: Option<Box<str>>,
     pub(crate) scopes: Box<[Box<str>]>,
-    /// The values of standard claims that named claims have replaced. A revocation can match either value.
-    pub(crate) replaced: Vec<(ScopeKind, Box<str>)>,
+    /// Further IDs by which a revocation can match the token: those that named claims override, and `also_subject`.
+    pub(crate) other_ids: Vec<(ScopeKind, Box<str>)>,
     pub(crate) issued_at: Option<Unix>,
     pub(crate) expires_at: Unix,
-    /// The validity period, including leeway.
+    /// The validity period `from..until`, including leeway.
     pub(crate) from: Unix,
     pub(crate) until: Unix,
     /// What the token is bound to. The proof itself is checked on every call.
     pub(crate) binding: Option<Binding>,
 }
 
-/// A claim that is not `null`: some issuers write `null` in place of absent claims. A value of a wrong type does not
+/// Returns a claim unless it is `null`, which some issuers write for absent claims. A value of a wrong type does not
 /// count as absent, since that would skip a check (CVE-2026-25537: an `nbf` that is a string).
 pub(crate) fn claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     claims.get(name).filter(|value| !value.is_null())
@@ -76,12 +77,9 @@ pub(crate) fn issuer(claims: &Map<String, Value>) -> Result<&str, VerifyError> {
     }
 }
 
-pub(crate) fn subject(claims: &Map<String, Value>) -> Result<Option<Box<str>>, VerifyError> {
-    text(claims, "sub")
-}
-
-pub(crate) fn issued_at(claims: &Map<String, Value>) -> Result<Option<Unix>, VerifyError> {
-    time(claims, "iat")
+/// The `exp` of a JWT. Does not verify the token.
+pub(crate) fn unverified_expiry(token: &[u8]) -> Option<Unix> {
+    time(&parse(&CompactJws::parse(token).ok()?).ok()?, "exp").ok()?
 }
 
 /// Checks the claims of a token whose signature is valid.
@@ -103,7 +101,7 @@ pub(crate) fn check(
         return Err(VerifyError::WrongType);
     }
     let binding = match Binding::from_claims(claims) {
-        // Another component checks the proof, and may support more kinds of bindings.
+        // Under this rule, a component in front of the service checks the proof, and may support more bindings.
         Err(_) if rules.bound_as_bearer => None,
         binding => binding?,
     };
@@ -152,20 +150,16 @@ pub(crate) fn check(
         None => text(claims, "azp")?,
         client => client,
     };
-    let mut replaced = Vec::new();
-    let mut read_id = |name, kind, standard| named_or_standard(rules, claims, name, kind, standard, &mut replaced);
+    let mut other_ids = Vec::new();
+    let mut read_id = |name, kind, standard| named_or_standard(rules, claims, name, kind, standard, &mut other_ids);
     let subject = read_id("subject", ScopeKind::Subject, text(claims, "sub")?)?;
     let client = read_id("client", ScopeKind::Client, client)?;
     let session = read_id("session", ScopeKind::Session, text(claims, "sid")?)?;
-    let second_id = rules
-        .also_subject
-        .as_deref()
-        .and_then(|pointer| named::at(claims, pointer));
-    if let Some(second_id) = second_id
-        .and_then(Value::as_str)
-        .filter(|second_id| Some(*second_id) != subject.as_deref())
+    if let Some(pointer) = &rules.also_subject
+        && let Some(Value::String(second_id)) = named::at(claims, pointer)
+        && subject.as_deref() != Some(second_id.as_str())
     {
-        replaced.push((ScopeKind::Subject, second_id.into()));
+        other_ids.push((ScopeKind::Subject, second_id.as_str().into()));
     }
     Ok(Claims {
         subject,
@@ -174,7 +168,7 @@ pub(crate) fn check(
         session,
         jwt_id: text(claims, "jti")?,
         scopes: scopes(claims)?,
-        replaced,
+        other_ids,
         issued_at,
         expires_at,
         from: not_before.unwrap_or(0).saturating_sub(leeway),
@@ -183,24 +177,21 @@ pub(crate) fn check(
     })
 }
 
-/// Returns the named claim if the rules define it and the token has it. Otherwise returns the standard claim.
+/// Returns the claim that the rules call `name`, or else `standard`. An overridden `standard` is added to `other_ids`.
 fn named_or_standard(
     rules: &Rules,
     claims: &Map<String, Value>,
     name: &str,
     kind: ScopeKind,
     standard: Option<Box<str>>,
-    replaced: &mut Vec<(ScopeKind, Box<str>)>,
+    other_ids: &mut Vec<(ScopeKind, Box<str>)>,
 ) -> Result<Option<Box<str>>, VerifyError> {
     let pointer = rules.claims.pointer(name);
     match pointer.and_then(|pointer| named::at(claims, pointer)) {
         None => Ok(standard),
         Some(Value::String(value)) => {
-            replaced.extend(
-                standard
-                    .filter(|standard| **standard != **value)
-                    .map(|standard| (kind, standard)),
-            );
+            let overridden = standard.filter(|standard| **standard != **value);
+            other_ids.extend(overridden.map(|id| (kind, id)));
             Ok(Some(value.as_str().into()))
         }
         Some(_) => Err(VerifyError::WrongClaim(name.to_owned())),
@@ -258,6 +249,7 @@ pub(crate) fn time(claims: &Map<String, Value>, name: &'static str) -> Result<Op
     Ok(Some(rounded as Unix))
 }
 
+/// Reads a claim that is a string.
 pub(crate) fn text(claims: &Map<String, Value>, name: &'static str) -> Result<Option<Box<str>>, VerifyError> {
     match claim(claims, name) {
         None => Ok(None),

@@ -45,9 +45,9 @@ impl NamedClaims {
     }
 }
 
-/// Whether a claim equals `text`, is a list that contains `text`, or is an object with the key `text`. A key whose value
-/// is `null` or `false` does not count. Numbers and booleans are compared in their JSON form. Objects and lists within
-/// a list never match.
+/// Whether a claim equals `text`, is a list that contains `text`, or is an object with the key `text`. A key whose
+/// value is `null` or `false` does not count. Numbers and booleans are compared in their JSON form. Objects and lists
+/// within a list never match.
 #[must_use]
 pub fn claim_has(claim: &Value, text: &str) -> bool {
     let is_match = |value: &Value| claim_text(value).is_some_and(|actual| actual == text);
@@ -60,21 +60,21 @@ pub fn claim_has(claim: &Value, text: &str) -> bool {
 
 /// The value at a JSON pointer, unless it is `null`.
 pub(crate) fn at<'a>(claims: &'a Map<String, Value>, pointer: &str) -> Option<&'a Value> {
-    let (name, rest) = split(pointer)?;
+    let (name, rest) = split_pointer(pointer)?;
     let value = claims.get(&*name)?.pointer(rest)?;
     (!value.is_null()).then_some(value)
 }
 
 /// Like [`at`], for raw JSON that is known to be valid. Parses only the top-level claim that contains the value.
 pub(crate) fn read_at(claims: &[u8], pointer: &str) -> Option<Value> {
-    let (name, rest) = split(pointer)?;
-    let mut value: Value = serde_json::from_slice(member(claims, &name)?).ok()?;
+    let (name, rest) = split_pointer(pointer)?;
+    let mut value: Value = serde_json::from_slice(raw_member(claims, &name)?).ok()?;
     let value = value.pointer_mut(rest)?.take();
     (!value.is_null()).then_some(value)
 }
 
 /// Splits a JSON pointer into its first segment, unescaped, and the remaining pointer.
-fn split(pointer: &str) -> Option<(Cow<'_, str>, &str)> {
+fn split_pointer(pointer: &str) -> Option<(Cow<'_, str>, &str)> {
     let path = pointer.strip_prefix('/')?;
     let (name, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
     let name = match name.contains('~') {
@@ -85,7 +85,7 @@ fn split(pointer: &str) -> Option<(Cow<'_, str>, &str)> {
 }
 
 /// The raw JSON of a member's value. The object must be valid, and have no duplicate members.
-fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
+fn raw_member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let mut at = object.iter().position(|byte| *byte == b'{')? + 1;
     loop {
         let begin = at + object.get(at..)?.iter().position(|byte| matches!(byte, b'"' | b'}'))?;
@@ -113,7 +113,7 @@ fn end_of_string(json: &[u8], begin: usize) -> Option<usize> {
     loop {
         if let Some(block) = json.get(at..)?.first_chunk() {
             let block = u64::from_le_bytes(*block);
-            let match_bits = find_byte(block, b'"') | find_byte(block, b'\\');
+            let match_bits = find_byte_in_block(block, b'"') | find_byte_in_block(block, b'\\');
             if match_bits == 0 {
                 at += 8;
                 continue;
@@ -129,7 +129,7 @@ fn end_of_string(json: &[u8], begin: usize) -> Option<usize> {
 }
 
 /// Sets the highest bit of the first byte of `block` that equals `value`. The bits of later bytes are meaningless.
-const fn find_byte(block: u64, value: u8) -> u64 {
+const fn find_byte_in_block(block: u64, value: u8) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let difference = block ^ (ONES * value as u64);
     difference.wrapping_sub(ONES) & !difference & (ONES << 7)

@@ -13,7 +13,8 @@ const GENERATION_SIZE: usize = 100_000;
 #[derive(Debug, Default)]
 pub(crate) struct SeenSubjects {
     hasher: RandomState,
-    /// The highest `iat` for each hash of an issuer and a subject. The current generation comes first.
+    /// The highest `iat` for each hash of an issuer and a subject, in two maps: the one that is being filled, then the
+    /// previous one. Dropping a whole map is a cheap way to forget the oldest subjects.
     generations: Mutex<[HashMap<u64, Unix>; 2]>,
 }
 

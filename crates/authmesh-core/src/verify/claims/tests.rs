@@ -338,13 +338,13 @@ fn a_second_place_of_the_subject_counts_for_revocations_only() {
     let read = |more: Value| check_with(&rules, None, valid_claims(more)).unwrap();
     let both = read(json!({"oid": "8eaef023"}));
     assert_eq!(both.subject.as_deref(), Some("alice"));
-    assert_eq!(both.replaced, [(ScopeKind::Subject, "8eaef023".into())]);
+    assert_eq!(both.other_ids, [(ScopeKind::Subject, "8eaef023".into())]);
     for other in [
         json!({}),
         json!({"oid": "alice"}),
         json!({"oid": null}),
         json!({"oid": 7}),
     ] {
-        assert_eq!(read(other).replaced, []);
+        assert_eq!(read(other).other_ids, []);
     }
 }

@@ -1,4 +1,4 @@
-//! A provider's response about an active token, in the form that nodes share.
+//! A provider's introspection response (an "answer") about an active token, in the form that nodes share through L2.
 
 use std::ops::Deref;
 use std::sync::OnceLock;
@@ -18,11 +18,11 @@ use crate::ports::ActiveToken;
 #[serde(from = "StoredAnswer")]
 pub(crate) struct ProviderAnswer {
     content: AnswerContent,
-    /// When the provider was called, by this node's monotonic clock.
+    /// When the provider was called, by this node's monotonic clock. Computed on first use for a response from L2.
     asked: OnceLock<Moment>,
     /// Whether this node called the provider itself, rather than reading the response from L2.
     pub(crate) is_from_provider: bool,
-    /// Whether all members can read [`StoredAnswer::Packed`].
+    /// Whether all nodes of the cluster can read [`StoredAnswer::Packed`].
     may_pack: bool,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct ProviderAnswer {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AnswerContent {
     /// When the provider was called, by the wall clock of the calling node.
-    asked_at: Unix,
+    pub(crate) asked_at: Unix,
     pub(crate) issuer: Option<String>,
     pub(crate) subject: Option<String>,
     pub(crate) audiences: Option<Vec<String>>,
@@ -41,6 +41,7 @@ pub(crate) struct AnswerContent {
     pub(crate) issued_at: Option<Unix>,
     pub(crate) not_before: Option<Unix>,
     pub(crate) expires_at: Option<Unix>,
+    /// How long the provider allows the response to be cached, if it says so.
     max_age: Option<Duration>,
     /// The JSON object of the provider.
     pub(crate) claims: String,
@@ -140,6 +141,7 @@ impl AnswerContent {
 /// The deadlines of a cached response, by this node's monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AnswerTimes {
+    /// When the provider was called.
     pub(crate) asked: Moment,
     /// When the response becomes stale.
     pub(crate) fresh_until: Moment,
@@ -150,9 +152,7 @@ pub(crate) struct AnswerTimes {
 }
 
 impl ProviderAnswer {
-    /// `sent_at`: the time before the request. `may_pack`: every member announces [`PACKED_ANSWERS`].
-    ///
-    /// [`PACKED_ANSWERS`]: authmesh_proto::announced::PACKED_ANSWERS
+    /// `sent_at` is the time just before the request. `may_pack` says whether all nodes can read the packed format.
     pub(crate) fn new(token: ActiveToken, claims: String, sent_at: Now, may_pack: bool) -> Self {
         let content = AnswerContent {
             asked_at: sent_at.wall,
@@ -185,23 +185,18 @@ impl ProviderAnswer {
         })
     }
 
-    pub(crate) fn asked_at(&self) -> Unix {
-        self.asked_at
-    }
-
     /// The configured lifetime, capped by `exp` and by the provider's `max_age`.
     pub(crate) fn lifetime(&self, rules: &UpstreamRules) -> Duration {
         let limit = self.max_age.map_or(rules.lifetime, |age| age.min(rules.lifetime));
-        limit.min(self.until_expiry())
+        limit.min(self.expires_after())
     }
 
     pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> AnswerTimes {
         let (asked, lifetime) = (self.asked(now), self.lifetime(rules));
-        // The provider does not allow caching.
-        let stale_limit = if lifetime.is_zero() {
-            Duration::ZERO
-        } else {
-            lifetime.saturating_add(rules.stale_for).min(self.until_expiry())
+        // A lifetime of zero means that the provider forbids caching, which also rules out stale-serve.
+        let stale_limit = match lifetime.is_zero() {
+            true => Duration::ZERO,
+            false => lifetime.saturating_add(rules.stale_for).min(self.expires_after()),
         };
         AnswerTimes {
             asked,
@@ -217,14 +212,15 @@ impl ProviderAnswer {
         now.boot < times.fresh_until && now.boot.since(times.asked) < max_age && self.fits_wall_clock(rules, now)
     }
 
-    /// `false` if the wall clock was changed since the call. A provider on this machine uses the same clock, so its
-    /// cached response would cause a valid token to be rejected.
+    /// Whether the response is plausible by the wall clock, which may have been set since the call. A provider on this
+    /// machine uses the same clock, so its cached timestamps would then cause a valid token to be rejected.
     fn fits_wall_clock(&self, rules: &UpstreamRules, now: Now) -> bool {
         let earliest = self.asked_at.saturating_sub(rules.tokens.leeway.as_secs());
         now.wall >= earliest && self.expires_at.is_none_or(|exp| now.wall < exp)
     }
 
-    fn until_expiry(&self) -> Duration {
+    /// The time from the call to the token's `exp`.
+    fn expires_after(&self) -> Duration {
         self.expires_at.map_or(Duration::MAX, |exp| {
             Duration::from_secs(exp.saturating_sub(self.asked_at))
         })

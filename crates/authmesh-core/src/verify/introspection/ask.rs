@@ -1,4 +1,4 @@
-//! Calls a provider about a token, either as a cache loader or directly.
+//! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -86,9 +86,11 @@ pub(crate) struct ProviderRequest {
     upstream: Arc<Upstream>,
     node: Arc<Node>,
     token: String,
+    /// The cache key of the response.
     name: EntryName,
-    /// Whether this node has seen the token as active, which lets the request use the reserved lane.
+    /// Whether this node has seen the token as active. Such requests have their own concurrency limit.
     is_known: bool,
+    /// Decides whether a response in L2 is fresh enough for the caller. `None` if the request bypasses the caches.
     l2_filter: Option<ValueFilter<ProviderAnswer>>,
     /// Whether L2 had a response that was not fresh enough for the caller.
     l2_was_too_old: Arc<AtomicBool>,
@@ -121,11 +123,8 @@ impl Upstream {
         mut request: ProviderRequest,
         freshness: Freshness,
     ) -> Result<Arc<ProviderAnswer>, ProviderError> {
-        let (upstream, node, l2_was_too_old) = (
-            Arc::clone(self),
-            Arc::clone(&request.node),
-            Arc::clone(&request.l2_was_too_old),
-        );
+        let (upstream, node) = (Arc::clone(self), Arc::clone(&request.node));
+        let l2_was_too_old = Arc::clone(&request.l2_was_too_old);
         request.l2_filter = Some(Arc::new(move |answer: &ProviderAnswer| {
             let is_fresh = freshness.is_met_by(answer, &upstream.rules, node.now());
             match is_fresh {
@@ -176,8 +175,8 @@ impl Upstream {
         }
     }
 
-    /// Sends one request, and reports the result to `permit`.
-    async fn ask(&self, node: &Node, token: &str, permit: CallPermit) -> Result<ProviderAnswer, ProviderError> {
+    /// Sends one request to the provider, and reports the result to `permit`.
+    async fn call_source(&self, node: &Node, token: &str, permit: CallPermit) -> Result<ProviderAnswer, ProviderError> {
         let sent_at = node.now();
         let timeout = self.rules.hard_timeout;
         let span = span!(
@@ -242,7 +241,8 @@ impl Upstream {
                 node.counters.upstream_failed.add();
                 tracing::debug!(target: "authmesh::upstream::ask", issuer = self.issuer(), %error, "no usable response to a token check");
                 // A single failure is not an outage.
-                if self.gate.breaker_state().1 {
+                let (_, is_breaker_open) = self.gate.breaker_state();
+                if is_breaker_open {
                     self.log_outage(node, &error);
                 }
                 *self.last_error.lock() = Some(error.what.clone());
@@ -268,11 +268,11 @@ fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
 impl ProviderRequest {
     async fn send_uncached(mut self) -> Result<Arc<ProviderAnswer>, ProviderError> {
         let permit = self.admit().await?;
-        let answer = self.upstream.ask(&self.node, &self.token, permit).await;
+        let answer = self.upstream.call_source(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = answer {
-            // L2 was not read yet.
+            // This request has bypassed L2, where another node may have stored the token as active.
             let was_active = self.was_active() || self.upstream.answers.find(&self.name).await.is_some();
-            self.mark_inactive(was_active);
+            self.cache_as_inactive(was_active);
         }
         answer.map(|answer| {
             self.upstream.inactive.remove(&self.name);
@@ -287,9 +287,9 @@ impl ProviderRequest {
 
     /// Records that the token is inactive. Other nodes are only told if the token was once active, because anyone could
     /// otherwise flood the cluster with invalidations.
-    fn mark_inactive(&self, was_active: bool) {
+    fn cache_as_inactive(&self, was_active: bool) {
         if was_active && !self.upstream.is_for_rechecks {
-            self.upstream.drop_everywhere(&self.node, self.name);
+            self.upstream.invalidate_everywhere(&self.node, self.name);
         }
         let stamp = self.node.validity.versions.capture(self.name.slot());
         self.upstream.inactive.add(self.name, self.node.boot(), stamp);
@@ -303,7 +303,7 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
         self.l2_filter.clone()
     }
 
-    /// The timeout of a provider call. If the calling node dies, its fill lease expires earlier.
+    /// How long to wait for another node's call. If that node dies, its single-flight lock expires earlier.
     fn wait_timeout(&self) -> Duration {
         self.upstream.rules.hard_timeout
     }
@@ -331,9 +331,9 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
     }
 
     async fn load(self, permit: CallPermit) -> Result<Load<ProviderAnswer>, ProviderError> {
-        let answer = self.upstream.ask(&self.node, &self.token, permit).await;
+        let answer = self.upstream.call_source(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = answer {
-            self.mark_inactive(self.was_active());
+            self.cache_as_inactive(self.was_active());
         }
         let answer = answer?;
         self.upstream.inactive.remove(&self.name);

@@ -18,7 +18,9 @@ pub(crate) struct BreakerRules {
 #[derive(Debug)]
 pub(crate) struct Breaker {
     rules: BreakerRules,
+    /// Consecutive failures so far.
     failures: u32,
+    /// `None` while the breaker is closed.
     open: Option<OpenState>,
 }
 
@@ -63,7 +65,7 @@ impl Breaker {
     }
 
     /// Records that the admitted probe was not sent.
-    pub(crate) fn abandoned(&mut self) {
+    pub(crate) fn abandon_probe(&mut self) {
         if let Some(open) = &mut self.open {
             open.is_probing = false;
         }
@@ -76,7 +78,7 @@ impl Breaker {
     }
 
     /// Records a failed call. A `retry_after` from the provider opens the breaker immediately, and is capped at the
-    /// ceiling. While the breaker is open, only the results of probes count.
+    /// ceiling. While the breaker is open, only the results of probes count. `jitter` is a random number.
     pub(crate) fn failed(&mut self, now: Moment, retry_after: Option<Duration>, jitter: u32, is_probe: bool) {
         if self.is_open() && !is_probe {
             return;
@@ -143,7 +145,7 @@ mod tests {
         // A request from before it opened ends late.
         breaker.failed(at(9_000), None, 0, false);
         assert!(breaker.enter(at(99_000)).is_err(), "the probe still is");
-        breaker.abandoned();
+        breaker.abandon_probe();
         assert_eq!(breaker.enter(at(99_000)), Ok(true), "another may probe");
         breaker.succeeded();
         assert!(!breaker.is_open());

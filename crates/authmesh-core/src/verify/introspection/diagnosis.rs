@@ -10,13 +10,12 @@ use authmesh_proto::time::{Moment, Unix};
 
 use super::Upstream;
 use crate::cluster::node::Node;
-use crate::jose::CompactJws;
 use crate::verify::claims;
 
 /// The number of different tokens that must be inactive in a row.
 const MIN_TOKENS: usize = 10;
-/// The shortest time for which an active token proves that the setup works.
-const MIN_PROOF_LIFETIME: Duration = Duration::from_secs(60);
+/// For at least this long, an active token shows that the setup works.
+const MIN_TRUST_AFTER_ACTIVE: Duration = Duration::from_secs(60);
 
 /// The tokens that the provider has reported as inactive since the last active one.
 #[derive(Debug, Default)]
@@ -43,10 +42,10 @@ impl InactiveStreak {
         if self.tokens.len() < MIN_TOKENS && !self.tokens.contains(&token) {
             self.tokens.push(token);
         }
-        let is_proven = self
+        let was_active_recently = self
             .last_active
-            .is_some_and(|at| now.since(at) < lifetime.max(MIN_PROOF_LIFETIME));
-        let becomes_suspect = !self.is_suspect && !is_proven && self.tokens.len() == MIN_TOKENS;
+            .is_some_and(|at| now.since(at) < lifetime.max(MIN_TRUST_AFTER_ACTIVE));
+        let becomes_suspect = !self.is_suspect && !was_active_recently && self.tokens.len() == MIN_TOKENS;
         self.is_suspect |= becomes_suspect;
         becomes_suspect
     }
@@ -61,17 +60,17 @@ impl Upstream {
     /// Records that the provider has reported a token as inactive, and warns once if it does so for every token.
     pub(super) fn record_inactive(&self, node: &Node, token: &[u8]) {
         let now = node.now();
-        if expiry(token).is_some_and(|exp| exp <= now.wall) {
+        if claims::unverified_expiry(token).is_some_and(|exp| exp <= now.wall) {
             return;
         }
-        let name = self.name(token);
+        let name = self.entry_name(token);
         let becomes_suspect = self.streak.lock().add(name, now.boot, self.rules.lifetime);
         if becomes_suspect && let Some(diagnosis) = self.diagnosis() {
             tracing::warn!(target: "authmesh::upstream::ask", issuer = self.issuer(), "{diagnosis}");
         }
     }
 
-    /// What to check, if the provider currently reports every token as inactive.
+    /// Advice for the operator, if the provider currently reports every token as inactive.
     pub(super) fn diagnosis(&self) -> Option<String> {
         let is_suspect = self.streak.lock().is_suspect;
         let advice = is_suspect.then(|| self.source.inactive_advice()).flatten()?;
@@ -81,20 +80,14 @@ impl Upstream {
         ))
     }
 
-    /// What to check about an inactive token, if it is a JWT that has not expired.
+    /// Advice for the operator about an inactive token, if it is a JWT that has not expired.
     pub(crate) fn advise_on_inactive(&self, token: &[u8], now: Unix) -> Option<String> {
-        expiry(token).filter(|exp| *exp > now)?;
+        claims::unverified_expiry(token).filter(|exp| *exp > now)?;
         let advice = self.source.inactive_advice()?;
         Some(format!(
             "the token has not expired. Unless it was revoked at the provider, {advice}"
         ))
     }
-}
-
-/// The unverified `exp` of a JWT.
-fn expiry(token: &[u8]) -> Option<Unix> {
-    let payload = claims::parse(&CompactJws::parse(token).ok()?).ok()?;
-    claims::time(&payload, "exp").ok()?
 }
 
 #[cfg(test)]

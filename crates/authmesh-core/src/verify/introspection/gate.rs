@@ -1,7 +1,7 @@
-//! Limits the requests to a provider.
+//! Protects a provider with a concurrency limit, a bounded queue and a circuit breaker.
 //!
-//! There are two lanes: one for tokens that this node has seen active, one for all others. So a flood of invalid
-//! tokens, and the errors that it causes, do not block requests about known tokens.
+//! These exist twice, as two *lanes*: one for *known* tokens, which this node has seen as active, and one for all
+//! others. So a flood of invalid tokens, and the errors that it causes, do not block requests about known tokens.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +23,7 @@ pub(crate) struct Gate {
 
 #[derive(Debug)]
 struct Lane {
-    calls: Arc<Semaphore>,
+    call_slots: Arc<Semaphore>,
     waiting: AtomicUsize,
     max_waiting: usize,
     breaker: Mutex<Breaker>,
@@ -42,7 +42,7 @@ pub(crate) enum GateError {
 #[derive(Debug)]
 pub(crate) struct CallPermit {
     lane: Arc<Lane>,
-    sibling: Arc<Lane>,
+    other_lane: Arc<Lane>,
     is_known: bool,
     is_probe: bool,
     _permit: OwnedSemaphorePermit,
@@ -57,7 +57,7 @@ impl Gate {
         };
         let lane = |calls, max_waiting| {
             Arc::new(Lane {
-                calls: Arc::new(Semaphore::new(calls)),
+                call_slots: Arc::new(Semaphore::new(calls)),
                 waiting: AtomicUsize::new(0),
                 max_waiting,
                 breaker: Mutex::new(Breaker::new(breaker)),
@@ -73,19 +73,19 @@ impl Gate {
     ///
     /// Cancel safety: if the future is dropped, no permit is taken.
     pub(crate) async fn enter(&self, is_known: bool, now: impl Fn() -> Moment) -> Result<CallPermit, GateError> {
-        let (lane, sibling) = if is_known {
+        let (lane, other_lane) = if is_known {
             (&self.known_tokens, &self.unknown_tokens)
         } else {
             (&self.unknown_tokens, &self.known_tokens)
         };
-        let permit = match Arc::clone(&lane.calls).try_acquire_owned() {
+        let permit = match Arc::clone(&lane.call_slots).try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
                 // If the breaker is open, there is no use in waiting.
                 lane.check_breaker(now())?;
                 let _waiting = lane.join_queue()?;
                 // The semaphore is never closed.
-                let permit = Arc::clone(&lane.calls).acquire_owned().await;
+                let permit = Arc::clone(&lane.call_slots).acquire_owned().await;
                 permit.map_err(|_| GateError::Full)?
             }
         };
@@ -93,7 +93,7 @@ impl Gate {
         let is_probe = admission.map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
         Ok(CallPermit {
             lane: Arc::clone(lane),
-            sibling: Arc::clone(sibling),
+            other_lane: Arc::clone(other_lane),
             is_known,
             is_probe,
             _permit: permit,
@@ -108,13 +108,13 @@ impl Gate {
 }
 
 impl Lane {
+    /// Fails if the breaker would reject a request now. Does not use up the breaker's probe.
     fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
         let mut breaker = self.breaker.lock();
-        if breaker
-            .enter(now)
-            .map_err(|retry_after| GateError::BreakerOpen { retry_after })?
-        {
-            breaker.abandoned();
+        let admission = breaker.enter(now);
+        let is_probe = admission.map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
+        if is_probe {
+            breaker.abandon_probe();
         }
         Ok(())
     }
@@ -141,21 +141,16 @@ impl CallPermit {
     pub(crate) fn succeeded(mut self) {
         self.is_probe = false;
         self.lane.breaker.lock().succeeded();
-        self.sibling.breaker.lock().succeeded();
+        self.other_lane.breaker.lock().succeeded();
     }
 
     pub(crate) fn failed(mut self, error: &UpstreamError, now: Moment, jitter: u32) {
         let is_probe = std::mem::take(&mut self.is_probe);
-        self.lane
-            .breaker
-            .lock()
-            .failed(now, error.retry_after, jitter, is_probe);
+        let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
+        record(&self.lane, is_probe);
         if self.is_known {
-            // The failure was not caused by an invalid token.
-            self.sibling
-                .breaker
-                .lock()
-                .failed(now, error.retry_after, jitter, false);
+            // An invalid token did not cause this failure, so the failure counts for both lanes.
+            record(&self.other_lane, false);
         }
     }
 }
@@ -163,7 +158,7 @@ impl CallPermit {
 impl Drop for CallPermit {
     fn drop(&mut self) {
         if self.is_probe {
-            self.lane.breaker.lock().abandoned();
+            self.lane.breaker.lock().abandon_probe();
         }
     }
 }

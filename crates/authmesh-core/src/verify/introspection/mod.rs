@@ -1,7 +1,7 @@
 //! Token introspection: a provider validates the tokens, and its responses are cached.
 //!
 //! ```text
-//! verifier -> verdict in L1 -> answer in L1 -> L2 -> gate (limit, breaker) -> fill lease -> provider
+//! verifier -> verdict in L1 -> response in L1 -> L2 -> gate (limit, breaker) -> single-flight lock -> provider
 //!             (per policy)     (per token, for all policies of all nodes)
 //! ```
 //!
@@ -42,6 +42,7 @@ pub use rules::UpstreamRules;
 /// Reserved: applications cannot declare this namespace.
 const ANSWER_NAMESPACE: &str = "authmesh/upstream";
 
+/// An identity provider that the node calls about tokens, with the caches and limits for those calls.
 #[derive(Debug)]
 pub(crate) struct Upstream {
     pub(crate) provider: Arc<Provider>,
@@ -49,6 +50,7 @@ pub(crate) struct Upstream {
     source: Arc<dyn TokenSource>,
     /// The prefix of all cache keys, so that sources with different identities do not share responses.
     prefix: Vec<u8>,
+    /// The responses about active tokens, in L1 and L2.
     pub(crate) answers: Cache<ProviderAnswer>,
     pub(crate) inactive: InactiveTokens,
     streak: Mutex<InactiveStreak>,
@@ -68,6 +70,7 @@ pub(crate) struct Upstream {
 pub(crate) struct Provider {
     pub(crate) issuer: Arc<str>,
     pub(crate) claims: ClaimNames,
+    /// Lets a verdict reach the node through its provider.
     node: Weak<Node>,
     highest_iat: AtomicU64,
 }
@@ -135,7 +138,7 @@ impl Upstream {
         }
     }
 
-    /// Adapts the log lines to rechecks, and leaves it to the source to invalidate inactive tokens.
+    /// Adapts the log lines to rechecks, and leaves the invalidation of inactive tokens to the recheck's markers.
     pub(crate) const fn for_rechecks(mut self) -> Self {
         self.is_for_rechecks = true;
         self
@@ -145,8 +148,8 @@ impl Upstream {
         &self.provider.issuer
     }
 
-    /// The cluster-wide entry name of the response about a token.
-    pub(crate) fn name(&self, token: &[u8]) -> EntryName {
+    /// The cluster-wide cache key of the response about a token.
+    pub(crate) fn entry_name(&self, token: &[u8]) -> EntryName {
         self.answers.name(&[&*self.prefix, token].concat())
     }
 
@@ -164,7 +167,7 @@ impl Upstream {
     }
 
     /// Invalidates an inactive token on all nodes.
-    pub(crate) fn drop_everywhere(&self, node: &Node, name: EntryName) {
+    pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
         self.answers.forget(&name);
         if node.submit(Body::Drop(name)).is_err() {
             // The other nodes cannot be told, but this node must still invalidate the token.
@@ -179,7 +182,7 @@ impl Provider {
         self.node.upgrade()
     }
 
-    pub(crate) fn saw_issued_at(&self, iat: Unix) {
+    pub(crate) fn record_issued_at(&self, iat: Unix) {
         self.highest_iat.fetch_max(iat, Ordering::AcqRel);
     }
 

@@ -2,10 +2,10 @@
 //!
 //! | characters | stand for |
 //! | --- | --- |
-//! | the first five | when the provider was asked |
+//! | the first five | when the provider was called |
 //! | `~` and three others | a timestamp within 4 days of that time |
 //! | one of [`ABBREVIATIONS`] | the string that it abbreviates |
-//! | DEL | the next character means itself |
+//! | DEL and one other | the second character, literally |
 
 use authmesh_proto::time::Unix;
 
@@ -32,7 +32,7 @@ const ABBREVIATIONS: [(char, &str); 17] = [
 const TIME_MARKER: char = '~';
 const ESCAPE: char = '\u{7f}';
 
-/// The alphabet for numbers: visible ASCII without what JSON escapes. The least significant digit is written first.
+/// The digits of base-92 numbers: visible ASCII that JSON does not escape. The least significant digit comes first.
 const DIGITS: &[u8; 92] =
     br##"!#$%&'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[]^_`abcdefghijklmnopqrstuvwxyz{|}~"##;
 const BASE: u64 = DIGITS.len() as u64;
@@ -96,6 +96,7 @@ fn parse_time(text: &str) -> Option<Unix> {
     digits.parse().ok().filter(|_| is_number)
 }
 
+/// Appends `number` as `length` digits. Returns `None` if it does not fit.
 fn push_number(text: &mut String, mut number: u64, length: u32) -> Option<()> {
     (number < BASE.pow(length)).then_some(())?;
     for _ in 0..length {

@@ -38,9 +38,9 @@ pub struct UpstreamRules {
     pub reserved_calls: usize,
     /// Failures in a row that open the circuit breaker. Default: 5.
     pub failures: u32,
-    /// The shortest wait before a probe. Default: 500 ms.
+    /// The shortest wait before an open circuit breaker lets a test call through. Default: 500 ms.
     pub backoff_floor: Duration,
-    /// The longest wait before a probe. Default: 30 s.
+    /// The longest wait before such a test call. Default: 30 s.
     pub backoff_ceiling: Duration,
     /// Set by [`UpstreamRules::danger_stale_for`].
     allows_long_stale: bool,

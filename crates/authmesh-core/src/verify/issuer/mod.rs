@@ -1,6 +1,7 @@
 //! An issuer: its current JWKS, and the refreshes that replace the JWKS.
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
+//! Each distinct JWKS has a *generation*, a number that rises cluster-wide. Nodes announce it like a revocation.
 //! in its own task, and continues if the waiting callers give up.
 
 mod pattern;
@@ -37,7 +38,7 @@ pub use templates::IssuerTemplate;
 use templates::LearnedState;
 pub(crate) use templates::{Factory, Template};
 
-/// Callers wait this much longer than a refresh's deadline, because another node may have died holding the lease.
+/// Callers wait this much longer than a refresh's deadline, because a node may have died holding the fetch lock.
 const LEASE_GRACE: Duration = Duration::from_millis(1_500);
 /// The node's clock can differ from the runtime's, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
@@ -50,11 +51,12 @@ pub(crate) struct Issuer {
     pub(crate) claims: ClaimNames,
     source: Arc<dyn KeySource>,
     limits: KeySetLimits,
+    /// Decides when to refresh the JWKS, and for how long to trust it.
     machine: Mutex<KeyMachine>,
     current: ArcSwapOption<Keys>,
     /// The *edition*: this node's count of changes to the JWKS. 0 if there is no JWKS.
     edition: AtomicU64,
-    /// Until when the current JWKS is trusted, by the monotonic clock.
+    /// Until when the current JWKS is trusted, in nanoseconds of the monotonic clock.
     trusted_until: AtomicU64,
     completed: watch::Sender<CompletedRefresh>,
     /// The `kid` that the last refresh was started for.
@@ -65,12 +67,15 @@ pub(crate) struct Issuer {
     outage: Mutex<Outage>,
     /// Wakes the background task when its next timeout may have changed.
     schedule_changed: Notify,
-    clock: Mutex<IssuerClock>,
+    /// The highest `iat` of the accepted tokens.
+    highest_iat: AtomicU64,
+    /// The issuer's last `Date` header, and when it was received.
+    last_date: Mutex<Option<(Unix, Moment)>>,
     /// The last JWKS from another node that was rejected because the clocks differ, with its generation.
     skewed_jwks: Mutex<Option<(u64, Arc<KeySet>)>>,
     names: IssuerNames,
     /// Whether the current JWKS came from another node before this node knew the newest generation.
-    provisional: AtomicBool,
+    is_provisional: AtomicBool,
     /// Lets a verdict reach the node through its issuer.
     node: Weak<Node>,
     /// Whether the JWKS verifies only logout tokens, and no access tokens.
@@ -78,17 +83,17 @@ pub(crate) struct Issuer {
     /// `None` for a configured issuer.
     learned: Option<LearnedState>,
     /// Whether the issuer was removed, which invalidates its keys.
-    retired: AtomicBool,
-    /// Limits the concurrent key requests from members.
+    is_retired: AtomicBool,
+    /// Limits the concurrent JWKS requests from other nodes.
     request_slots: Arc<Semaphore>,
 }
 
-/// The sequence number and outcome of a completed refresh.
+/// The sequence number, which starts at 1, and the outcome of a completed refresh.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CompletedRefresh {
-    refresh: u64,
+    number: u64,
     /// Whether the issuer was called after the refresh began, which proves that a missing key does not exist.
-    proof: bool,
+    proves_absence: bool,
 }
 
 impl Issuer {
@@ -107,14 +112,15 @@ impl Issuer {
             last_error: Mutex::new(None),
             outage: Mutex::default(),
             schedule_changed: Notify::new(),
-            clock: Mutex::new(IssuerClock::default()),
+            highest_iat: AtomicU64::new(0),
+            last_date: Mutex::default(),
             skewed_jwks: Mutex::default(),
             names: IssuerNames::new(&node.codec.namer, url),
-            provisional: AtomicBool::new(false),
+            is_provisional: AtomicBool::new(false),
             node: Arc::downgrade(node),
             is_for_logout_only: false,
             learned: None,
-            retired: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
             request_slots: Arc::new(Semaphore::new(refresh::MAX_REQUESTS_PER_ISSUER)),
         }
     }
@@ -129,14 +135,9 @@ impl Issuer {
         self
     }
 
-    fn with_learned(mut self, learned: LearnedState) -> Self {
-        self.learned = Some(learned);
-        self
-    }
-
     /// Marks the issuer as removed. Its verdicts become invalid, because no refresh would detect a removed key.
     fn retire(&self) {
-        self.retired.store(true, Ordering::SeqCst);
+        self.is_retired.store(true, Ordering::SeqCst);
         self.trusted_until.store(0, Ordering::SeqCst);
     }
 
@@ -176,7 +177,7 @@ impl Issuer {
         self.edition.load(Ordering::Acquire)
     }
 
-    /// The scope under which the generations of this issuer's JWKS are announced.
+    /// The keyed hash under which the generations of this issuer's JWKS are stored in the revocation table.
     pub(crate) const fn scope(&self) -> ScopeId {
         self.names.scope
     }
@@ -189,7 +190,7 @@ impl Issuer {
         };
         let due_refresh = self.machine.lock().used(now);
         if let Some(refresh) = due_refresh {
-            self.start(node, refresh, true);
+            self.spawn_refresh(node, refresh, true);
         }
         Ok(keys)
     }
@@ -203,7 +204,7 @@ impl Issuer {
             Some(keys) => Ok(keys),
             None => Err(completed
                 .err()
-                .unwrap_or_else(|| self.could_not_ask(node, Duration::ZERO))),
+                .unwrap_or_else(|| self.unavailable_error(node, Duration::ZERO))),
         }
     }
 
@@ -215,7 +216,7 @@ impl Issuer {
         self: &Arc<Self>,
         node: &Arc<Node>,
         kid: &str,
-        ask_members: bool,
+        may_ask_owners: bool,
         has_key: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Keys>, VerifyError> {
         let matching_keys = || self.trusted_keys(node.boot()).filter(|keys| has_key(&keys.set));
@@ -225,19 +226,19 @@ impl Issuer {
                 return Ok(keys);
             }
             let want = |machine: &mut KeyMachine, now| self.want_kid(machine, now, kid);
-            let completed = self.await_refresh(node, last_seen, ask_members, want).await;
+            let completed = self.await_refresh(node, last_seen, may_ask_owners, want).await;
             match (matching_keys(), completed) {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
-                (None, Ok(next)) if next.proof => {
+                (None, Ok(next)) if next.proves_absence => {
                     self.machine.lock().is_absent(node.boot(), kid);
                     return Err(VerifyError::UnknownKey);
                 }
                 // The next refresh begins after this call.
-                (None, Ok(next)) => last_seen = next.refresh,
+                (None, Ok(next)) => last_seen = next.number,
             }
         }
-        Err(self.could_not_ask(node, Duration::ZERO))
+        Err(self.unavailable_error(node, Duration::ZERO))
     }
 
     /// Refreshes the JWKS at an operator's request.
@@ -249,27 +250,28 @@ impl Issuer {
     async fn await_new_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        ask_members: bool,
+        may_ask_owners: bool,
         by_operator: bool,
     ) -> Result<CompletedRefresh, VerifyError> {
         let want = |machine: &mut KeyMachine, now| match by_operator {
             true => machine.want_refresh_now(now),
             false => machine.want_refresh(now),
         };
-        let completed = self.await_refresh(node, 0, ask_members, want).await?;
-        if completed.proof {
+        let completed = self.await_refresh(node, 0, may_ask_owners, want).await?;
+        if completed.proves_absence {
             return Ok(completed);
         }
-        self.await_refresh(node, completed.refresh, ask_members, want).await
+        self.await_refresh(node, completed.number, may_ask_owners, want).await
     }
 
-    /// Starts or joins a refresh, as the machine decides, and waits for it to complete. If `last_seen` is not 0, every
-    /// refresh with a higher number is known to begin after this call.
+    /// Starts or joins a refresh, as `want` decides, and waits for it to complete. If `last_seen` is not 0, every
+    /// refresh with a higher number is known to begin after this call. Without `may_ask_owners`, a new refresh does not
+    /// wait for the nodes that fetch this JWKS for the cluster.
     async fn await_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
         last_seen: u64,
-        ask_members: bool,
+        may_ask_owners: bool,
         want: impl FnOnce(&mut KeyMachine, Moment) -> Need,
     ) -> Result<CompletedRefresh, VerifyError> {
         let mut completed = self.completed.subscribe();
@@ -279,9 +281,9 @@ impl Issuer {
         };
         let (number, proves) = match need {
             Need::Absent => return Err(VerifyError::UnknownKey),
-            Need::NotNow { retry_after } => return Err(self.could_not_ask(node, retry_after)),
+            Need::NotNow { retry_after } => return Err(self.unavailable_error(node, retry_after)),
             Need::Fetch(refresh) => {
-                self.start(node, refresh, ask_members);
+                self.spawn_refresh(node, refresh, may_ask_owners);
                 (refresh.number, true)
             }
             Need::Wait { refresh, proves } => {
@@ -290,19 +292,20 @@ impl Issuer {
                 (refresh, proves || (last_seen > 0 && refresh > last_seen))
             }
         };
-        let result = tokio::time::timeout(timeout, completed.wait_for(|completed| completed.refresh >= number)).await;
+        let result = tokio::time::timeout(timeout, completed.wait_for(|completed| completed.number >= number)).await;
         let Ok(Ok(completed)) = result.map(|completed| completed.map(|completed| *completed)) else {
-            return Err(self.could_not_ask(node, Duration::ZERO));
+            return Err(self.unavailable_error(node, Duration::ZERO));
         };
         if self.last_error.lock().is_some() {
-            return Err(self.could_not_ask(node, Duration::ZERO));
+            return Err(self.unavailable_error(node, Duration::ZERO));
         }
         Ok(CompletedRefresh {
-            refresh: completed.refresh,
-            proof: completed.proof && (proves || completed.refresh > number),
+            number: completed.number,
+            proves_absence: completed.proves_absence && (proves || completed.number > number),
         })
     }
 
+    /// Asks the machine for a JWKS with this `kid`, within the rate limit for issuers that have had no valid token.
     fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> Need {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,
@@ -336,7 +339,7 @@ impl Issuer {
         }
     }
 
-    fn could_not_ask(&self, node: &Node, retry_after: Duration) -> VerifyError {
+    fn unavailable_error(&self, node: &Node, retry_after: Duration) -> VerifyError {
         let what = self.last_error.lock().as_ref().map_or_else(
             || "the rate limit for JWKS fetches for unknown keys is reached".to_owned(),
             |error| error.what.clone(),
@@ -349,12 +352,13 @@ impl Issuer {
     }
 
     /// Runs a refresh in its own task. The machine already considers it started.
-    fn start(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, ask_members: bool) {
-        node.tasks.spawn(Refresh::new(self, node, refresh, ask_members).run());
+    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_ask_owners: bool) {
+        let refresh = Refresh::new(self, node, refresh, may_ask_owners);
+        node.tasks.spawn(refresh.run());
     }
 
     /// Logs a failed fetch, subject to the rate limit.
-    fn fetch_failed(&self, now: Moment, error: &UpstreamError) {
+    fn log_fetch_failure(&self, now: Moment, error: &UpstreamError) {
         let should_log = self.outage.lock().failed(now, &error.what);
         if let Some(suppressed) = should_log {
             let trusted_seconds = self.trusted_until().since(now).as_secs();
@@ -375,7 +379,7 @@ impl Issuer {
         }
     }
 
-    fn fetch_succeeded(&self, now: Moment) {
+    fn log_recovery(&self, now: Moment) {
         let outage = self.outage.lock().succeeded(now);
         if let Some(outage) = outage {
             tracing::info!(
@@ -393,7 +397,7 @@ impl Issuer {
         node: &Node,
         refresh: RefreshRequest,
         end: End,
-        proof: bool,
+        proves_absence: bool,
         error: Option<UpstreamError>,
     ) -> Moment {
         let jitter = u32::from_ne_bytes(node.random());
@@ -403,14 +407,14 @@ impl Issuer {
             machine.ended(node.boot(), end, jitter);
             self.trusted_until
                 .store(machine.trusted_until().as_nanos(), Ordering::SeqCst);
-            if self.retired.load(Ordering::SeqCst) {
+            if self.is_retired.load(Ordering::SeqCst) {
                 self.trusted_until.store(0, Ordering::SeqCst);
             }
             machine.retry_at()
         };
         self.completed.send_replace(CompletedRefresh {
-            refresh: refresh.number,
-            proof,
+            number: refresh.number,
+            proves_absence,
         });
         self.schedule_changed.notify_one();
         retry_at
@@ -441,7 +445,7 @@ impl Issuer {
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
-                this.start(&node, refresh, true);
+                this.spawn_refresh(&node, refresh, true);
             }
             let sleep = next_tick.since(now).min(MAX_SLEEP);
             tokio::select! {
@@ -453,23 +457,26 @@ impl Issuer {
         }
     }
 
-    pub(crate) fn saw_issued_at(&self, iat: Unix) {
-        self.clock.lock().saw_issued_at(iat);
+    pub(crate) fn record_issued_at(&self, iat: Unix) {
+        self.highest_iat.fetch_max(iat, Ordering::AcqRel);
     }
 
     /// An upper estimate of the issuer's time: the latest of the wall clock, the highest accepted `iat`, and the last
     /// `Date` header plus the time since. `Date` is capped at `latest`, so that a wrong one cannot revoke future
     /// tokens.
     pub(crate) fn time(&self, now: Now, latest: Unix) -> Unix {
-        self.clock.lock().time(now, latest)
+        let by_date = self.date(now).unwrap_or(0).min(latest);
+        now.wall.max(self.highest_iat.load(Ordering::Acquire)).max(by_date)
     }
 
     /// The issuer's time, estimated from its last `Date` header alone.
     pub(crate) fn date(&self, now: Now) -> Option<Unix> {
-        self.clock.lock().date(now)
+        let (date, received_at) = (*self.last_date.lock())?;
+        Some(date.saturating_add(now.boot.since(received_at).as_secs()))
     }
 }
 
+/// An installed JWKS.
 #[derive(Debug)]
 pub(crate) struct Keys {
     pub(crate) set: Arc<KeySet>,
@@ -543,7 +550,7 @@ impl Issuer {
         // Stored after the JWKS, so that a reader of the new edition finds the new JWKS.
         self.edition.store(edition, Ordering::Release);
         let is_from_issuer = source == Source::Issuer;
-        self.provisional
+        self.is_provisional
             .store(!is_from_issuer && !node.was_coherent(), Ordering::Release);
         !is_unchanged
     }
@@ -602,10 +609,10 @@ impl Issuer {
         generations.max().unwrap_or(0)
     }
 
-    /// Called when the node first knows the newest generation. Distrusts an older JWKS that was read from L2 before
-    /// then, because an attacker must have put it there.
+    /// Called when the node first becomes coherent, and so knows the newest generation. Distrusts an older JWKS that
+    /// was read from L2 before then, because an attacker must have put it there.
     fn check_provisional(&self, node: &Node) {
-        if !self.provisional.swap(false, Ordering::AcqRel) {
+        if !self.is_provisional.swap(false, Ordering::AcqRel) {
             return;
         }
         let announced = self.announced_generation(node);
@@ -704,7 +711,7 @@ impl Issuer {
             failures: machine.failures(),
             circuit_open: machine.is_open(),
             trouble: self.last_error.lock().as_ref().map(|error| error.what.clone()),
-            template: self.learned.as_ref().map(|learned| learned.template_name().to_owned()),
+            template: self.learned.as_ref().map(|learned| learned.template_name.to_string()),
             on_trial: self.on_trial(),
         }
     }
@@ -802,32 +809,5 @@ impl Issuer {
         }
         *copied_kids = current_kids;
         Ok(())
-    }
-}
-
-#[derive(Debug, Default)]
-struct IssuerClock {
-    highest_iat: Unix,
-    /// The last `Date` header, and when it was received.
-    date: Option<(Unix, Moment)>,
-}
-
-impl IssuerClock {
-    fn saw_issued_at(&mut self, iat: Unix) {
-        self.highest_iat = self.highest_iat.max(iat);
-    }
-
-    fn saw_date(&mut self, date: Unix, now: Moment) {
-        self.date = Some((date, now));
-    }
-
-    fn date(&self, now: Now) -> Option<Unix> {
-        let (date, received_at) = self.date?;
-        Some(date.saturating_add(now.boot.since(received_at).as_secs()))
-    }
-
-    fn time(&self, now: Now, latest: Unix) -> Unix {
-        let by_date = self.date(now).unwrap_or(0);
-        now.wall.max(self.highest_iat).max(by_date.min(latest))
     }
 }

@@ -9,7 +9,7 @@ use super::IssuerTemplate;
 use crate::base::error::BuildError;
 use crate::base::limits;
 
-/// Leaves room for the slots that are reserved for issuers without a valid token yet.
+/// The lowest allowed `max_issuers`. It leaves room for the slots reserved for issuers without a valid token yet.
 const MIN_LEARNED_ISSUERS: usize = 8;
 /// Limits for the value of a parameter. RFC 1035 section 2.3.4 sets the limit for labels.
 const MAX_SEGMENT_BYTES: usize = 128;
@@ -39,9 +39,11 @@ impl IssuerTemplate {
         if scheme == "http" && !is_local {
             return reject("uses http, so an attacker on the network could replace the keys. Use https");
         }
-        let host: Vec<_> = host.split('.').map(|label| self.part(label, PartKind::Label)).collect();
-        let path: Option<Vec<_>> =
-            path.map(|path| path.split('/').map(|part| self.part(part, PartKind::Segment)).collect());
+        let parse = |text: &str, separator: char, kind: PartKind| -> Vec<Option<Part>> {
+            text.split(separator).map(|part| self.parse_part(part, kind)).collect()
+        };
+        let host = parse(host, '.', PartKind::Label);
+        let path = path.map(|path| parse(path, '/', PartKind::Segment));
         let parts = || host.iter().chain(path.iter().flatten());
         if parts().any(Option::is_none) {
             return reject(
@@ -51,8 +53,8 @@ impl IssuerTemplate {
         }
         let host: Vec<Part> = host.into_iter().flatten().collect();
         let path: Option<Vec<Part>> = path.map(|path| path.into_iter().flatten().collect());
-        let domain = host.iter().rev().take(2);
-        if !is_local && (host.len() < 2 || domain.into_iter().any(Part::is_parameter)) {
+        let mut domain = host.iter().rev().take(2);
+        if !is_local && (host.len() < 2 || domain.any(|part| part.parameter_name().is_some())) {
             return reject(
                 "must not have a parameter in the last two labels of its host: the owner of any domain would be accepted",
             );
@@ -63,7 +65,7 @@ impl IssuerTemplate {
             port: port.map(str::to_owned),
             path,
         };
-        let names: Vec<_> = pattern.parts().filter_map(Part::name).collect();
+        let names: Vec<_> = pattern.parts().filter_map(Part::parameter_name).collect();
         if names.is_empty() {
             return reject("has no parameter: add it as an issuer instead");
         }
@@ -74,7 +76,7 @@ impl IssuerTemplate {
             if !names.contains(&name.as_str()) {
                 return reject(&format!("has no parameter {name}"));
             }
-            let mut parts = pattern.parts().filter(|part| part.name() == Some(name));
+            let mut parts = pattern.parts().filter(|part| part.parameter_name() == Some(name));
             if values.is_empty() || !parts.all(|part| values.iter().all(|value| part.matches(value))) {
                 return reject(&format!("{name} allows no value, or one that can never match"));
             }
@@ -82,7 +84,8 @@ impl IssuerTemplate {
         Ok(pattern)
     }
 
-    fn part(&self, text: &str, kind: PartKind) -> Option<Part> {
+    /// Parses a label or a segment of the pattern. Returns `None` if it is invalid.
+    fn parse_part(&self, text: &str, kind: PartKind) -> Option<Part> {
         let name = text.strip_prefix('{').and_then(|text| text.strip_suffix('}'));
         if let Some(name) = name {
             let is_valid = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
@@ -115,6 +118,7 @@ enum Part {
     Fixed(String),
     Parameter {
         name: String,
+        /// `None` allows every valid value.
         allowed: Option<BTreeSet<String>>,
         kind: PartKind,
     },
@@ -177,6 +181,7 @@ impl Pattern {
     }
 }
 
+/// Splits a URL without its scheme into host, port and path.
 fn split(rest: &str) -> (&str, Option<&str>, Option<&str>) {
     let cut = |text, at| match str::split_once(text, at) {
         Some((before, after)) => (before, Some(after)),
@@ -204,11 +209,7 @@ fn all_match<'a>(parts: &[Part], values: impl Iterator<Item = &'a str>) -> bool 
 }
 
 impl Part {
-    const fn is_parameter(&self) -> bool {
-        matches!(self, Self::Parameter { .. })
-    }
-
-    fn name(&self) -> Option<&str> {
+    fn parameter_name(&self) -> Option<&str> {
         match self {
             Self::Fixed(_) => None,
             Self::Parameter { name, .. } => Some(name),
@@ -254,7 +255,7 @@ impl Part {
     fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Fixed(text), part) | (part, Self::Fixed(text)) => part.matches(text),
-            // The allowed values were checked before.
+            // `compile` has checked that each allowed value can match.
             (Self::Parameter { allowed: ours, .. }, Self::Parameter { allowed: theirs, .. }) => match (ours, theirs) {
                 (Some(ours), Some(theirs)) => !ours.is_disjoint(theirs),
                 _ => true,

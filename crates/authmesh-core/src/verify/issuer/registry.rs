@@ -1,4 +1,4 @@
-//! Routes JWKS requests from other members to the node's issuers, which the requests identify by a keyed hash.
+//! Routes JWKS requests from other nodes (members) to this node's issuers. A request names its issuer by a keyed hash.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -16,7 +16,7 @@ use crate::ports::Asked;
 /// [`MAX_REQUESTS_PER_ISSUER`](super::refresh::MAX_REQUESTS_PER_ISSUER).
 const MAX_REQUESTS: usize = 1024;
 
-/// All issuers of a node, by their scopes. Does not keep them alive.
+/// All issuers of a node, by their keyed hashes. Does not keep them alive.
 #[derive(Debug)]
 pub(crate) struct Registry {
     issuers: RwLock<HashMap<ScopeId, Weak<Issuer>>>,
@@ -47,16 +47,6 @@ impl Registry {
             issuers.remove(&issuer.scope());
         }
     }
-
-    fn all(&self) -> Vec<Arc<Issuer>> {
-        let issuers = self.issuers.read();
-        issuers.values().filter_map(Weak::upgrade).collect()
-    }
-
-    fn find(&self, scope: ScopeId) -> Option<Arc<Issuer>> {
-        let issuers = self.issuers.read();
-        issuers.get(&scope)?.upgrade()
-    }
 }
 
 impl Extension for Registry {
@@ -74,7 +64,7 @@ impl Extension for Registry {
             tracing::warn!(target: "authmesh::issuer::members", from = hex::encode(incoming.from.origin.0), "a member sent an invalid request for signing keys");
             return;
         };
-        let issuer = self.find(question.issuer);
+        let issuer = self.issuers.read().get(&question.issuer).and_then(Weak::upgrade);
         // Requests for the cached JWKS bypass the per-issuer limit, because they never wait for a fetch.
         let limited_issuer = issuer.as_ref().filter(|_| question.have != KeyQuestion::HELD);
         let slots = limited_issuer.map(|issuer| Arc::clone(&issuer.request_slots));
@@ -98,7 +88,8 @@ impl Extension for Registry {
     }
 
     fn before_first_coherence(&self, node: &Node) {
-        for issuer in self.all() {
+        let issuers: Vec<_> = self.issuers.read().values().filter_map(Weak::upgrade).collect();
+        for issuer in issuers {
             issuer.check_provisional(node);
         }
     }

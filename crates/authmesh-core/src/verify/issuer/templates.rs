@@ -43,6 +43,7 @@ pub struct IssuerTemplate {
     pub(super) pattern: String,
     pub(super) allowed: BTreeMap<String, BTreeSet<String>>,
     pub(super) max_issuers: usize,
+    /// The rate limit of [`IssuerTemplate::first_fetches`]: a burst, and the period in which one fetch is added.
     pub(super) burst: u32,
     pub(super) period: Duration,
     pub(super) failure_delay: Duration,
@@ -129,7 +130,7 @@ pub(crate) struct Template {
     name: Arc<str>,
     pattern: Pattern,
     factory: Factory,
-    keys: KeyPolicy,
+    key_policy: KeyPolicy,
     claims: ClaimNames,
     max_issuers: usize,
     failure_delay: Duration,
@@ -138,7 +139,9 @@ pub(crate) struct Template {
 
 struct TemplateState {
     issuers: HashMap<Arc<str>, LearnedIssuer>,
+    /// The issuers whose first fetch has failed recently.
     failures: HashMap<Box<str>, FetchFailure>,
+    /// The rate limit for the fetches of all issuers on trial.
     budget: Budget,
     registry: Arc<Registry>,
 }
@@ -150,16 +153,17 @@ struct LearnedIssuer {
 }
 
 struct FetchFailure {
-    until: Moment,
-    what: String,
+    retry_at: Moment,
+    message: String,
 }
 
+/// The state that only a learned issuer has.
 #[derive(Debug)]
 pub(super) struct LearnedState {
     template: Weak<Template>,
-    name: Arc<str>,
-    verified: AtomicBool,
-    /// When a token last named the issuer or, after the trial, last had a valid signature.
+    pub(super) template_name: Arc<str>,
+    is_verified: AtomicBool,
+    /// When a token last named the issuer or, after the trial, last had a valid signature. In monotonic nanoseconds.
     last_used: AtomicU64,
     /// The number of the last refresh that was charged to the budget.
     last_charged: AtomicU64,
@@ -179,13 +183,13 @@ impl Template {
     pub(crate) fn new(
         template: &IssuerTemplate,
         factory: Factory,
-        keys: KeyPolicy,
+        key_policy: KeyPolicy,
         claims: &ClaimNames,
         now: Moment,
         registry: &Arc<Registry>,
     ) -> Result<Arc<Self>, BuildError> {
         let pattern = template.compile()?;
-        keys.check().map_err(|conflict| {
+        key_policy.check().map_err(|conflict| {
             let problem = format!("{}: {}", template.pattern(), conflict.problem);
             BuildError::new(conflict.setting, problem)
         })?;
@@ -193,7 +197,7 @@ impl Template {
             name: template.pattern().into(),
             pattern,
             factory,
-            keys,
+            key_policy,
             claims: claims.clone(),
             max_issuers: template.max_issuers,
             failure_delay: template.failure_delay,
@@ -252,10 +256,10 @@ impl Template {
                 entry.issuer.record_use(now);
                 return Ok(Arc::clone(&entry.issuer));
             }
-            if let Some(failure) = state.failures.get(issuer).filter(|failure| now < failure.until) {
+            if let Some(failure) = state.failures.get(issuer).filter(|failure| now < failure.retry_at) {
                 return Err(VerifyError::CouldNotAsk {
-                    what: failure.what.clone(),
-                    retry_after: failure.until.since(now).max(Duration::from_secs(1)),
+                    what: failure.message.clone(),
+                    retry_after: failure.retry_at.since(now).max(Duration::from_secs(1)),
                 });
             }
             if let Err(retry_after) = state.budget.draw(now) {
@@ -287,13 +291,14 @@ impl Template {
         }
         let learned = LearnedState {
             template: Arc::downgrade(self),
-            name: Arc::clone(&self.name),
-            verified: AtomicBool::new(false),
+            template_name: Arc::clone(&self.name),
+            is_verified: AtomicBool::new(false),
             last_used: AtomicU64::new(now.as_nanos()),
             last_charged: AtomicU64::new(0),
         };
-        let issuer = Issuer::new(issuer, source, self.keys, now, node);
-        let issuer = Arc::new(issuer.with_claims(&self.claims).with_learned(learned));
+        let mut issuer = Issuer::new(issuer, source, self.key_policy, now, node).with_claims(&self.claims);
+        issuer.learned = Some(learned);
+        let issuer = Arc::new(issuer);
         let cancel = node.tasks.shutdown.child_token();
         let entry = LearnedIssuer {
             issuer: Arc::clone(&issuer),
@@ -323,9 +328,9 @@ impl Template {
     }
 
     /// Removes an issuer on trial whose first fetch failed, or that had no valid token in time.
-    fn forget(&self, node: &Node, issuer: &Issuer, failure: Option<&UpstreamError>) {
+    fn remove_if_on_trial(&self, node: &Node, issuer: &Issuer, failure: Option<&UpstreamError>) {
         let mut state = self.state.lock();
-        // After a valid token, the trial ends before the lock is taken.
+        // A valid token ends the trial before `promote` takes this lock, so a verified issuer is never removed here.
         if !issuer.on_trial() || !state.has(issuer) {
             return;
         }
@@ -337,7 +342,7 @@ impl Template {
     }
 
     /// Removes an issuer that is gone, such as a former customer's tenant. Otherwise its refreshes would fail forever.
-    fn forget_if_idle(&self, node: &Node, issuer: &Issuer) {
+    fn remove_if_idle(&self, node: &Node, issuer: &Issuer) {
         let now = node.boot();
         let mut state = self.state.lock();
         let is_unused = now.since(Moment::from_nanos(issuer.last_used())) >= MAX_IDLE_TIME;
@@ -362,12 +367,12 @@ impl Template {
         let retry_after = error.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
         let delay = self.failure_delay.max(retry_after);
         if state.failures.len() >= MAX_REMEMBERED_FAILURES {
-            state.failures.retain(|_, failure| now < failure.until);
+            state.failures.retain(|_, failure| now < failure.retry_at);
         }
         if state.failures.len() < MAX_REMEMBERED_FAILURES {
             let failure = FetchFailure {
-                until: now.plus(delay),
-                what: error.what.clone(),
+                retry_at: now.plus(delay),
+                message: error.what.clone(),
             };
             state.failures.insert(issuer.into(), failure);
         }
@@ -401,6 +406,7 @@ impl TemplateState {
     }
 }
 
+/// The number of slots that are reserved for issuers on trial.
 const fn trial_slots(max_issuers: usize) -> usize {
     max_issuers.div_ceil(16)
 }
@@ -412,7 +418,7 @@ async fn maintain_issuer(template: Weak<Template>, issuer: Weak<Issuer>, node: A
             return;
         };
         // `Err`: the issuer is gone.
-        if refreshes.wait_for(|completed| completed.refresh > 0).await.is_err() {
+        if refreshes.wait_for(|completed| completed.number > 0).await.is_err() {
             return;
         }
         let learned = issuer.upgrade();
@@ -423,11 +429,11 @@ async fn maintain_issuer(template: Weak<Template>, issuer: Weak<Issuer>, node: A
         let upgrade_both = || template.upgrade().zip(issuer.upgrade());
         let Some((owner, learned)) = upgrade_both() else { return };
         let failure = (!has_keys).then(|| learned.last_error());
-        owner.forget(&node, &learned, failure.as_ref());
+        owner.remove_if_on_trial(&node, &learned, failure.as_ref());
         drop((owner, learned));
         while refreshes.changed().await.is_ok() {
             let Some((owner, learned)) = upgrade_both() else { return };
-            owner.forget_if_idle(&node, &learned);
+            owner.remove_if_idle(&node, &learned);
         }
     };
     tokio::select! {
@@ -437,28 +443,18 @@ async fn maintain_issuer(template: Weak<Template>, issuer: Weak<Issuer>, node: A
     }
 }
 
-impl LearnedState {
-    fn last_used(&self) -> u64 {
-        self.last_used.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn template_name(&self) -> &str {
-        &self.name
-    }
-}
-
 impl Issuer {
     /// Whether the issuer was learned and has had no valid token yet.
     pub(crate) fn on_trial(&self) -> bool {
         let learned = self.learned.as_ref();
-        learned.is_some_and(|learned| !learned.verified.load(Ordering::Acquire))
+        learned.is_some_and(|learned| !learned.is_verified.load(Ordering::Acquire))
     }
 
     /// Ends the trial of a learned issuer, and marks the issuer as used.
     pub(crate) fn record_valid_token(&self, node: &Node) {
         let Some(learned) = &self.learned else { return };
         learned.last_used.store(node.boot().as_nanos(), Ordering::Relaxed);
-        if !learned.verified.swap(true, Ordering::AcqRel)
+        if !learned.is_verified.swap(true, Ordering::AcqRel)
             && let Some(template) = learned.template.upgrade()
         {
             template.promote(node, self);
@@ -482,11 +478,12 @@ impl Issuer {
     }
 
     fn last_used(&self) -> u64 {
-        self.learned.as_ref().map_or(0, LearnedState::last_used)
+        let learned = self.learned.as_ref();
+        learned.map_or(0, |learned| learned.last_used.load(Ordering::Relaxed))
     }
 
     /// Charges a refresh for an unknown `kid` to the template's budget, if the issuer is on trial. The issuer's own
-    /// budget would not limit anything, since anyone can invent more issuers.
+    /// budget would not limit anything, since anyone can invent more issuers. The error is the time to wait.
     pub(super) fn charge_trial_budget(&self, now: Moment) -> Result<Option<BudgetCharge<'_>>, Duration> {
         let Some(learned) = self.learned.as_ref().filter(|_| self.on_trial()) else {
             return Ok(None);
@@ -506,7 +503,7 @@ pub(super) struct BudgetCharge<'a> {
 }
 
 impl BudgetCharge<'_> {
-    /// Keeps the charge if `refresh` is new, and refunds it otherwise.
+    /// Keeps the charge if the refresh with this number has not been charged yet. `None` means that none will run.
     pub(super) fn settle(self, refresh: Option<u64>) {
         let is_new =
             refresh.is_some_and(|refresh| self.learned.last_charged.swap(refresh, Ordering::AcqRel) != refresh);

@@ -6,8 +6,9 @@ use super::{Tally, Usage};
 
 /// Clients with fewer misses get no advice.
 const MIN_MISSES: u64 = 20;
-/// In seconds. Long enough for a token to be reused often.
+/// In seconds, like all lifetimes here. Long enough for a token to be reused often.
 const SUGGESTED_LIFETIME: u64 = 15 * 60;
+/// Suggested cache sizes are rounded up to a multiple of this.
 const SIZE_STEP_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,23 +26,23 @@ impl Advice {
         if misses < MIN_MISSES {
             return None;
         }
-        let lifetime = tally.lifetimes / misses;
-        let is_one_off = tally.hits < 2 * misses;
+        let lifetime = tally.lifetime_sum / misses;
+        let is_rarely_reused = tally.hits < 2 * misses;
         // Many new tokens are normal if they belong to different users.
         let has_repeat_users = misses >= 3 * tally.users.estimate().max(1);
         if tally.short_lived * 2 > misses {
             Some(Self::ShortLifetime(lifetime))
-        } else if is_one_off && has_repeat_users && tally.just_issued * 2 > misses {
+        } else if is_rarely_reused && has_repeat_users && tally.just_issued * 2 > misses {
             Some(Self::NoReuse { lifetime })
         } else {
             suggested_bytes
-                .filter(|_| is_one_off)
+                .filter(|_| is_rarely_reused)
                 .map(|bytes| Self::MoreMemory { bytes })
         }
     }
 
     /// The suggested lifetime of a token, in seconds.
-    pub(super) const fn lifetime(&self) -> Option<u64> {
+    pub(super) const fn suggested_lifetime(&self) -> Option<u64> {
         match self {
             Self::ShortLifetime(_) => Some(SUGGESTED_LIFETIME),
             Self::NoReuse { .. } | Self::MoreMemory { .. } => None,
@@ -78,7 +79,7 @@ impl fmt::Display for Advice {
 }
 
 /// The L1 size that this many tokens need, or `None` if they already fit.
-pub(super) fn verdict_bytes(tokens: u64, usage: Usage) -> Option<u64> {
+pub(super) fn suggest_l1_bytes(tokens: u64, usage: Usage) -> Option<u64> {
     let is_full = usage.bytes >= usage.limit / 10 * 9;
     let verdict_size = usage.bytes / usage.verdicts.max(1);
     // A quarter more, since the estimates vary.

@@ -23,10 +23,9 @@ impl DistinctCounter {
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
-        self.0
-            .iter_mut()
-            .zip(other.0)
-            .for_each(|(own, other)| *own = other.max(*own));
+        for (own, other) in self.0.iter_mut().zip(other.0) {
+            *own = other.max(*own);
+        }
     }
 
     pub(super) fn estimate(&self) -> u64 {

@@ -10,6 +10,7 @@ struct CountedKey<K, T> {
     prior_count: u64,
     /// The key's occurrences since it got this row.
     count: u64,
+    /// The caller's data about the key.
     tally: T,
 }
 
@@ -24,7 +25,7 @@ impl<K, T> Default for TopKeys<K, T> {
 }
 
 impl<K, T: Default> TopKeys<K, T> {
-    /// Counts a key, and returns its tally. A new key replaces the rarest one.
+    /// Counts the key that `is_key` matches, and returns its tally. A new key, made by `key`, replaces the rarest one.
     pub(super) fn count(&mut self, is_key: impl Fn(&K) -> bool, key: impl FnOnce() -> K) -> Option<&mut T> {
         let index = match self.0.iter().position(|row| is_key(&row.key)) {
             Some(index) => index,

@@ -34,11 +34,11 @@ const SHORT_LIFETIME_SECONDS: Unix = 60;
 struct Tally {
     /// L1 hits, estimated from a sample.
     hits: u64,
-    /// Tokens that were verified just after their issue.
+    /// Number of tokens that were verified just after they were issued.
     just_issued: u64,
     short_lived: u64,
     /// The sum of the tokens' lifetimes, in seconds.
-    lifetimes: u64,
+    lifetime_sum: u64,
     users: DistinctCounter,
 }
 
@@ -47,7 +47,7 @@ impl Tally {
         self.hits += other.hits;
         self.just_issued += other.just_issued;
         self.short_lived += other.short_lived;
-        self.lifetimes += other.lifetimes;
+        self.lifetime_sum += other.lifetime_sum;
         self.users.merge(&other.users);
     }
 }
@@ -58,6 +58,7 @@ type ClientKey = (Box<str>, Box<str>);
 #[derive(Debug, Default)]
 struct PeriodTables {
     misses: u64,
+    /// The distinct tokens among the misses.
     tokens: DistinctCounter,
     clients: TopKeys<ClientKey, Tally>,
     issuers: TopKeys<Box<str>, Tally>,
@@ -79,7 +80,7 @@ pub(crate) struct Misses {
     user_hasher: RandomState,
 }
 
-/// The size and limit of the verdict cache.
+/// The number of verdicts in L1, their size, and the limit for that size in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Usage {
     pub(crate) verdicts: u64,
@@ -136,18 +137,17 @@ pub struct MissCause {
 const MAX_REPORT_ROWS: usize = 20;
 
 impl Misses {
-    /// Records a valid token that missed L1. `token` is its digest.
+    /// Records a valid token that missed L1. `token` is a hash of it.
     pub(crate) fn record_miss(&self, now: Now, verdict: &Verdict, token: u64) {
         let lifetime = verdict.issued_at().map(|iat| verdict.expires_at().saturating_sub(iat));
-        let just_issued = verdict
-            .issued_at()
-            .is_some_and(|iat| now.wall <= iat.saturating_add(JUST_ISSUED_SECONDS));
+        let is_recent = |iat: Unix| now.wall <= iat.saturating_add(JUST_ISSUED_SECONDS);
+        let just_issued = verdict.issued_at().is_some_and(is_recent);
         let user = verdict.subject().map(|subject| self.user_hasher.hash_one(subject));
         let count = |tally: Option<&mut Tally>| {
             let Some(tally) = tally else { return };
             tally.just_issued += u64::from(just_issued);
             tally.short_lived += u64::from(lifetime.is_some_and(|lifetime| lifetime < SHORT_LIFETIME_SECONDS));
-            tally.lifetimes += lifetime.unwrap_or_default();
+            tally.lifetime_sum += lifetime.unwrap_or_default();
             if let Some(user) = user {
                 tally.users.add(user);
             }
@@ -195,30 +195,28 @@ impl Misses {
         let mut tokens = current.tokens.clone();
         tokens.merge(&previous.tokens);
         let tokens = tokens.estimate();
-        let suggested_bytes = advice::verdict_bytes(tokens, usage);
-        let clients = merged(&current.clients, &previous.clients);
-        let issuers = merged(&current.issuers, &previous.issuers);
+        let suggested_bytes = advice::suggest_l1_bytes(tokens, usage);
+        let clients = merge_periods(&current.clients, &previous.clients);
+        let issuers = merge_periods(&current.issuers, &previous.issuers);
         let mut agents = BTreeMap::<&str, u64>::new();
         for (name, misses, ()) in current.agents.rows().chain(previous.agents.rows()) {
             *agents.entry(name).or_default() += misses;
         }
+        let clients = clients.into_iter();
+        let client_causes = clients.map(|((client, issuer), (misses, tally))| MissCause {
+            issuer: Some(issuer.to_string()),
+            ..describe_cause(client, misses, &tally, suggested_bytes)
+        });
         let previous_span = if previous.misses > 0 { PERIOD } else { Duration::ZERO };
         MissReport {
             covers_seconds: (now.since(*started_at) + previous_span).as_secs(),
             misses: current.misses + previous.misses,
             tokens,
             suggested_verdict_bytes: suggested_bytes,
-            clients: top_causes(
-                clients
-                    .into_iter()
-                    .map(|((client, issuer), (misses, tally))| MissCause {
-                        issuer: Some(issuer.to_string()),
-                        ..cause(client, misses, &tally, suggested_bytes)
-                    }),
-            ),
+            clients: top_causes(client_causes),
             issuers: top_causes(issuers.into_iter().map(|(issuer, (misses, tally))| MissCause {
                 advice: None,
-                ..cause(issuer, misses, &tally, suggested_bytes)
+                ..describe_cause(issuer, misses, &tally, suggested_bytes)
             })),
             user_agents: top_causes(agents.into_iter().map(|(name, misses)| MissCause {
                 name: name.to_owned(),
@@ -253,7 +251,7 @@ impl Periods {
     }
 }
 
-fn merged<'a, K: Ord>(
+fn merge_periods<'a, K: Ord>(
     current: &'a TopKeys<K, Tally>,
     previous: &'a TopKeys<K, Tally>,
 ) -> BTreeMap<&'a K, (u64, Tally)> {
@@ -266,7 +264,7 @@ fn merged<'a, K: Ord>(
     totals
 }
 
-fn cause(name: &str, misses: u64, tally: &Tally, suggested_bytes: Option<u64>) -> MissCause {
+fn describe_cause(name: &str, misses: u64, tally: &Tally, suggested_bytes: Option<u64>) -> MissCause {
     let advice = Advice::for_tally(misses, tally, suggested_bytes);
     MissCause {
         name: name.to_owned(),
@@ -274,8 +272,8 @@ fn cause(name: &str, misses: u64, tally: &Tally, suggested_bytes: Option<u64>) -
         misses,
         users: Some(tally.users.estimate()),
         calls_per_miss: Some((misses + tally.hits) as f64 / misses.max(1) as f64),
-        lifetime_seconds: Some(tally.lifetimes / misses.max(1)),
-        suggested_lifetime_seconds: advice.as_ref().and_then(Advice::lifetime),
+        lifetime_seconds: Some(tally.lifetime_sum / misses.max(1)),
+        suggested_lifetime_seconds: advice.as_ref().and_then(Advice::suggested_lifetime),
         advice: advice.map(|advice| advice.to_string()),
     }
 }
@@ -288,9 +286,6 @@ fn top_causes(causes: impl Iterator<Item = MissCause>) -> Vec<MissCause> {
 }
 
 fn truncate_name(name: &str) -> &str {
-    let end = name
-        .char_indices()
-        .nth(MAX_NAME_CHARS)
-        .map_or(name.len(), |(end, _)| end);
-    name.get(..end).unwrap_or_default()
+    let cut = name.char_indices().nth(MAX_NAME_CHARS);
+    cut.and_then(|(end, _)| name.get(..end)).unwrap_or(name)
 }

@@ -77,18 +77,22 @@ pub struct Rules {
     pub required_claims: Vec<String>,
     /// Whether the issuer's provider validates all opaque tokens that no other issuer recognizes.
     pub(crate) opaque: bool,
+    /// The prefix and the format by which the issuer's opaque tokens are recognized, if any.
     pub(crate) opaque_prefix: Option<String>,
     pub(crate) opaque_form: Option<TokenMatcher>,
     pub(crate) audience_claim: String,
-    /// The accepted values of each required claim.
+    /// The claims that must equal one of the given strings.
     pub(crate) exact_claims: BTreeMap<String, BTreeSet<String>>,
     pub(crate) claims: ClaimNames,
     /// A JSON pointer to a second user ID.
     pub(crate) also_subject: Option<String>,
+    /// Whether only tokens that are bound to a key or a certificate are accepted.
     pub(crate) require_bound: bool,
     /// Whether bound tokens are accepted without a proof of possession.
     pub(crate) bound_as_bearer: bool,
+    /// Whether tokens without `iat` are accepted.
     pub(crate) without_issued_at: bool,
+    /// Whether tokens without an audience are accepted.
     pub(crate) without_audience: bool,
 }
 
@@ -277,7 +281,7 @@ impl Rules {
     }
 }
 
-/// A valid policy, with its fingerprint.
+/// A valid policy, with its fingerprint: a hash that keeps the verdicts of different policies apart.
 #[derive(Debug)]
 pub(crate) struct CompiledPolicy {
     pub(crate) policy: Policy,
@@ -304,6 +308,7 @@ impl CompiledPolicy {
         })
     }
 
+    /// The issuer whose provider validates this opaque token.
     pub(crate) fn opaque_issuer(&self, token: &[u8]) -> Option<&str> {
         let mut prefixes = self.opaque_prefixes.iter();
         let by_prefix = prefixes.find(|(prefix, _)| token.starts_with(prefix.as_bytes()));

@@ -1,4 +1,4 @@
-//! Settings for DPoP proofs (RFC 9449), by which a client shows that it has the key that its token is bound to.
+//! Settings for DPoP proofs (RFC 9449). A proof shows that the client has the key to which its token is bound.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub struct ProofMemory {
     /// The limit for all clients together. Each proof takes about 60 bytes. More proofs are rejected. Default:
     /// 1,048,576.
     pub proofs: usize,
-    /// The limit for one key. More proofs of this key are rejected. Default: 65,536.
+    /// The limit for one client key, beyond which that key's proofs are rejected. Default: 65,536.
     pub of_one_key: usize,
 }
 

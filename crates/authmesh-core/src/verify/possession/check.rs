@@ -16,6 +16,7 @@ pub(crate) fn next_nonce(node: &Node, dpop: &DpopRules) -> Option<Box<str>> {
 }
 
 impl Presentation<'_> {
+    /// Checks the request's certificate and DPoP proof against `binding`, and records the proof as used.
     pub(crate) fn prove(
         &self,
         binding: &Binding,
@@ -57,15 +58,15 @@ impl Presentation<'_> {
                 });
             }
         }
-        // Last, so that a rejected proof does not count as used.
+        // The replay check comes last, so that a rejected proof does not count as used.
         match replays.take(jkt, proof.id, proof.issued_at, now) {
             Ok(()) => {
-                if let Some(request) = self.memo {
-                    request.record(proof.id);
+                if let Some(used) = self.used_proof {
+                    used.record(proof.id);
                 }
                 Ok(())
             }
-            Err(ReplayError::Replayed) if self.memo.is_some_and(|request| request.has_recorded(&proof.id)) => Ok(()),
+            Err(ReplayError::Replayed) if self.used_proof.is_some_and(|used| used.has_recorded(&proof.id)) => Ok(()),
             Err(ReplayError::Replayed) => Err(ProofError::Replayed.into()),
             Err(ReplayError::Full { retry_after }) => Err(VerifyError::TooManyProofs { retry_after }),
         }

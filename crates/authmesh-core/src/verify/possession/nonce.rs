@@ -1,4 +1,5 @@
-//! The nonces of proofs (RFC 9449 section 9). They need no storage, and are valid on all nodes of the cluster.
+//! Server nonces for DPoP proofs (RFC 9449 section 9). Each is derived from the key ring and a period of time, so it
+//! needs no storage and is valid on all nodes.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ pub(super) fn make(nonces: &ServerNonces, rules: &DpopRules, now: Unix) -> Box<s
     base64url::encode(&nonces.make(period(rules, now))).into()
 }
 
-/// Accepts the nonces of the current and previous periods, and of the next period if a member's clock may be ahead.
+/// Accepts the nonces of the current and previous periods, and of later ones if another node's clock may be that far.
 pub(super) fn is_valid(nonces: &ServerNonces, rules: &DpopRules, nonce: &str, now: Unix, max_skew: Duration) -> bool {
     let nonce_period = base64url::decode(nonce.as_bytes()).and_then(|nonce| nonces.period_of(&nonce));
     let oldest = period(rules, now).saturating_sub(1);

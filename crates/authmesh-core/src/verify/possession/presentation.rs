@@ -12,11 +12,13 @@ use super::certificate::certificate_sha256_of_header;
 pub struct Presentation<'a> {
     pub(super) token: &'a [u8],
     pub(super) scheme: Scheme,
+    /// The `DPoP` header.
     pub(super) proofs: Header<'a>,
+    /// The request's method and URI, if known.
     pub(super) request: Option<(&'a str, RequestUri<'a>)>,
     certificate: Certificate<'a>,
     /// Remembers the proof that this request has already used.
-    pub(super) memo: Option<&'a RequestProof>,
+    pub(super) used_proof: Option<&'a RequestProof>,
 }
 
 /// The authorization scheme that a token came with.
@@ -66,6 +68,7 @@ pub(super) enum UriParts<'a> {
     Split {
         scheme: &'a str,
         authority: &'a str,
+        /// The start of the path, if a proxy or a router has removed it.
         prefix: &'a str,
         path: &'a str,
     },
@@ -117,7 +120,7 @@ impl<'a> Presentation<'a> {
             proofs: Header::None,
             request: None,
             certificate: Certificate::Header(Header::None),
-            memo: None,
+            used_proof: None,
         }
     }
 
@@ -160,6 +163,7 @@ impl<'a> Presentation<'a> {
         self
     }
 
+    /// The error says what is wrong with the request's certificate.
     pub(super) fn check_certificate(&self, expected: &[u8; 32]) -> Result<(), &'static str> {
         let sha256 = match self.certificate {
             Certificate::Sha256(sha256) => sha256,
@@ -178,7 +182,7 @@ impl<'a> Presentation<'a> {
     /// Lets several components check the same proof within one request. Default: the proof is accepted only once.
     #[must_use]
     pub const fn within(mut self, request: &'a RequestProof) -> Self {
-        self.memo = Some(request);
+        self.used_proof = Some(request);
         self
     }
 

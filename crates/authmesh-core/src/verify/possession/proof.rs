@@ -17,12 +17,15 @@ use crate::verify::policy::DpopRules;
 const MAX_JTI_BYTES: usize = 256;
 const MAX_NONCE_BYTES: usize = 256;
 
+/// What a proof must match.
 pub(super) struct ExpectedProof<'a> {
     pub(super) token: &'a [u8],
+    /// The request's method and URI, if known.
     pub(super) request: Option<(&'a str, RequestUri<'a>)>,
     /// The thumbprint of the key that the token is bound to.
     pub(super) jkt: &'a [u8; 32],
     pub(super) rules: &'a DpopRules,
+    /// How far the proof's `iat` may be in the future.
     pub(super) max_skew: Duration,
     pub(super) now: Unix,
 }
@@ -35,7 +38,7 @@ pub(super) struct Proof {
     pub(super) nonce: Option<Box<str>>,
 }
 
-/// Checks a proof, the cheap parts first: only the owner of the token's key can cause a check of the signature.
+/// Checks a proof. The cheap checks come first, so that only a proof with the token's key costs a signature check.
 pub(super) fn check(proof: &[u8], expected: &ExpectedProof<'_>) -> Result<Proof, ProofError> {
     if proof.len() > DPOP_PROOF {
         return Err(ProofError::TooLarge { limit: DPOP_PROOF });

@@ -1,7 +1,7 @@
-//! Remembers used proofs, to detect replays on this node.
+//! Remembers used DPoP proofs, to detect replays on this node.
 //!
 //! The cache contains only valid proofs, and never drops a proof that could still be accepted. When it is full, it
-//! rejects new proofs. It also rejects proofs that are not newer than every dropped proof, in case a clock is set back.
+//! rejects new proofs. It also rejects proofs that are no newer than a dropped proof, in case a clock is set back.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -31,6 +31,7 @@ pub(crate) struct ReplayCache {
     limits: ProofMemory,
     /// How long to remember a proof, in nanoseconds: as long as it could be accepted.
     retention: AtomicU64,
+    /// The number of proofs in all shards.
     total: AtomicUsize,
     shards: [Mutex<ProofShard>; SHARDS],
 }
@@ -47,6 +48,7 @@ struct ProofShard {
 
 #[derive(Debug, Default)]
 struct Generation {
+    /// The IDs of the proofs, by the first half of the thumbprint of the client's key.
     keys: HashMap<[u8; 16], HashSet<[u8; 16]>>,
     proofs: usize,
     newest_iat: Option<Unix>,
@@ -68,7 +70,7 @@ impl ReplayCache {
         self.retention.fetch_max(nanos, Ordering::AcqRel);
     }
 
-    /// Records a proof, or fails if it was already used.
+    /// Records the proof with the ID `proof`, or fails if it was already used. `jkt` is the client key's thumbprint.
     pub(super) fn take(&self, jkt: &[u8; 32], proof: [u8; 16], issued_at: Unix, now: Now) -> Result<(), ReplayError> {
         let retention = Duration::from_nanos(self.retention.load(Ordering::Acquire));
         let mut key_id = [0; 16];
@@ -81,11 +83,8 @@ impl ReplayCache {
         }
         let mut shard = self.shards[usize::from(jkt[31]) % SHARDS].lock();
         self.rotate(&mut shard, retention, now.boot);
-        if shard.contains(&key_id, &proof)
-            || shard
-                .newest_dropped
-                .is_some_and(|newest_dropped| issued_at <= newest_dropped)
-        {
+        let is_too_old = shard.newest_dropped.is_some_and(|dropped| issued_at <= dropped);
+        if is_too_old || shard.contains(&key_id, &proof) {
             return Err(ReplayError::Replayed);
         }
         let time_left = retention.saturating_sub(now.boot.since(shard.young_since));

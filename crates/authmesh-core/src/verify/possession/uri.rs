@@ -6,11 +6,11 @@
 
 use super::presentation::{RequestUri, UriParts};
 
-/// The longest URI without its query, in bytes, as servers limit request lines.
+/// Limits the authority and the path together, as servers limit request lines.
 const MAX_BYTES: usize = 8 * 1024;
 
 impl RequestUri<'_> {
-    /// Whether both are equal after normalization. A URI that is not `http` or `https` equals none.
+    /// Whether both are equal after normalization. Always `false` if one is not a valid `http` or `https` URI.
     #[must_use]
     pub fn is_same(&self, other: RequestUri<'_>) -> bool {
         self.normalize().is_some_and(|uri| other.normalize() == Some(uri))
@@ -27,8 +27,8 @@ impl RequestUri<'_> {
                 path,
             } if !authority.contains(['/', '?', '#']) && !prefix.contains(['?', '#']) => {
                 match prefix.trim_end_matches('/') {
-                    "" => assemble(scheme, authority, path),
-                    prefix if path.starts_with('/') => assemble(scheme, authority, &format!("{prefix}{path}")),
+                    "" => normalize_parts(scheme, authority, path),
+                    prefix if path.starts_with('/') => normalize_parts(scheme, authority, &format!("{prefix}{path}")),
                     _ => None,
                 }
             }
@@ -41,10 +41,10 @@ pub(super) fn normalize(uri: &str) -> Option<String> {
     let (scheme, rest) = uri.split_once("://")?;
     let path_at = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at(path_at);
-    assemble(scheme, authority, path)
+    normalize_parts(scheme, authority, path)
 }
 
-fn assemble(scheme: &str, authority: &str, path: &str) -> Option<String> {
+fn normalize_parts(scheme: &str, authority: &str, path: &str) -> Option<String> {
     let path = path.split(['?', '#']).next().unwrap_or_default();
     if authority.len() + path.len() > MAX_BYTES {
         return None;

@@ -1,4 +1,4 @@
-//! How far behind the rechecks are.
+//! Measures by how long the rechecks of accepted tokens are overdue, for the health report and a metric.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,7 +11,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// The longest recent delay of a recheck. It takes no lock, because every request updates it during an outage.
 #[derive(Debug, Default)]
 pub(crate) struct LagGauge {
-    /// For even and odd periods: the period's number in the upper half, and its longest delay in the lower half.
+    /// For even and odd periods: the period's number in the upper 32 bits, and its longest delay in seconds below.
     periods: [AtomicU64; 2],
 }
 

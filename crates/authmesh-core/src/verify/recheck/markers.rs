@@ -2,7 +2,7 @@
 //! marker stays rejected. A marker ends when its token expires, or when the provider reports the token as active.
 //!
 //! A node keeps its markers in memory, and shares them as counters in Redis. Unlike a cached value, a counter survives
-//! a cleared cache, a new epoch of the log, and the fill lease of the next recheck.
+//! a cleared cache, a reset of the revocation log, and the single-flight lock of the next recheck.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::cluster::node::Node;
-use crate::jose::CompactJws;
 use crate::verify::claims;
 use crate::verify::introspection::{Upstream, UpstreamRules};
 
@@ -39,26 +38,21 @@ impl<'a> SignedToken<'a> {
             digest: Sha256::digest(&text[..signed_bytes]).into(),
         }
     }
-
-    fn expires_at(&self) -> Option<Unix> {
-        let payload = claims::parse(&CompactJws::parse(self.text).ok()?).ok()?;
-        claims::time(&payload, "exp").ok()?
-    }
 }
 
 #[derive(Debug)]
 pub(crate) struct InactiveMarkers {
     node: Arc<Node>,
-    /// The cache of responses that a new marker invalidates. It owns the markers, through its source.
+    /// The cache of responses that a new marker invalidates. Weak, because the cache indirectly owns these markers.
     upstream: OnceLock<Weak<Upstream>>,
     /// For how long after `exp` some node may still accept a token.
-    grace: Duration,
+    max_time_after_exp: Duration,
     local: Mutex<LocalMarkers>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Marker {
-    /// The entry name of the provider's response about the token.
+    /// The cache key of the provider's response about the token.
     response: EntryName,
     set_at: Moment,
     expires_at: Unix,
@@ -69,7 +63,7 @@ impl InactiveMarkers {
         Self {
             node: Arc::clone(node),
             upstream: OnceLock::new(),
-            grace: rules.tokens.leeway + node.max_skew,
+            max_time_after_exp: rules.tokens.leeway + node.max_skew,
             local: Mutex::new(LocalMarkers {
                 capacity: usize::try_from(rules.inactive_cap).unwrap_or(usize::MAX).max(1),
                 ..LocalMarkers::default()
@@ -162,9 +156,9 @@ impl InactiveMarkers {
     fn set_locally(&self, token: &SignedToken<'_>) -> Option<(Marker, bool)> {
         let (upstream, now) = (self.upstream.get()?.upgrade()?, self.node.now());
         let marker = Marker {
-            response: upstream.name(token.text),
+            response: upstream.entry_name(token.text),
             set_at: now.boot,
-            expires_at: token.expires_at()?.saturating_add(self.grace.as_secs()),
+            expires_at: claims::unverified_expiry(token.text)?.saturating_add(self.max_time_after_exp.as_secs()),
         };
         let is_new = self.local.lock().insert(token.digest, marker, now.wall);
         if is_new {
@@ -178,15 +172,15 @@ impl InactiveMarkers {
     async fn share(&self, digest: [u8; 32], marker: Marker) -> bool {
         let node = &self.node;
         // Random, so that a marker that is removed and set again has another value.
-        let step = 1 + i64::from(u32::from_ne_bytes(node.random()));
+        let amount = 1 + i64::from(u32::from_ne_bytes(node.random()));
         let ttl = Duration::from_secs(marker.expires_at.saturating_sub(node.now().wall).max(1));
-        let increment = node.ports.store.increment(self.counter_name(&digest), step, ttl);
+        let increment = node.ports.store.increment(self.counter_name(&digest), amount, ttl);
         let Some(value) = node.ask_l2("store", increment).await else {
             return false;
         };
         self.local.lock().unshared.remove(&digest);
-        // Only for a new marker: otherwise nodes would keep invalidating each other's responses.
-        if value == step {
+        // Only if this call created the counter: otherwise nodes would keep invalidating each other's responses.
+        if value == amount {
             self.invalidate_everywhere(marker);
         }
         true
@@ -194,7 +188,7 @@ impl InactiveMarkers {
 
     fn invalidate_everywhere(&self, marker: Marker) {
         if let Some(upstream) = self.upstream.get().and_then(Weak::upgrade) {
-            upstream.drop_everywhere(&self.node, marker.response);
+            upstream.invalidate_everywhere(&self.node, marker.response);
         }
     }
 
@@ -203,7 +197,7 @@ impl InactiveMarkers {
     }
 }
 
-/// A node's own markers, by [`SignedToken::digest`]. If it is full, the marker that would expire first makes room.
+/// A node's own markers, by [`SignedToken::digest`]. At `capacity`, the marker that would expire first is evicted.
 #[derive(Debug, Default)]
 struct LocalMarkers {
     capacity: usize,

@@ -34,7 +34,7 @@ use crate::verify::introspection::{Upstream, UpstreamRules};
 
 use lag::LagGauge;
 pub(crate) use markers::{InactiveMarkers, SignedToken};
-pub(crate) use schedule::{Schedule, Standing};
+pub(crate) use schedule::{Confirmation, Schedule};
 use source::RecheckSource;
 pub(crate) use source::is_unsupported;
 
@@ -43,6 +43,7 @@ const TARGET: &str = "authmesh::recheck";
 /// Rechecks the tokens of one issuer.
 #[derive(Debug)]
 pub(crate) struct Rechecker {
+    /// The provider, with the cache of its responses.
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) markers: Arc<InactiveMarkers>,
     pub(crate) lag: LagGauge,

@@ -6,12 +6,12 @@ use authmesh_proto::time::Moment;
 
 use crate::verify::introspection::{AnswerTimes, UpstreamRules};
 
-/// The delay after the first failed recheck of a token. It doubles with each failure, up to the lifetime.
+/// The delay after a token's first failed recheck. It doubles with each failure, up to 90 % of a response's lifetime.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What a request can do with a token.
+/// Whether a token's last confirmation by the provider is recent enough for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Confirmation {
     /// The token is young, or the provider has confirmed it recently.
     Confirmed,
     /// The recheck is overdue by this time, and is running or has just failed. Waiting for it would not help.
@@ -42,7 +42,7 @@ impl Schedule {
         failures: 0,
     };
 
-    /// A token that was issued `age` ago. Issuing it counts as the provider's first confirmation.
+    /// A token that was issued `age` ago. Issuing it counts as a confirmation, which lasts for `lifetime`.
     pub(crate) fn issued(age: Duration, now: Moment, lifetime: Duration) -> Self {
         let remaining = lifetime.saturating_sub(age);
         if remaining.is_zero() {
@@ -55,8 +55,8 @@ impl Schedule {
         }
     }
 
-    /// Until when a request needs neither to wait nor to start a recheck.
-    pub(crate) fn quiet_until(&self) -> Moment {
+    /// The first time at which a request has to wait for a recheck, or to start one.
+    pub(crate) fn next_action_at(&self) -> Moment {
         self.confirmed_until.min(self.refresh_at)
     }
 
@@ -65,13 +65,13 @@ impl Schedule {
         time < self.confirmed_until
     }
 
-    pub(crate) fn standing(&self, now: Moment) -> Standing {
+    pub(crate) fn confirmation(&self, now: Moment) -> Confirmation {
         if self.is_confirmed_at(now) {
-            Standing::Confirmed
+            Confirmation::Confirmed
         } else if now < self.overdue_until {
-            Standing::Overdue(now.since(self.confirmed_until))
+            Confirmation::Overdue(now.since(self.confirmed_until))
         } else {
-            Standing::Unconfirmed
+            Confirmation::Unconfirmed
         }
     }
 
@@ -97,7 +97,7 @@ impl Schedule {
     /// Records that the recheck that began at `started_at` got no response.
     pub(crate) fn fail(&mut self, started_at: Moment, now: Moment, lifetime: Duration, jitter: u32) {
         if self.failures == 0 {
-            // The time in which no one used the token is no delay.
+            // The time in which no one used the token does not count as overdue.
             self.confirmed_until = self.confirmed_until.max(started_at);
         }
         let backoff = FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.failures));

@@ -1,6 +1,6 @@
 //! Calls the provider for a recheck, and reduces its response to the token's state.
 //!
-//! The claims come from the token, so the upstream cache stores none of the provider's.
+//! The claims come from the signed token, so the response cache stores a fixed placeholder instead of the provider's.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(crate) fn is_unsupported(answer: &ProviderAnswer) -> bool {
     answer.claims == UNSUPPORTED
 }
 
-/// Wraps the provider's endpoint. It also updates the markers, because a call can outlive the requests that wait for it.
+/// Calls the provider. It also updates the markers, because a call can outlive the requests that wait for it.
 #[derive(Debug)]
 pub(super) struct RecheckSource {
     provider: Arc<dyn TokenSource>,
@@ -43,6 +43,7 @@ impl RecheckSource {
                 self.markers.set(&token).await;
                 return Ok(TokenState::Inactive);
             }
+            // `None`: the provider cannot check this token.
             None if self.markers.contains(&token).await => return Ok(TokenState::Inactive),
             None => UNSUPPORTED,
         };

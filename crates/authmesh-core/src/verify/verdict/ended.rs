@@ -38,7 +38,7 @@ pub enum Ended {
 }
 
 impl Ended {
-    /// Whether the token itself is invalid. If not, the client can connect again with the same token.
+    /// Whether the token itself is invalid. If not, the client can reconnect with the same token.
     #[must_use]
     pub const fn is_verdict(self) -> bool {
         matches!(self, Self::Revoked(_) | Self::Expired | Self::KeyGone)

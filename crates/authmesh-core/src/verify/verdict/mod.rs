@@ -1,4 +1,4 @@
-//! Verdicts: the results of verifications.
+//! The verdict (the result of verifying a token), and the [`Answer`] that says how a caller obtained it.
 
 mod ended;
 mod text;
@@ -12,7 +12,7 @@ use authmesh_proto::time::Unix;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use self::text::{List, Name, PackedClaims};
+use self::text::{ListClaim, PackedClaims, StringClaim};
 use crate::base::error::VerifyError;
 use crate::cluster::l1::{ARC_BYTES, allocated};
 use crate::cluster::node::{Revocable, WhenBlind};
@@ -33,12 +33,13 @@ pub struct Verdict {
     pub(crate) expires_at: Unix,
     /// `exp` plus the policy's leeway, or just `exp` if a provider has validated the token.
     pub(crate) until: Unix,
-    /// The scopes whose revocation can cover the token, with its `iat`.
+    /// The keyed hashes of the token's subject, session, client and so on, which revocations match. Also its `iat`.
     pub(crate) revocable_by: TokenScopes,
     /// Boxed, because few tokens are bound.
     pub(crate) binding: Option<Box<Binding>>,
 }
 
+/// What vouches for a verdict: a signing key of the issuer, or a provider's response.
 pub(crate) enum Basis {
     Key { issuer: Arc<Issuer>, signer: Arc<Signer> },
     Provider(Arc<Provider>),
@@ -96,41 +97,41 @@ impl Verdict {
     /// `sub` (RFC 7519 section 4.1.2).
     #[must_use]
     pub fn subject(&self) -> Option<&str> {
-        self.packed.name(Name::Subject)
+        self.packed.string(StringClaim::Subject)
     }
 
     /// `aud` (RFC 7519 section 4.1.3); a single string is a list of one.
     pub fn audiences(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.packed.list(List::Audiences)
+        self.packed.list(ListClaim::Audiences)
     }
 
     /// `client_id` (RFC 8693 section 4.3), else `azp`.
     #[must_use]
     pub fn client(&self) -> Option<&str> {
-        self.packed.name(Name::Client)
+        self.packed.string(StringClaim::Client)
     }
 
     /// `sid`: the session at the issuer.
     #[must_use]
     pub fn session(&self) -> Option<&str> {
-        self.packed.name(Name::Session)
+        self.packed.string(StringClaim::Session)
     }
 
     /// `jti` (RFC 7519 section 4.1.7).
     #[must_use]
     pub fn jwt_id(&self) -> Option<&str> {
-        self.packed.name(Name::JwtId)
+        self.packed.string(StringClaim::JwtId)
     }
 
     /// `email`, if it is a string (OpenID Connect Core 1.0 section 5.1). Not checked, and issuers may reassign it.
     #[must_use]
     pub fn email(&self) -> Option<&str> {
-        self.packed.name(Name::Email)
+        self.packed.string(StringClaim::Email)
     }
 
     /// `scope` (RFC 8693 section 4.2) split at its spaces, else `scp`.
     pub fn scopes(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.packed.list(List::Scopes)
+        self.packed.list(ListClaim::Scopes)
     }
 
     /// Whether a scope is among [`Verdict::scopes`].
@@ -186,8 +187,8 @@ impl Verdict {
         self.packed.claims()
     }
 
-    /// The claims by the names that the issuer's rules give them ([`Rules::named_claim`](crate::Rules::named_claim)). Each
-    /// call parses the claims.
+    /// The claims by the names that the issuer's rules give them ([`Rules::named_claim`](crate::Rules::named_claim)).
+    /// Each call parses the claims.
     ///
     /// ```
     /// # use authmesh_core as authmesh;

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! one string:  claims | values that are not literally in the claims | table
-//! table:       subject client session jwt_id email, each 0 or (start + 1, length)
-//!              audiences, scopes: count, then (start, length) each
+//! table:       subject, client, session, jwt_id, email: each is 0 if absent, or else (start + 1, length)
+//!              audiences, scopes: each is a count, then (start, length) for each element
 //! number:      6 bits per byte, the lowest first; bit 6: more follow. So the table is ASCII, and the string is UTF-8.
 //! ```
 
@@ -11,7 +11,7 @@
 const MAX_FAILED_SEARCHES: u32 = 32;
 
 /// Optional claims, in the order of the table.
-pub(super) enum Name {
+pub(super) enum StringClaim {
     Subject,
     Client,
     Session,
@@ -19,11 +19,11 @@ pub(super) enum Name {
     Email,
 }
 
-/// The number of variants of [`Name`].
-const NAMES: usize = 5;
+/// The number of variants of [`StringClaim`].
+const STRING_CLAIMS: usize = 5;
 
 /// Claims that are lists, in the order of the table.
-pub(super) enum List {
+pub(super) enum ListClaim {
     Audiences,
     Scopes,
 }
@@ -31,13 +31,14 @@ pub(super) enum List {
 /// The original and the parsed claims, in one allocation.
 pub(super) struct PackedClaims {
     data: Box<str>,
+    /// Byte offsets into `data`.
     claims_end: u32,
     table_start: u32,
 }
 
 impl PackedClaims {
     /// `None`: the claims are not UTF-8, or too long.
-    pub(super) fn pack(claims: &[u8], names: [Option<&str>; NAMES], lists: [&[Box<str>]; 2]) -> Option<Self> {
+    pub(super) fn pack(claims: &[u8], names: [Option<&str>; STRING_CLAIMS], lists: [&[Box<str>]; 2]) -> Option<Self> {
         let mut packer = Packer::new(std::str::from_utf8(claims).ok()?);
         for name in names {
             match name {
@@ -67,14 +68,14 @@ impl PackedClaims {
         self.data.as_bytes().get(..self.claims_end as usize).unwrap_or_default()
     }
 
-    pub(super) fn name(&self, name: Name) -> Option<&str> {
+    pub(super) fn string(&self, name: StringClaim) -> Option<&str> {
         let mut reader = self.table_after(name as usize);
         let start = reader.read_number().checked_sub(1)?;
         Some(self.slice(start, reader.read_number()))
     }
 
-    pub(super) fn list(&self, list: List) -> ListIter<'_> {
-        let mut reader = self.table_after(NAMES);
+    pub(super) fn list(&self, list: ListClaim) -> ListIter<'_> {
+        let mut reader = self.table_after(STRING_CLAIMS);
         for _ in 0..list as usize {
             for _ in 0..2 * reader.read_number() {
                 reader.read_number();
@@ -181,7 +182,7 @@ impl Packer {
         self.table.push(char::from(number as u8));
     }
 
-    /// Adds the position of any occurrence of `text` to the table. Appends a copy if there is none.
+    /// Adds the position of `text` to the table, plus `start_bias`. Appends a copy of `text` if the data lacks it.
     fn push_string(&mut self, text: &str, start_bias: usize) {
         let start = self.find(text).unwrap_or_else(|| {
             self.data.push_str(text);
@@ -236,7 +237,7 @@ mod tests {
     proptest! {
         #[test]
         fn packed_text_reads_as_the_claims_do(
-            names in vec(option::of(written()), NAMES),
+            names in vec(option::of(written()), STRING_CLAIMS),
             audiences in vec(written(), 0..5),
             scopes in vec(written(), 0..100),
             other in written(),
@@ -251,9 +252,10 @@ mod tests {
             let text = PackedClaims::pack(json.as_bytes(), texts, [&boxed(&as_read.2), &boxed(&as_read.3)]).unwrap();
 
             prop_assert_eq!(text.claims(), json.as_bytes());
-            let read = [Name::Subject, Name::Client, Name::Session, Name::JwtId, Name::Email];
-            prop_assert_eq!(read.map(|name| text.name(name).map(str::to_owned)).to_vec(), names);
-            for (list, expected) in [(List::Audiences, audiences), (List::Scopes, scopes)] {
+            use StringClaim::{Client, Email, JwtId, Session, Subject};
+            let read = [Subject, Client, Session, JwtId, Email];
+            prop_assert_eq!(read.map(|name| text.string(name).map(str::to_owned)).to_vec(), names);
+            for (list, expected) in [(ListClaim::Audiences, audiences), (ListClaim::Scopes, scopes)] {
                 let read = text.list(list);
                 prop_assert_eq!(read.len(), expected.len());
                 prop_assert_eq!(read.collect::<Vec<_>>(), expected);
@@ -289,6 +291,6 @@ mod tests {
 
     #[test]
     fn claims_must_be_utf_8() {
-        assert!(PackedClaims::pack(b"\xff", [None; NAMES], [&[], &[]]).is_none());
+        assert!(PackedClaims::pack(b"\xff", [None; STRING_CLAIMS], [&[], &[]]).is_none());
     }
 }

@@ -37,11 +37,11 @@ pub(crate) struct TemporaryLimit {
 
 impl TemporaryLimit {
     /// The maximum age of a verdict, if a limit is in effect at `now`.
-    pub(crate) fn at(&self, now: Moment) -> Option<Duration> {
+    pub(crate) fn max_age_at(&self, now: Moment) -> Option<Duration> {
         self.read(now).map(|(max_age, _)| max_age)
     }
 
-    pub(crate) fn shown(&self, now: Moment) -> Option<AgeLimit> {
+    pub(crate) fn status(&self, now: Moment) -> Option<AgeLimit> {
         self.read(now).map(|(max_age, ends_at)| AgeLimit {
             max_age_seconds: max_age.as_secs(),
             ends_in_seconds: ends_at.since(now).as_secs().max(1),
@@ -62,9 +62,9 @@ impl TemporaryLimit {
 }
 
 impl VerifierState {
-    /// Whether new verdicts are cached, which they are not while the maximum age is zero.
+    /// Whether new verdicts are cached. They are not while the maximum age is zero.
     pub(super) fn keeps_verdicts(&self) -> bool {
-        self.temporary_limit.at(self.now()) != Some(Duration::ZERO)
+        self.temporary_limit.max_age_at(self.now()) != Some(Duration::ZERO)
     }
 
     /// Sets the limit for `duration`. A zero duration removes the limit.

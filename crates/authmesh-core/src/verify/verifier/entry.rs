@@ -15,18 +15,20 @@ use crate::verify::verdict::Verdict;
 /// A verdict in L1, with everything that a hit checks.
 #[derive(Debug)]
 pub(crate) struct VerdictEntry {
+    /// The entry's key and bookkeeping in L1.
     pub(crate) state: RowState,
     pub(crate) verdict: Arc<Verdict>,
     pub(crate) source: VerdictSource,
-    /// The invalidation versions of this entry and of all verdicts, captured before the verification.
+    /// The invalidation versions of this entry and of all verdicts, captured before the verification. An invalidation
+    /// increments one of them, which makes the entry unusable.
     pub(crate) stamps: [Stamp; 2],
-    /// The revocation counter at the last check of the revocations.
+    /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
     /// The issuer's edition (this node's count of JWKS changes) when the signing key was last found in the JWKS.
     pub(crate) key_edition: AtomicU64,
     /// When the signature was verified, or the provider was asked.
     pub(crate) verified_at: Moment,
-    /// The token's time window, leeway included. Copied from the verdict, so that a hit reads less memory.
+    /// The validity period `from..until`, leeway included. Copied here, so that a hit reads less memory.
     pub(crate) from: Unix,
     pub(crate) until: Unix,
 }
@@ -73,6 +75,7 @@ impl Row for VerdictEntry {
 #[derive(Debug)]
 pub(crate) struct ProviderState {
     pub(super) times: AnswerTimes,
+    /// Whether a background refresh has been started.
     pub(super) refreshing: AtomicBool,
 }
 

@@ -11,7 +11,7 @@ use super::{ExplainedRecheck, ProviderQuery, Verifier, check_signature, token_sc
 use crate::base::error::{Fault, VerifyError};
 use crate::cluster::node::Revocable;
 use crate::jose::{self, CompactJws, base64url};
-use crate::verify::claims::{self, Binding};
+use crate::verify::claims;
 use crate::verify::verdict::{Outcome, Verdict};
 
 /// Whether the node would accept a token now, and why. Contains no claims about the token's holder.
@@ -106,16 +106,6 @@ pub struct ExplainedBinding {
     pub x5t_s256: Option<String>,
 }
 
-impl ExplainedBinding {
-    fn from_binding(binding: &Binding) -> Self {
-        let encode = |thumbprint: &[u8; 32]| base64url::encode(thumbprint);
-        Self {
-            jkt: binding.jkt().map(encode),
-            x5t_s256: binding.x5t_s256().map(encode),
-        }
-    }
-}
-
 /// The identity provider of an explained token.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
@@ -207,6 +197,8 @@ impl Verifier {
             Err(VerifyError::Blind { blind_for }) => *blind_for,
             Err(_) => None,
         };
+        let binding = success.and_then(|answer| answer.verdict.binding());
+        let encode = |thumbprint: &[u8; 32]| base64url::encode(thumbprint);
         let mut explanation = Explanation {
             decision,
             code,
@@ -220,9 +212,10 @@ impl Verifier {
             accepted_issuers: Vec::new(),
             key: None,
             time: None,
-            binding: success
-                .and_then(|answer| answer.verdict.binding())
-                .map(ExplainedBinding::from_binding),
+            binding: binding.map(|binding| ExplainedBinding {
+                jkt: binding.jkt().map(encode),
+                x5t_s256: binding.x5t_s256().map(encode),
+            }),
             provider: None,
             recheck: None,
             revoked: None,
@@ -230,19 +223,20 @@ impl Verifier {
         if self.check_size(token).is_ok() {
             if let Ok(Some(query)) = self.provider_query(token) {
                 let verdict = answer.as_ref().ok().map(|answer| &*answer.verdict);
-                self.add_provider(&query, verdict, &mut explanation);
+                self.explain_provider(&query, verdict, &mut explanation);
             } else {
-                self.add_details(token, matches!(answer, Err(VerifyError::Revoked(_))), &mut explanation);
+                self.explain_jwt(token, matches!(answer, Err(VerifyError::Revoked(_))), &mut explanation);
                 self.explain_recheck(token, &answer, &mut explanation);
             }
         }
         (explanation, answer.ok().map(|answer| answer.verdict))
     }
 
-    fn add_provider(&self, query: &ProviderQuery<'_>, verdict: Option<&Verdict>, explanation: &mut Explanation) {
+    fn explain_provider(&self, query: &ProviderQuery<'_>, verdict: Option<&Verdict>, explanation: &mut Explanation) {
         let now = self.shared.node.now();
         let status = query.upstream.status();
-        let answer = self.cached_answer(query);
+        let name = query.upstream.entry_name(query.token.as_bytes());
+        let answer = query.upstream.answers.cached(&name);
         explanation.issuer = Some(ExplainedIssuer {
             url: status.issuer,
             known: true,
@@ -261,7 +255,6 @@ impl Verifier {
             asked_seconds_ago: match &answer {
                 Some(answer) => Some(now.boot.since(answer.asked(now)).as_secs()),
                 None if is_inactive => {
-                    let name = query.upstream.name(query.token.as_bytes());
                     // Without a cached response, the provider was called for this explanation.
                     let asked_at = query.upstream.inactive.asked_at(&name).unwrap_or(now.boot);
                     Some(now.boot.since(asked_at).as_secs())
@@ -272,23 +265,23 @@ impl Verifier {
             open: status.open,
             trouble: status.trouble,
         });
-        explanation.time = match (verdict, &answer) {
+        let times = match (verdict, &answer) {
             (Some(verdict), _) => Some((verdict.issued_at(), Some(verdict.expires_at()))),
             (None, Some(answer)) => Some((answer.issued_at, answer.expires_at)),
             (None, None) => None,
-        }
-        .map(|(issued_at, expires_at)| ExplainedTime {
+        };
+        explanation.time = times.map(|(issued_at, expires_at)| ExplainedTime {
             issued_at,
             expires_at,
             now: now.wall,
         });
         if explanation.code == Some("revoked") {
-            let revocation = answer.and_then(|answer| self.revocation(query, &answer, now));
+            let revocation = answer.and_then(|answer| self.revocation_for(query, &answer, now));
             explanation.revoked = revocation.map(ExplainedMark::from);
         }
     }
 
-    fn add_details(&self, token: &[u8], is_revoked: bool, explanation: &mut Explanation) {
+    fn explain_jwt(&self, token: &[u8], is_revoked: bool, explanation: &mut Explanation) {
         let Ok(jws) = CompactJws::parse(token) else { return };
         let now = self.shared.node.now();
         let mut key = ExplainedKey {
@@ -309,8 +302,8 @@ impl Verifier {
             now: now.wall,
         });
         if let Ok(url) = claims::issuer(&payload)
-            && let Some(issuer_entry) = self.shared.find_issuer(url)
-            && let Some(rules) = self.rules_for(url, &issuer_entry)
+            && let Some(known_issuer) = self.shared.find_issuer(url)
+            && let Some(rules) = self.rules_for(url, &known_issuer)
         {
             // `None` if the issuer matches a template, but this node has not loaded its keys yet.
             let issuer = self.shared.issuer(url);

@@ -15,7 +15,7 @@ const OKTA_HINT: &str = "the token is from Okta's org authorization server, whic
     access tokens, so a new one will not help. Use a custom authorization server (an issuer with /oauth2/), or \
     introspection";
 
-/// Explains a rejection with this error code or problem name, if the token is meant for its provider's own API.
+/// A hint for a rejection, if the token is meant for its provider's own API. `code` is the error code, with `_` or `-`.
 pub(super) fn find_hint(code: &str, payload: &Map<String, Value>) -> Option<&'static str> {
     if !matches!(
         &*code.replace('-', "_"),

@@ -1,9 +1,9 @@
-//! Verification of tokens.
+//! Verifies tokens: from a cached verdict in L1, by the signature, or through a provider.
 //!
 //! ```text
-//! size -> digest -> L1 --hit--> time, lease, age of keys, versions, revocations, key set --> proof of possession --> answer
-//!                    |
-//!                    miss -> issuer -> keys -> capture -> signature -> claims -> revocations -> recheck -> insert -> answer
+//! token -> L1 --hit--> validity period, signing key, invalidations, revocations, coherence --> proof of possession
+//!          |
+//!          miss -> issuer -> JWKS -> signature -> claims -> revocations -> recheck -> fill L1 --> proof of possession
 //! ```
 //!
 //! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1.
@@ -64,13 +64,15 @@ pub struct Verifier {
     /// Computes the L1 keys of tokens under this policy.
     digester: Arc<Digester>,
     pub(crate) when_blind: WhenBlind,
-    /// Whether stale results are rejected.
+    /// Whether stale results are rejected ([`Verifier::sensitive`]).
     pub(crate) sensitive: bool,
+    /// The age from which a cached verdict is not used.
     pub(crate) max_age: Duration,
 }
 
 const TARGET: &str = "authmesh::verify";
-pub(crate) const VERDICTS: &str = "authmesh/verdict";
+/// The namespace under which verdicts are invalidated.
+pub(crate) const VERDICT_NAMESPACE: &str = "authmesh/verdict";
 
 impl Verifier {
     pub(crate) fn new(shared: Arc<VerifierState>, mut policy: Policy) -> Result<Self, BuildError> {
@@ -141,8 +143,9 @@ impl Verifier {
         &self.policy.policy
     }
 
-    pub(crate) fn rules_for(&self, issuer: &str, issuer_entry: &KnownIssuer<'_>) -> Option<&Rules> {
-        self.policy.policy.issuers.get(issuer_entry.name(issuer))
+    /// The policy's rules for an issuer, or for the template that the issuer matches.
+    pub(crate) fn rules_for(&self, issuer: &str, known_issuer: &KnownIssuer<'_>) -> Option<&Rules> {
+        self.policy.policy.issuers.get(known_issuer.name(issuer))
     }
 
     pub(crate) fn accepts_without_issued_at(&self, issuer: &str) -> bool {
@@ -154,7 +157,7 @@ impl Verifier {
 
     /// The maximum age of a verdict, including any temporary limit.
     fn max_age_now(&self) -> Duration {
-        let limit = self.shared.temporary_limit.at(self.shared.now());
+        let limit = self.shared.temporary_limit.max_age_at(self.shared.now());
         limit.map_or(self.max_age, |limit| self.max_age.min(limit))
     }
 }
@@ -208,12 +211,12 @@ impl Verifier {
 
     async fn answer_after_miss(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
         let verification = async {
-            let answer = self.verify_freshly(presentation.token()).await?;
+            let answer = self.verify_uncached(presentation.token()).await?;
             self.check_possession(answer, presentation)
         };
-        let answer = self.observe_miss(presentation.token(), verification).await;
+        let answer = self.instrument_miss(presentation.token(), verification).await;
         self.record_miss(presentation.token(), &answer);
-        self.count(&answer);
+        self.count_result(&answer);
         answer
     }
 
@@ -231,7 +234,7 @@ impl Verifier {
     /// # Errors
     /// As [`Verifier::try_hit`], and those about the proof.
     pub fn try_hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Answer, VerifyError>> {
-        self.observe_hit(|| self.hit_presented(presentation))
+        self.instrument_hit(|| self.hit_presented(presentation))
     }
 
     /// Verifies a token without a proof of possession. The result is for information only, and must not grant access.
@@ -239,8 +242,8 @@ impl Verifier {
         if let Some(answer) = self.hit(token, |answer, _| Ok(answer)) {
             return answer;
         }
-        let answer = self.observe_miss(token, self.verify_freshly(token)).await;
-        self.count(&answer);
+        let answer = self.instrument_miss(token, self.verify_uncached(token)).await;
+        self.count_result(&answer);
         answer
     }
 
@@ -254,9 +257,9 @@ impl Verifier {
         let node = &self.shared.node;
         self.shared.verdicts.invalidate(&self.digest(token));
         let name = match (self.provider_query(token), self.rechecker_for(token)) {
-            (Ok(Some(query)), _) => query.upstream.name(token),
-            (_, Some(rechecker)) => rechecker.upstream.name(token),
-            _ => node.codec.namer.entry(VERDICTS, token),
+            (Ok(Some(query)), _) => query.upstream.entry_name(token),
+            (_, Some(rechecker)) => rechecker.upstream.entry_name(token),
+            _ => node.codec.namer.entry(VERDICT_NAMESPACE, token),
         };
         node.submit_and_wait(Body::Drop(name)).await
     }
@@ -266,7 +269,7 @@ impl Verifier {
 impl Verifier {
     /// Runs an L1 lookup, with timing and logging.
     #[inline]
-    fn observe_hit(
+    fn instrument_hit(
         &self,
         hit: impl FnOnce() -> Option<Result<Answer, VerifyError>>,
     ) -> Option<Result<Answer, VerifyError>> {
@@ -293,11 +296,11 @@ impl Verifier {
     /// As [`Verifier::try_hit_presented`].
     pub fn try_keep_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Kept, VerifyError>> {
         let mut token_digest = None;
-        let admit = |answer, digest: &RowKey| {
+        let check_sender = |answer, digest: &RowKey| {
             token_digest = Some(*digest);
             self.check_possession(answer, presentation)
         };
-        let answer = self.observe_hit(|| self.hit(presentation.token(), admit))?;
+        let answer = self.instrument_hit(|| self.hit(presentation.token(), check_sender))?;
         Some(answer.map(|answer| match token_digest {
             Some(digest) => self.keep_with_digest(digest, answer),
             None => self.keep(presentation.token(), answer),
@@ -310,15 +313,15 @@ impl Verifier {
         })
     }
 
-    /// Looks a token up in L1, lets `admit` check the sender, and counts the result.
+    /// Looks a token up in L1, passes a valid hit to `check_sender`, and counts the result.
     fn hit(
         &self,
         token: &[u8],
-        admit: impl FnOnce(Answer, &RowKey) -> Result<Answer, VerifyError>,
+        check_sender: impl FnOnce(Answer, &RowKey) -> Result<Answer, VerifyError>,
     ) -> Option<Result<Answer, VerifyError>> {
         if let Err(error) = self.check_size(token) {
             let answer = Err(error);
-            self.count(&answer);
+            self.count_result(&answer);
             return Some(answer);
         }
         // Read the clock first: it is slow, and the CPU can overlap it with the following work.
@@ -326,11 +329,11 @@ impl Verifier {
         let digest = self.digest(token);
         self.shared.verdicts.hit(&digest, |entry, _| {
             let answer = match self.check_hit(token, entry, now) {
-                Ok(Some(answer)) => admit(answer, &digest),
+                Ok(Some(answer)) => check_sender(answer, &digest),
                 Ok(None) => return None,
                 Err(error) => Err(error),
             };
-            self.count(&answer);
+            self.count_result(&answer);
             Some(answer)
         })
     }
@@ -363,12 +366,14 @@ impl Verifier {
                 VerdictSource::Keys(issuer) => issuer.is_trusted(now.boot) && self.has_key(issuer, entry),
                 VerdictSource::Rechecked(state) => {
                     let has_key = state.issuer.is_trusted(now.boot) && self.has_key(&state.issuer, entry);
-                    if has_key && (!state.is_quiet(now.boot) || self.max_age < self.policy.policy.max_verdict_age) {
+                    if has_key
+                        && (!state.needs_no_action(now.boot) || self.max_age < self.policy.policy.max_verdict_age)
+                    {
                         return self.finish_rechecked_hit(token, entry, state, now);
                     }
                     has_key
                 }
-                // Redis may have lost a statement that invalidates the response.
+                // Redis may have lost an invalidation of this response.
                 VerdictSource::Provider(_) if self.sensitive && age >= node.validity.since_loss(now.boot) => {
                     return Ok(None);
                 }
@@ -390,7 +395,7 @@ impl Verifier {
             self.check_revocations(&entry.verdict.revocable())?;
             entry.revocation_counter.store(revocation_counter, Ordering::Release);
         }
-        let blind_for = self.admit(now)?;
+        let blind_for = self.check_coherence(now)?;
         Ok(Some(Answer {
             verdict: Arc::clone(&entry.verdict),
             outcome: if blind_for.is_some() {
@@ -429,7 +434,7 @@ impl Verifier {
     }
 
     /// Fails if the node is blind for longer than allowed. Otherwise returns how long it has been blind.
-    pub(crate) fn admit(&self, now: Now) -> Result<Option<Duration>, VerifyError> {
+    pub(crate) fn check_coherence(&self, now: Now) -> Result<Option<Duration>, VerifyError> {
         match (self.shared.node.coherence_at(now.boot), self.when_blind) {
             (Coherence::Coherent, _) => Ok(None),
             (Coherence::Blind(since), WhenBlind::Serve { at_most }) if since <= at_most => Ok(Some(since)),
@@ -468,6 +473,7 @@ impl Verifier {
         next_nonce(&self.shared.node, &self.policy().dpop)
     }
 
+    /// Checks the proof of possession for a bound token, or for a token that came with the scheme `DPoP`.
     fn prove(&self, verdict: &Verdict, presentation: &Presentation<'_>) -> Result<(), VerifyError> {
         let Some(binding) = verdict.binding() else {
             // RFC 9449 section 7.1: the scheme DPoP is only for bound tokens.
@@ -501,6 +507,7 @@ impl Verifier {
         }
     }
 
+    /// The token's key in L1.
     pub(crate) fn digest(&self, token: &[u8]) -> RowKey {
         self.digester.digest(token)
     }
@@ -517,7 +524,7 @@ impl Verifier {
     }
 
     #[inline]
-    pub(crate) fn count(&self, answer: &Result<Answer, VerifyError>) {
+    pub(crate) fn count_result(&self, answer: &Result<Answer, VerifyError>) {
         let counters = &self.shared.node.counters;
         match answer {
             Ok(answer) if answer.outcome == Outcome::Hit && answer.level == Level::L1 => counters.hits.add(),
@@ -539,7 +546,7 @@ impl Verifier {
 
 // The miss path: verify the signature, or call the provider.
 impl Verifier {
-    async fn verify_freshly(&self, token: &[u8]) -> Result<Answer, VerifyError> {
+    async fn verify_uncached(&self, token: &[u8]) -> Result<Answer, VerifyError> {
         if let Some(query) = self.provider_query(token)? {
             return self.verify_by_provider(query).await;
         }
@@ -554,7 +561,7 @@ impl Verifier {
         }
 
         let node = &self.shared.node;
-        let issuer = &self.shared.issuer_for(&matched, issuer_url, || {
+        let issuer = &self.shared.get_or_learn_issuer(&matched, issuer_url, || {
             // Do not add a new issuer (from a template) for a token whose claims are invalid anyway.
             claims::check(rules, jws.header().typ(), node.now().wall, &payload).map(drop)
         })?;
@@ -566,13 +573,13 @@ impl Verifier {
             });
         })?;
         let rechecker = self.shared.rechecks.get(&issuer.url);
-        // The provider's response about a token has the same name as its verdict, so one statement invalidates both.
+        // A recheck's response has the same cache key as the verdict, so that one invalidation covers both.
         let name = match rechecker {
-            Some(rechecker) => rechecker.upstream.name(token),
-            None => node.codec.namer.entry(VERDICTS, token),
+            Some(rechecker) => rechecker.upstream.entry_name(token),
+            None => node.codec.namer.entry(VERDICT_NAMESPACE, token),
         };
-        // Captured before the revocations and the clock are read.
-        let stamps = self.stamps(&name);
+        // Captured before the checks, so that a hit notices any invalidation or revocation that arrives during them.
+        let stamps = self.capture_stamps(&name);
         let revocation_counter = node.validity.revocation_counter.load();
         let started_at = node.now();
 
@@ -592,10 +599,12 @@ impl Verifier {
         })?;
 
         if let Some(iat) = claims.issued_at {
-            issuer.saw_issued_at(iat);
+            issuer.record_issued_at(iat);
         }
         issuer.record_valid_token(node);
-        self.shared.forms.record(&issuer.url, &claims, &issuer.claims, &payload);
+        self.shared
+            .id_formats
+            .record(&issuer.url, &claims, &issuer.claims, &payload);
         let basis = Basis::Key {
             issuer: Arc::clone(issuer),
             signer,
@@ -618,14 +627,14 @@ impl Verifier {
             until: claims.until,
         };
         if self.shared.keeps_verdicts() {
-            // If anything was invalidated meanwhile, the older stamps show it.
+            // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }
         self.make_answer(verdict, outcome, Level::Source, Duration::ZERO)
     }
 
-    /// The invalidation versions of a verdict's name, and of all verdicts.
-    fn stamps(&self, name: &EntryName) -> [Stamp; 2] {
+    /// The current invalidation versions of the verdict with this cache key, and of all verdicts.
+    fn capture_stamps(&self, name: &EntryName) -> [Stamp; 2] {
         let versions = &self.shared.node.validity.versions;
         [name.slot(), self.shared.all_verdicts.slot()].map(|slot: Slot| versions.capture(slot))
     }
@@ -638,7 +647,7 @@ impl Verifier {
         level: Level,
         age: Duration,
     ) -> Result<Answer, VerifyError> {
-        let blind_for = self.admit(self.shared.node.now())?;
+        let blind_for = self.check_coherence(self.shared.node.now())?;
         Ok(Answer {
             verdict,
             outcome: match (outcome, blind_for) {
@@ -653,7 +662,7 @@ impl Verifier {
     }
 
     /// Awaits the verification after an L1 miss, with tracing, timing and logging.
-    async fn observe_miss(
+    async fn instrument_miss(
         &self,
         token: &[u8],
         verification: impl Future<Output = Result<Answer, VerifyError>>,
@@ -739,7 +748,7 @@ pub(crate) fn check_signature(
     Err(last_error.into())
 }
 
-/// The scopes whose revocation can cover a verified token. `token` is the value for [`ScopeKind::Token`].
+/// The *scopes* of a verified token: the keyed hashes by which a revocation can match it. `token` is its SHA-256.
 fn token_scopes(
     node: &Node,
     issuer: &str,
@@ -756,11 +765,11 @@ fn token_scopes(
         (ScopeKind::Session, claims.session.as_deref().map(str::as_bytes)),
         (ScopeKind::JwtId, claims.jwt_id.as_deref().map(str::as_bytes)),
     ];
-    let replaced = claims.replaced.iter().map(|(kind, value)| (*kind, value.as_bytes()));
+    let other_ids = claims.other_ids.iter().map(|(kind, value)| (*kind, value.as_bytes()));
     let values = standard_values
         .into_iter()
         .filter_map(|(kind, value)| Some((kind, value?)))
-        .chain(replaced);
+        .chain(other_ids);
     TokenScopes::new(&node.codec.namer, issuer, claims.issued_at, values)
 }
 

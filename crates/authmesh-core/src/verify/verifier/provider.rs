@@ -23,23 +23,25 @@ use crate::verify::introspection::{Freshness, ProviderAnswer, ProviderError, Ups
 use crate::verify::policy::Rules;
 use crate::verify::verdict::{Answer, Basis, Level, Outcome, Verdict};
 
-/// A token and its provider. The token's own claims count only if the provider reports the token as active.
+/// A token and its provider (`upstream`). The token's own claims count only if the provider reports it as active.
 pub(crate) struct ProviderQuery<'a> {
     pub(crate) upstream: &'a Arc<Upstream>,
     pub(crate) rules: &'a Rules,
     pub(crate) token: &'a str,
+    /// `None` for an opaque token.
     pub(crate) jws: Option<UnverifiedJws>,
 }
 
 pub(crate) struct UnverifiedJws {
     pub(crate) typ: Option<String>,
     pub(crate) claims: Map<String, Value>,
+    /// The length of the signing input: the header, a dot and the payload.
     signed_bytes: usize,
 }
 
 impl ProviderQuery<'_> {
     /// Identifies the token in a revocation: SHA-256 of the signing input of a JWS, or of a whole opaque token.
-    pub(crate) fn token_scope(&self) -> [u8; 32] {
+    pub(crate) fn token_hash(&self) -> [u8; 32] {
         match &self.jws {
             Some(jws) => Sha256::digest(&self.token.as_bytes()[..jws.signed_bytes]).into(),
             None => Sha256::digest(self.token).into(),
@@ -49,7 +51,9 @@ impl ProviderQuery<'_> {
 
 /// The state that must be captured before L2 or the provider is read, to detect concurrent invalidations.
 struct PreReadState {
+    /// The cache key of the provider's response.
     name: EntryName,
+    /// The invalidation versions of that key and of all verdicts.
     stamps: [Stamp; 2],
     revocation_counter: u64,
 }
@@ -66,7 +70,7 @@ impl Verifier {
             return Ok(None);
         }
         let policy = &self.policy.policy;
-        let (issuer, jws) = match shape(token) {
+        let (issuer, jws) = match classify_token(token) {
             TokenShape::Jws(jws) => match claims::issuer(&jws.claims) {
                 Ok(issuer) => (issuer.to_owned(), Some(jws)),
                 Err(_) => return Ok(None),
@@ -113,11 +117,8 @@ impl Verifier {
             true => max_age.min(since_redis_loss()),
             false => max_age,
         });
-        let answer = tokio::time::timeout(
-            timeout,
-            self.provider_answer(&query, &pre_read, freshness, cached.is_some()),
-        )
-        .await;
+        let answer = self.provider_answer(&query, &pre_read, freshness, cached.is_some());
+        let answer = tokio::time::timeout(timeout, answer).await;
         let error = match answer {
             Ok(Ok((answer, level))) => return self.make_verdict(&query, &pre_read, &answer, level),
             Ok(Err(ProviderError::Inactive)) => {
@@ -171,18 +172,17 @@ impl Verifier {
         tasks.spawn_on(refresh, &upstream.runtime);
     }
 
-    /// The provider's response about a token, if it is in L1.
-    pub(crate) fn cached_answer(&self, query: &ProviderQuery<'_>) -> Option<Arc<ProviderAnswer>> {
-        let name = query.upstream.name(query.token.as_bytes());
-        query.upstream.answers.cached(&name)
-    }
-
     /// The revocation that covers a token, based on the claims in the provider's response.
-    pub(crate) fn revocation(&self, query: &ProviderQuery<'_>, answer: &ProviderAnswer, now: Now) -> Option<Voided> {
+    pub(crate) fn revocation_for(
+        &self,
+        query: &ProviderQuery<'_>,
+        answer: &ProviderAnswer,
+        now: Now,
+    ) -> Option<Voided> {
         let (node, issuer) = (&self.shared.node, query.upstream.issuer());
         let AcceptedClaims { claims, json } = check_answer(node, query, answer, now).ok()?;
         node.find_revocation(&Revocable {
-            scopes: &provider_scopes(node, issuer, &query.token_scope(), &claims),
+            scopes: &provider_scopes(node, issuer, &query.token_hash(), &claims),
             issuer,
             claims: &json,
         })
@@ -190,10 +190,10 @@ impl Verifier {
 
     fn capture_state(&self, query: &ProviderQuery<'_>) -> PreReadState {
         let node = &self.shared.node;
-        let name = query.upstream.name(query.token.as_bytes());
+        let name = query.upstream.entry_name(query.token.as_bytes());
         PreReadState {
             name,
-            stamps: self.stamps(&name),
+            stamps: self.capture_stamps(&name),
             revocation_counter: node.validity.revocation_counter.load(),
         }
     }
@@ -212,7 +212,7 @@ impl Verifier {
             .await
     }
 
-    /// Gets a response from L1, L2 or the provider. With `is_known`, the call can use the reserved lane.
+    /// Gets a response from L1, L2 or the provider. `is_known` lets the call use `UpstreamRules::reserved_calls`.
     pub(super) async fn upstream_answer(
         &self,
         upstream: &Arc<Upstream>,
@@ -225,10 +225,7 @@ impl Verifier {
         let request = || upstream.request(node, token, name, is_known);
         let max_age = self.max_age_now();
         if max_age.is_zero() && matches!(freshness, Freshness::YoungerThan(_)) {
-            return upstream
-                .ask_uncached(request())
-                .await
-                .map(|answer| (answer, Level::Source));
+            return Ok((upstream.ask_uncached(request()).await?, Level::Source));
         }
         let now = node.now();
         let versions = &node.validity.versions;
@@ -240,12 +237,10 @@ impl Verifier {
             return Ok((answer, Level::L1));
         }
         let answer = upstream.ask_shared(request(), freshness).await?;
-        let level = if answer.is_from_provider {
-            Level::Source
-        } else {
-            Level::L2
-        };
-        Ok((answer, level))
+        match answer.is_from_provider {
+            true => Ok((answer, Level::Source)),
+            false => Ok((answer, Level::L2)),
+        }
     }
 
     /// Applies the policy and the revocations to a response, and caches the verdict.
@@ -259,14 +254,14 @@ impl Verifier {
         let (node, upstream) = (&self.shared.node, query.upstream);
         let now = node.now();
         let AcceptedClaims { claims, json } = check_answer(node, query, answer, now)?;
-        let scopes = provider_scopes(node, upstream.issuer(), &query.token_scope(), &claims);
+        let scopes = provider_scopes(node, upstream.issuer(), &query.token_hash(), &claims);
         self.check_revocations(&Revocable {
             scopes: &scopes,
             issuer: upstream.issuer(),
             claims: &json,
         })?;
         if let Some(iat) = claims.issued_at {
-            upstream.provider.saw_issued_at(iat);
+            upstream.provider.record_issued_at(iat);
         }
         let names = &upstream.provider.claims;
         let all_claims = if names.is_empty() {
@@ -274,7 +269,9 @@ impl Verifier {
         } else {
             parse_object(&json).unwrap_or_default()
         };
-        self.shared.forms.record(upstream.issuer(), &claims, names, &all_claims);
+        self.shared
+            .id_formats
+            .record(upstream.issuer(), &claims, names, &all_claims);
         let basis = Basis::Provider(Arc::clone(&upstream.provider));
         let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
         let times = answer.times(&upstream.rules, now);
@@ -294,7 +291,7 @@ impl Verifier {
                 from: claims.from,
                 until: claims.until,
             };
-            // If anything was invalidated meanwhile, the older stamps show it.
+            // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }
         let outcome = match level {
@@ -331,7 +328,7 @@ impl Verifier {
     }
 }
 
-/// The scopes of a token that a provider validates, under the issuer's URL with and without a trailing slash.
+/// The keyed hashes by which a revocation can match the token, for the issuer's URL with and without a trailing slash.
 fn provider_scopes(node: &Node, issuer: &str, token: &[u8], claims: &Claims) -> TokenScopes {
     let scopes = |issuer: &str| token_scopes(node, issuer, token, None, claims);
     scopes(issuer).also_of(scopes(&other_spelling(issuer)))
@@ -344,7 +341,7 @@ enum TokenShape {
     Opaque,
 }
 
-fn shape(token: &[u8]) -> TokenShape {
+fn classify_token(token: &[u8]) -> TokenShape {
     let mut parts = token.split(|byte| *byte == b'.');
     let (Some(header), Some(payload), Some(_), None) = (parts.next(), parts.next(), parts.next(), parts.next()) else {
         return TokenShape::Opaque;
@@ -405,7 +402,7 @@ fn check_answer(
     let not_before = answer.not_before.max(claims::time(jws_claims, "nbf")?);
     // A token without `exp` is valid for as long as its revocations are kept.
     let expires_at = earliest(answer.expires_at, claims::time(jws_claims, "exp")?).unwrap_or_else(|| {
-        let since = issued_at.unwrap_or(answer.asked_at());
+        let since = issued_at.unwrap_or(answer.asked_at);
         let limit = node.lifetime_limit(issued_at, now.wall).min(rules.max_token_lifetime);
         since.saturating_add(limit.as_secs())
     });
@@ -426,17 +423,15 @@ fn check_answer(
     };
     let audiences = answer.audiences.clone();
     let audiences = audiences.filter(|list| list.iter().any(|audience| !audience.is_empty()));
-    // The response may use other names for these claims.
+    // The provider may use other names for these claims, so their parsed values are added under the standard names.
+    let scope = (!answer.scopes.is_empty()).then(|| json!(answer.scopes.join(" ")));
     let standard_claims = [
         ("sub", answer.subject.clone().map(Value::from)),
         ("aud", audiences.map(Value::from)),
         ("client_id", answer.client.clone().map(Value::from)),
         ("sid", answer.session.clone().map(Value::from)),
         ("jti", answer.jwt_id.clone().map(Value::from)),
-        (
-            "scope",
-            (!answer.scopes.is_empty()).then(|| json!(answer.scopes.join(" "))),
-        ),
+        ("scope", scope),
         ("exp", Some(Value::from(expires_at))),
     ];
     for (name, value) in standard_claims {

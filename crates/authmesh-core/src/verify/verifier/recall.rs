@@ -1,4 +1,5 @@
-//! Results that are kept during a request. Each use checks them again, so a revocation between two uses takes effect.
+//! Keeps a token's result for reuse within one request. Each use checks the result again, so that a revocation between
+//! two uses takes effect.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Kept {
     answer: Answer,
+    /// The token's key in L1.
     digest: RowKey,
     policy: Arc<CompiledPolicy>,
     kept_at: Moment,
@@ -53,10 +55,10 @@ impl Kept {
     /// # Errors
     /// The error that [`Verifier::verify`] would return now, as far as this node knows without any I/O.
     pub fn judge(&self) -> Result<Answer, VerifyError> {
-        self.recheck(self.answer.clone())
+        self.revalidate(self.answer.clone())
     }
 
-    fn recheck(&self, mut answer: Answer) -> Result<Answer, VerifyError> {
+    fn revalidate(&self, mut answer: Answer) -> Result<Answer, VerifyError> {
         match answer.ended_now() {
             // `ShutDown` is only reported if all other checks pass. The result is valid until the lease ends.
             None | Some(Ended::ShutDown) => {}
@@ -145,7 +147,7 @@ impl Verifier {
         if kept.policy.fingerprint != self.policy.fingerprint {
             return None;
         }
-        // The fingerprint does not include the rules for proofs.
+        // The policy's fingerprint does not cover the DPoP rules.
         let has_same_dpop_rules = || kept.policy.policy.dpop == self.policy.policy.dpop;
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
@@ -175,9 +177,9 @@ impl Verifier {
             when_blind: self.when_blind,
             ..kept.answer.clone()
         };
-        let result = kept.recheck(answer);
+        let result = kept.revalidate(answer);
         if result.is_err() {
-            self.count(&result);
+            self.count_result(&result);
         }
         Some(result)
     }

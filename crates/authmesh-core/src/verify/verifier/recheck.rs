@@ -14,7 +14,7 @@ use crate::jose::CompactJws;
 use crate::verify::claims;
 use crate::verify::introspection::{Freshness, ProviderError};
 use crate::verify::issuer::Issuer;
-use crate::verify::recheck::{Rechecker, Schedule, SignedToken, Standing, is_unsupported};
+use crate::verify::recheck::{Confirmation, Rechecker, Schedule, SignedToken, is_unsupported};
 use crate::verify::verdict::{Answer, Level, Outcome, Verdict};
 
 /// What the L1 entry of a rechecked token needs beside its verdict.
@@ -22,21 +22,21 @@ use crate::verify::verdict::{Answer, Level, Outcome, Verdict};
 pub(crate) struct RecheckState {
     pub(super) issuer: Arc<Issuer>,
     schedule: Mutex<Schedule>,
-    /// A copy of [`Schedule::quiet_until`] in nanoseconds, so that most hits take no lock.
-    quiet_until: AtomicU64,
+    /// A copy of [`Schedule::next_action_at`] in nanoseconds, so that most hits take no lock.
+    next_action_at: AtomicU64,
 }
 
 impl RecheckState {
     #[inline]
-    pub(super) fn is_quiet(&self, now: Moment) -> bool {
-        now.as_nanos() < self.quiet_until.load(Ordering::Acquire)
+    pub(super) fn needs_no_action(&self, now: Moment) -> bool {
+        now.as_nanos() < self.next_action_at.load(Ordering::Acquire)
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Schedule) -> T) -> T {
         let mut schedule = self.schedule.lock();
         let result = change(&mut schedule);
-        self.quiet_until
-            .store(schedule.quiet_until().as_nanos(), Ordering::Release);
+        self.next_action_at
+            .store(schedule.next_action_at().as_nanos(), Ordering::Release);
         result
     }
 }
@@ -78,11 +78,11 @@ impl Verifier {
         state: &Arc<RecheckState>,
         now: Now,
     ) -> Result<Option<Answer>, VerifyError> {
-        // First, because a revoked token must not cause a call.
+        // This check comes first, because a revoked token must not cause a call to the provider.
         self.check_revocations(&entry.verdict.revocable())?;
         let rechecker = self.shared.rechecks.get(&state.issuer.url);
-        let outcome =
-            rechecker.and_then(|rechecker| self.serve_at_once(token, rechecker, state, now.boot, Outcome::Hit));
+        let outcome = rechecker
+            .and_then(|rechecker| self.outcome_without_waiting(token, rechecker, state, now.boot, Outcome::Hit));
         let age = now.boot.since(entry.verified_at);
         let answer = outcome.map(|outcome| self.make_answer(Arc::clone(&entry.verdict), outcome, Level::L1, age));
         answer.transpose()
@@ -102,7 +102,7 @@ impl Verifier {
             return Ok((VerdictSource::Keys(Arc::clone(issuer)), Outcome::Verified));
         }
         let state = self.recheck_state(token, verdict, issuer, rechecker);
-        if let Some(outcome) = self.serve_at_once(token, rechecker, &state, node.boot(), Outcome::Verified) {
+        if let Some(outcome) = self.outcome_without_waiting(token, rechecker, &state, node.boot(), Outcome::Verified) {
             return Ok((VerdictSource::Rechecked(state), outcome));
         }
         let rules = &rechecker.upstream.rules;
@@ -155,18 +155,18 @@ impl Verifier {
         };
         Arc::new(RecheckState {
             issuer: Arc::clone(issuer),
-            quiet_until: AtomicU64::new(schedule.quiet_until().as_nanos()),
+            next_action_at: AtomicU64::new(schedule.next_action_at().as_nanos()),
             schedule: Mutex::new(schedule),
         })
     }
 
-    /// `max_age`, if a route or an operator has set it.
+    /// Returns `max_age` if a route or an operator has lowered it below the policy's limit.
     fn age_limit(&self, max_age: Duration) -> Option<Duration> {
         (max_age < self.policy.policy.max_verdict_age).then_some(max_age)
     }
 
     /// The outcome, if the request need not wait for the provider. Starts a recheck in the background if one is due.
-    fn serve_at_once(
+    fn outcome_without_waiting(
         &self,
         token: &[u8],
         rechecker: &Arc<Rechecker>,
@@ -180,9 +180,9 @@ impl Verifier {
             .age_limit(self.max_age_now())
             .map_or(Duration::ZERO, |limit| rules.lifetime.saturating_sub(limit));
         let (outcome, is_refresh_due) = state.update(|schedule| {
-            let outcome = match schedule.standing(now) {
-                Standing::Confirmed if schedule.is_confirmed_at(now.plus(margin)) => outcome_if_confirmed,
-                Standing::Overdue(delay) if !self.sensitive && margin.is_zero() => {
+            let outcome = match schedule.confirmation(now) {
+                Confirmation::Confirmed if schedule.is_confirmed_at(now.plus(margin)) => outcome_if_confirmed,
+                Confirmation::Overdue(delay) if !self.sensitive && margin.is_zero() => {
                     rechecker.lag.record(now, delay);
                     Outcome::Stale
                 }
@@ -204,7 +204,8 @@ impl Verifier {
         let task = async move {
             let timeout = rechecker.upstream.rules.hard_timeout;
             let confirm = async {
-                // A marker in Redis invalidates the verdict now, so that the token does not pass while the call hangs.
+                // If another node has stored an inactive marker in Redis, this lookup invalidates the verdict at once.
+                // Otherwise the token would be accepted while the call hangs.
                 rechecker.markers.contains(&SignedToken::new(&token)).await;
                 verifier
                     .confirm(&token, &rechecker, &state, Freshness::NotDueForRefresh, timeout)
@@ -217,7 +218,7 @@ impl Verifier {
     }
 
     /// Gets the provider's response from L1, L2 or the provider, and records the result in the token's schedule. If no
-    /// response arrives within `timeout`, a token with a marker counts as inactive.
+    /// response arrives within `timeout`, a token that was last reported as inactive (it has a marker) stays inactive.
     async fn confirm(
         &self,
         token: &[u8],
@@ -231,7 +232,7 @@ impl Verifier {
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
         // Sensitive routes get the reserved calls, so that a backlog of rechecks does not make them fail.
-        let call = self.upstream_answer(upstream, &text, upstream.name(token), freshness, self.sensitive);
+        let call = self.upstream_answer(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
         let result = tokio::time::timeout(timeout, call).await;
         let result =
             result.unwrap_or_else(|_| Err(ProviderError::could_not_ask(format!("no response within {timeout:?}"))));
@@ -284,7 +285,7 @@ impl Verifier {
             return;
         };
         let (upstream, now) = (&rechecker.upstream, self.shared.node.now());
-        let (name, status) = (upstream.name(token), upstream.status());
+        let (name, status) = (upstream.entry_name(token), upstream.status());
         let response = upstream.answers.cached(&name);
         explanation.recheck = Some(match (answer, &response) {
             (Err(VerifyError::Inactive), _) => {
@@ -318,6 +319,7 @@ fn can_recheck(rechecker: &Rechecker, verdict: &Verdict) -> bool {
     rechecker.accepts_bound_tokens || verdict.binding().is_none()
 }
 
+/// Whether the token was issued so recently that it needs no recheck yet.
 fn is_young(verdict: &Verdict, now: Now, rechecker: &Rechecker) -> bool {
     let age = verdict.issued_at().map(|issued_at| now.wall.saturating_sub(issued_at));
     age.is_some_and(|age| Duration::from_secs(age) <= rechecker.lifetime())

@@ -27,6 +27,7 @@ pub(crate) struct VerifierState {
     pub(crate) node: Arc<Node>,
     pub(crate) caches: Arc<Caches>,
     pub(crate) verdicts: Store<VerdictEntry>,
+    /// The configured issuers with a JWKS, by URL.
     pub(crate) issuers: BTreeMap<Arc<str>, Arc<Issuer>>,
     /// Issuers whose JWKS verifies only logout tokens, because a provider validates their access tokens.
     pub(crate) logout_issuers: BTreeMap<Arc<str>, Arc<Issuer>>,
@@ -34,15 +35,16 @@ pub(crate) struct VerifierState {
     pub(crate) templates: Vec<Arc<Template>>,
     /// Providers that validate tokens, by issuer.
     pub(crate) upstreams: BTreeMap<Arc<str>, Arc<Upstream>>,
-    /// The issuers with keys whose providers also confirm their tokens.
+    /// The rechecks, by issuer. They confirm signed tokens with the provider.
     pub(crate) rechecks: BTreeMap<Arc<str>, Arc<Rechecker>>,
     pub(crate) latencies: Latencies,
     pub(crate) misses: Misses,
     /// The ID formats in accepted tokens. Used to warn about revocations that probably match no token.
-    pub(crate) forms: IdFormats,
+    pub(crate) id_formats: IdFormats,
+    /// The DPoP proofs that were already used.
     pub(crate) replays: ReplayCache,
     pub(crate) temporary_limit: TemporaryLimit,
-    /// The tag of all verdicts, for `clear`.
+    /// The cache tag that all verdicts have. Invalidating it clears them on every node.
     pub(crate) all_verdicts: ScopeId,
 }
 
@@ -113,13 +115,13 @@ impl VerifierState {
     }
 
     /// Returns the issuer. If it only matches a template so far, learns it, provided that `may_learn` succeeds.
-    pub(crate) fn issuer_for<E: From<VerifyError>>(
+    pub(crate) fn get_or_learn_issuer<E: From<VerifyError>>(
         &self,
-        issuer_entry: &KnownIssuer<'_>,
+        known_issuer: &KnownIssuer<'_>,
         issuer: &str,
         may_learn: impl FnOnce() -> Result<(), E>,
     ) -> Result<Arc<Issuer>, E> {
-        match issuer_entry {
+        match known_issuer {
             KnownIssuer::Issuer(issuer) => Ok(Arc::clone(issuer)),
             KnownIssuer::Template(template) => match template.find_learned(issuer) {
                 Some(issuer) => Ok(issuer),
@@ -162,12 +164,6 @@ impl VerifierState {
         let kid = jws.header().kid().map_or("", |kid| kid);
         let has_key = |set: &KeySet| !matches!(set.candidates(jws.header()), Err(JwsError::UnknownKey));
         issuer.await_key(node, kid, true, has_key).await
-    }
-
-    pub(crate) async fn refresh(&self, issuer: &str) -> Option<Result<(), VerifyError>> {
-        let logout_only = self.logout_issuers.get(issuer).cloned();
-        let issuer = logout_only.or_else(|| self.issuer(issuer))?;
-        Some(issuer.refresh(&self.node).await)
     }
 
     pub(crate) fn now(&self) -> Moment {

@@ -17,8 +17,9 @@ pub(super) struct JwksResponse {
     pub(super) parsed: ParsedJwks,
     /// When the request was sent.
     pub(super) asked: Moment,
+    /// How long the issuer allows the JWKS to be cached, if it says so.
     pub(super) max_age: Option<Duration>,
-    /// The newest generation in the cluster before the request.
+    /// The newest generation (cluster-wide version) of the JWKS that was known before the request.
     pub(super) announced: u64,
 }
 
@@ -26,11 +27,12 @@ impl Issuer {
     /// The name for metrics and traces. An issuer from a template uses the pattern, since anyone can choose its URL.
     pub(super) fn label(&self) -> &str {
         match &self.learned {
-            Some(learned) => learned.template_name(),
+            Some(learned) => &learned.template_name,
             None => &self.url,
         }
     }
 
+    /// Fetches with a trace span and a latency metric. `no_cache` bypasses HTTP caches, and `use_etag` allows a 304.
     pub(super) async fn fetch_timed(
         &self,
         node: &Node,
@@ -64,11 +66,11 @@ impl Issuer {
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
         if let Some(date) = response.date {
-            self.clock.lock().saw_date(date, node.boot());
+            *self.last_date.lock() = Some((date, node.boot()));
         }
         let max_age = response.max_age;
         let to_shared = |document: Vec<u8>, etag: Option<String>| keys::KeySet {
-            generation: 0,
+            generation: 0, // The refresh assigns it later.
             asked: sent_at.wall,
             max_age: max_age.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
             etag: etag.filter(|etag| etag.len() <= keys::MAX_ETAG_BYTES),

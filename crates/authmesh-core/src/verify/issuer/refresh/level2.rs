@@ -1,4 +1,5 @@
-//! Stores in L2 each issuer's JWKS, its ticket (the outcome of the last fetch) and its rate limit for fetches.
+//! Stores in L2 each issuer's JWKS with its *generation* (a cluster-wide version number), and its rate limit for
+//! fetches. A third entry holds the *lease* (single-flight lock) during a fetch, and then the *ticket* (its outcome).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +21,21 @@ use crate::ports::StoreRead;
 const JWKS_NAMESPACE: &str = "authmesh/keys";
 const TICKET_NAMESPACE: &str = "authmesh/keys/ticket";
 const BUDGET_NAMESPACE: &str = "authmesh/keys/budget";
-const DRIP_NAMESPACE: &str = "authmesh/keys/drip";
-/// How much longer than a JWKS the announcement of its generation may live. Members reject revocations that live longer
-/// than 8 days.
+const OVER_BUDGET_NAMESPACE: &str = "authmesh/keys/drip";
+/// How much longer than a JWKS the announcement of its generation may live. Announcements are stored as revocations,
+/// and nodes reject revocations that live longer than 8 days.
 const MAX_ANNOUNCEMENT_MARGIN: Duration = Duration::from_secs(12 * 3_600);
 
+/// The keyed hashes that identify an issuer's data: `scope` in the revocation table, and the others in L2.
 #[derive(Debug)]
 pub(in super::super) struct IssuerNames {
     pub(in super::super) scope: ScopeId,
     set: EntryName,
     pub(super) ticket: EntryName,
+    /// Counts the fetches for unknown `kid`s in a fixed window.
     budget: EntryName,
-    /// Counts the fetches per period once the burst in `budget` is spent.
-    drip: EntryName,
+    /// Counts the attempts per period once `budget` is spent. Only the first attempt of a period may fetch.
+    over_budget: EntryName,
 }
 
 impl IssuerNames {
@@ -43,13 +46,14 @@ impl IssuerNames {
             set: entry(JWKS_NAMESPACE),
             ticket: entry(TICKET_NAMESPACE),
             budget: entry(BUDGET_NAMESPACE),
-            drip: entry(DRIP_NAMESPACE),
+            over_budget: entry(OVER_BUDGET_NAMESPACE),
         }
     }
 }
 
 #[derive(Debug)]
 pub(super) struct L2State {
+    /// The JWKS in L2, if it can be trusted: described for the refresh machine, and parsed.
     pub(super) set: Option<(SharedSet, ParsedJwks)>,
     pub(super) ticket: TicketState,
     pub(super) stored: StoredSet,
@@ -59,7 +63,7 @@ pub(super) struct L2State {
 #[derive(Debug, Default)]
 pub(super) struct StoredSet {
     bytes: Option<Vec<u8>>,
-    /// The epoch and generation of the channel's log.
+    /// The state of the revocation log to which a new L2 value must be bound. `None` if L2 did not report it.
     place: Option<Place>,
     /// The generation of the stored JWKS, even if this node rejected that JWKS.
     pub(super) generation: u64,
@@ -74,7 +78,7 @@ impl Issuer {
             Some(_) => node.ask_l2("read", node.ports.store.read(self.names.set)).await,
             None => None,
         };
-        let ticket = ticket.map_or(TicketState::Unknown, |read| self.read_ticket(node, read));
+        let ticket = ticket.map_or(TicketState::Unknown, |read| self.decode_ticket(node, read));
         let Some(read) = set else {
             return L2State {
                 set: None,
@@ -82,7 +86,7 @@ impl Issuer {
                 stored: StoredSet::default(),
             };
         };
-        let decrypted = read.value.as_deref().and_then(|bytes| self.open_set(node, bytes));
+        let decrypted = read.value.as_deref().and_then(|bytes| self.decrypt_jwks(node, bytes));
         let stored = StoredSet {
             place: read.head.as_ref().map(Head::place),
             generation: decrypted.as_ref().map_or(0, |set| set.generation),
@@ -93,6 +97,7 @@ impl Issuer {
     }
 
     /// Validates a JWKS from another node, and describes it for the refresh machine. `None` if it cannot be trusted.
+    /// `is_new_fetch` says that the issuer was called after this node asked for the JWKS.
     pub(super) fn accept_shared(
         &self,
         node: &Node,
@@ -140,7 +145,7 @@ impl Issuer {
             .map(|(generation, _)| generation)
     }
 
-    fn open_set(&self, node: &Node, bytes: &[u8]) -> Option<keys::KeySet> {
+    fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::KeySet> {
         let Ok(Stored {
             incarnation: epoch,
             generation,
@@ -159,19 +164,19 @@ impl Issuer {
         }
     }
 
-    fn read_ticket(&self, node: &Node, read: StoreRead) -> TicketState {
-        let (Some(head), Some(bytes)) = (&read.head, read.value) else {
-            return read
-                .head
-                .as_ref()
-                .map_or(TicketState::Unknown, |_| TicketState::Nothing(None));
+    fn decode_ticket(&self, node: &Node, read: StoreRead) -> TicketState {
+        let Some(head) = &read.head else {
+            return TicketState::Unknown;
+        };
+        let Some(bytes) = read.value else {
+            return TicketState::Nothing(None);
         };
         let Ok(stored) = Stored::decode(&bytes) else {
             return TicketState::Nothing(Some(bytes));
         };
         let place = (stored.incarnation, stored.generation);
         if place != head.place() {
-            // It belongs to an older epoch: the lease script replaces it.
+            // The entry predates a reset of the log or of L2, so taking the lease will overwrite it.
             return TicketState::Nothing(None);
         }
         match stored.content {
@@ -196,6 +201,7 @@ impl Issuer {
         }
     }
 
+    /// Tries to take the lease. `replaces` holds the bytes of an unusable entry that may be overwritten.
     pub(super) async fn take_fetch_lease(
         &self,
         node: &Node,
@@ -221,7 +227,7 @@ impl Issuer {
         if node.ask_l2("increment", call).await? <= i64::from(policy.unknown_kid_burst) {
             return None;
         }
-        let call = store.increment(self.names.drip, 1, policy.unknown_kid_period);
+        let call = store.increment(self.names.over_budget, 1, policy.unknown_kid_period);
         let attempts = node.ask_l2("increment", call).await?;
         (attempts > 1).then_some(policy.unknown_kid_period)
     }
@@ -269,10 +275,8 @@ impl Issuer {
     /// Whether the generation's announcement expires before a JWKS fetched now would lose its trust. A node that starts
     /// after that would count from 1 again, and the other nodes would ignore its JWKS.
     fn announcement_expires_soon(&self, node: &Node, generation: u64) -> bool {
-        let trusted_until = node
-            .now()
-            .wall
-            .saturating_add(self.machine.lock().policy().max_trust_age.as_secs());
+        let max_trust_age = self.machine.lock().policy().max_trust_age;
+        let trusted_until = node.now().wall.saturating_add(max_trust_age.as_secs());
         let marks = node.revocations();
         let mut marks = marks.of_scope(self.names.scope);
         !marks.any(|mark| mark.not_before >= generation && mark.expires >= trusted_until)

@@ -1,4 +1,5 @@
-//! Requests a JWKS from other members, and serves their requests. An issuer's *owners* fetch it for the cluster.
+//! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, an issuer's *owners*
+//! fetch its JWKS for the cluster. They are chosen by hashing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +78,7 @@ impl Issuer {
             kid: needed_kid.as_deref().map(Into::into),
             afresh: matches!(why, Why::Asked | Why::Operator),
         };
-        let request = pull(node, &**gossip, owner, question.encode());
+        let request = send_request(node, &**gossip, owner, question.encode());
         let answer = tokio::time::timeout(OWNER_TIMEOUT, request).await;
         let answer = answer.ok().flatten().ok_or(None)?;
         match KeyAnswer::decode(&answer) {
@@ -115,11 +116,8 @@ impl Issuer {
             }
             None
         };
-        tokio::time::timeout(SEARCH_TIMEOUT, search)
-            .await
-            .ok()
-            .flatten()
-            .ok_or(None)
+        let jwks = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
+        jwks.ok().flatten().ok_or(None)
     }
 
     async fn ask_batch(self: &Arc<Self>, node: &Arc<Node>, members: &[GossipPeer]) -> Option<(SharedSet, ParsedJwks)> {
@@ -149,7 +147,7 @@ impl Issuer {
             kid: None,
             afresh: false,
         };
-        let answer = pull(node, &**node.gossip()?, member, question.encode()).await?;
+        let answer = send_request(node, &**node.gossip()?, member, question.encode()).await?;
         match KeyAnswer::decode(&answer) {
             Ok(KeyAnswer::Set { set, .. }) => self.accept_shared(node, set, false, &|_| false),
             Ok(KeyAnswer::NotNow(_) | KeyAnswer::Nothing) => None,
@@ -160,7 +158,7 @@ impl Issuer {
         }
     }
 
-    /// Serves a member's request as the owner, from memory or after a refresh that waits for no other member.
+    /// Serves a member's request, from memory or after a refresh that waits for no other owner.
     pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &KeyQuestion) -> KeyAnswer {
         if question.have == KeyQuestion::HELD {
             let keys = self.trusted_keys(node.boot());
@@ -175,6 +173,7 @@ impl Issuer {
             let has_kid = kid.is_none_or(|kid| keys.set.names(kid));
             keys.generation() >= question.generation && has_kid && (is_new || kid.is_some() || question.generation > 0)
         };
+        // The trusted JWKS as a response, and whether it satisfies the request.
         let cached = |proof| {
             let keys = self.trusted_keys(node.boot())?;
             let set = (*keys.shared).clone();
@@ -185,10 +184,9 @@ impl Issuer {
         {
             return answer;
         }
-        // `Ok(true)` if the issuer was called after the request arrived, which proves that a missing key does not
-        // exist.
+        // `Ok(true)` if the issuer was called after the request arrived, which proves that a missing key is absent.
         let completed = match kid {
-            _ if !self.is_trusted(node.boot()) => self.await_keys_alone(node).await,
+            _ if !self.is_trusted(node.boot()) => self.await_keys_without_owners(node).await,
             Some(kid) => match self.await_key(node, kid, false, |set| set.names(kid)).await {
                 Ok(_) => Ok(false),
                 Err(VerifyError::UnknownKey) => Ok(true),
@@ -197,7 +195,7 @@ impl Issuer {
             None => self
                 .await_new_refresh(node, false, question.afresh)
                 .await
-                .map(|completed| completed.proof),
+                .map(|completed| completed.proves_absence),
         };
         let answer = match completed {
             Ok(proof) => cached(proof).map(|(_, answer)| answer),
@@ -214,17 +212,17 @@ impl Issuer {
     }
 
     /// Gets the first JWKS without waiting for other members. Returns whether the fetch began after this call.
-    async fn await_keys_alone(self: &Arc<Self>, node: &Arc<Node>) -> Result<bool, VerifyError> {
+    async fn await_keys_without_owners(self: &Arc<Self>, node: &Arc<Node>) -> Result<bool, VerifyError> {
         let completed = self
             .await_refresh(node, 0, false, |machine, now| machine.want_set(now))
             .await?;
-        Ok(completed.proof)
+        Ok(completed.proves_absence)
     }
 }
 
-/// Sends a request, and retries if the member hangs up. Members limit the streams from one address, and all nodes send
-/// their requests at the same time.
-async fn pull(node: &Node, port: &dyn Gossip, owner: &GossipPeer, question: Vec<u8>) -> Option<Vec<u8>> {
+/// Sends a request, and retries if the member hangs up. Members limit the streams from one address, and after a key
+/// rotation all nodes send their requests at the same time.
+async fn send_request(node: &Node, port: &dyn Gossip, owner: &GossipPeer, question: Vec<u8>) -> Option<Vec<u8>> {
     for _ in 1..MAX_ATTEMPTS {
         let sent_at = Instant::now();
         match port.pull(owner, question.clone()).await {

@@ -3,11 +3,10 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! Without L2, one member of the cluster owns an issuer and fetches its keys. The others ask the owner.
-//!
-//! Rendezvous hashing (Thaler and Ravishankar, 1998) over the live members chooses the owner. Nodes only ask members
-//! that come before them in that order, so no two wait for each other. If nodes disagree about who is alive, there are
-//! more fetches.
+//! With L2, the node that holds a *lease* (a single-flight lock) fetches the JWKS. Without L2, the nodes (*members*)
+//! ask the issuer's *owner*, which is chosen by rendezvous hashing (Thaler and Ravishankar, 1998). Nodes only ask
+//! members that come before them in that order, so no two wait for each other. If nodes disagree about who is alive,
+//! there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 
@@ -43,53 +42,60 @@ const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 /// How long the first refresh waits for the node to become coherent.
 const COHERENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// One refresh. It executes the actions of its state machine, and feeds the results back to the machine.
 pub(super) struct Refresh {
     issuer: Arc<Issuer>,
     node: Arc<Node>,
     request: RefreshRequest,
     config: RefreshConfig,
-    refresh: KeyRefresh,
-    ask_members: bool,
+    machine: KeyRefresh,
+    may_ask_owners: bool,
     owners: Vec<GossipPeer>,
     began: Instant,
     has_ended: bool,
+    /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
-    place: Option<Place>,
+    /// The state of the log to which the lease is bound. `None` until this refresh has taken the lease.
+    lease_place: Option<Place>,
+    /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
     from_member: Option<ParsedJwks>,
     from_issuer: Option<ParsedJwks>,
     error: Option<UpstreamError>,
+    /// When the next refresh may begin. Set when this one ends.
     retry_at: Moment,
 }
 
 enum ActionResult {
     L2Read(Box<L2State>),
     Lease(LeaseEnd, Option<Place>),
+    /// How long to wait if the cluster's rate limit for fetches is reached.
     BudgetDelay(Option<Duration>),
     LeaseGone,
+    /// Another node's JWKS. The error holds the retry delay, if that node gave one.
     PeerJwks(Box<Result<(SharedSet, ParsedJwks), Option<Duration>>>),
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
-    Renewal(bool),
+    LeaseRenewed(bool),
     Published(bool),
     Nothing,
 }
 
 impl Refresh {
-    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, ask_members: bool) -> Self {
+    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_ask_owners: bool) -> Self {
         let config = RefreshConfig::of(issuer.machine.lock().policy());
-        let (owners, refresh) = plan(issuer, node, request, ask_members);
+        let (owners, machine) = plan(issuer, node, request, may_ask_owners);
         Self {
             issuer: Arc::clone(issuer),
             node: Arc::clone(node),
             request,
             config,
-            refresh,
-            ask_members,
+            machine,
+            may_ask_owners,
             owners,
             began: Instant::now(),
             has_ended: false,
             stored_set: StoredSet::default(),
-            place: None,
+            lease_place: None,
             from_l2: None,
             from_member: None,
             from_issuer: None,
@@ -128,7 +134,7 @@ impl Refresh {
         let mut coherent = self.node.validity.wakes.coherence();
         // After the wait, the refresh continues as in an outage.
         let _ = tokio::time::timeout(COHERENCE_TIMEOUT, coherent.wait_for(|coherent| *coherent)).await;
-        (self.owners, self.refresh) = plan(&self.issuer, &self.node, self.request, self.ask_members);
+        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.may_ask_owners);
         self.began = Instant::now();
     }
 
@@ -140,26 +146,26 @@ impl Refresh {
     async fn execute(&mut self) {
         let mut work: Option<BoxFuture<'static, ActionResult>> = None;
         loop {
-            while let Some(action) = self.refresh.poll() {
+            while let Some(action) = self.machine.poll() {
                 if let Some(next) = self.start_action(action) {
                     work = Some(next);
                 }
             }
-            if self.refresh.is_over() && work.is_none() {
+            if self.machine.is_over() && work.is_none() {
                 return;
             }
-            let wait = self.refresh.poll_timeout().since(self.now()).min(MAX_SLEEP);
+            let wait = self.machine.poll_timeout().since(self.now()).min(MAX_SLEEP);
             tokio::select! {
                 result = async { match work.as_mut() { Some(work) => work.await, None => std::future::pending().await } } => {
                     work = None;
                     let now = self.now();
                     if let Some(input) = self.on_result(result) {
-                        self.refresh.handle(now, input);
+                        self.machine.handle(now, input);
                     }
                 }
                 () = tokio::time::sleep(wait) => {
                     let now = self.now();
-                    self.refresh.tick(now);
+                    self.machine.tick(now);
                 }
             }
         }
@@ -168,7 +174,7 @@ impl Refresh {
     /// Executes an action immediately, or returns a future for it.
     fn start_action(&mut self, action: Action) -> Option<BoxFuture<'static, ActionResult>> {
         let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
-        let (nonce, lease) = (self.refresh.nonce(), self.config.lease);
+        let (nonce, lease) = (self.machine.nonce(), self.config.lease);
         Some(match action {
             Action::Look => {
                 let kid = issuer.wanted_kid();
@@ -216,11 +222,10 @@ impl Refresh {
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
-            Action::Hold => {
-                Box::pin(
-                    async move { ActionResult::Renewal(node.renew_lease(issuer.names.ticket, nonce, lease).await) },
-                )
-            }
+            Action::Hold => Box::pin(async move {
+                let is_renewed = node.renew_lease(issuer.names.ticket, nonce, lease).await;
+                ActionResult::LeaseRenewed(is_renewed)
+            }),
             Action::Take(source) => {
                 self.install_from(source);
                 return None;
@@ -234,7 +239,7 @@ impl Refresh {
                 Box::pin(async move { ActionResult::Published(issuer.publish(&node, changed, stored_set).await) })
             }
             Action::Settle { failed } => {
-                let place = self.place?;
+                let place = self.lease_place?;
                 let ttl = match failed {
                     true => self.retry_at.since(node.boot()),
                     false => self.config.min_interval,
@@ -261,7 +266,7 @@ impl Refresh {
                 Input::Looked { set, ticket: l2.ticket }
             }
             ActionResult::Lease(end, place) => {
-                self.place = place.or(self.place);
+                self.lease_place = place.or(self.lease_place);
                 Input::Leased(end)
             }
             ActionResult::BudgetDelay(delay) => Input::Drawn(delay),
@@ -271,7 +276,7 @@ impl Refresh {
                 set
             })),
             ActionResult::Fetch(fetch_result) => Input::Fetched(self.on_fetched(*fetch_result)),
-            ActionResult::Renewal(has_lease) => Input::Holds(has_lease),
+            ActionResult::LeaseRenewed(has_lease) => Input::Holds(has_lease),
             ActionResult::Published(stored) => Input::Published(stored),
             ActionResult::Nothing => return None,
         })
@@ -285,7 +290,7 @@ impl Refresh {
             Err(error) => {
                 node.counters.key_fetches_failed.add();
                 let error = upstream::describe_jwks_error(error);
-                self.issuer.fetch_failed(node.boot(), &error);
+                self.issuer.log_fetch_failure(node.boot(), &error);
                 let transient = matches!(error.fault, UpstreamFault::Unreachable | UpstreamFault::Timeout);
                 let retry_after = error.retry_after;
                 self.error = Some(error);
@@ -298,7 +303,7 @@ impl Refresh {
             }
         };
         node.counters.key_fetches_ok.add();
-        self.issuer.fetch_succeeded(node.boot());
+        self.issuer.log_recovery(node.boot());
         let current = self.issuer.current_keys();
         let set = &response.parsed.set;
         let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);
@@ -314,7 +319,7 @@ impl Refresh {
         }
     }
 
-    /// Assigns a generation to a fetched JWKS. Returns whether the generation is new to the cluster.
+    /// Assigns a generation (cluster-wide version number) to a fetched JWKS. Returns whether it is new to the cluster.
     fn assign_generation(&mut self, response: &JwksResponse, changed: bool) -> bool {
         let current = self.issuer.current_keys();
         let local = current.map_or(0, |keys| keys.generation());
@@ -338,11 +343,8 @@ impl Refresh {
             generation,
             ..(*response.parsed.shared).clone()
         };
-        self.from_issuer = Some(ParsedJwks {
-            set: Arc::clone(&response.parsed.set),
-            shared: Arc::new(shared),
-            reused_kids: Arc::clone(&response.parsed.reused_kids),
-        });
+        let (shared, parsed) = (Arc::new(shared), response.parsed.clone());
+        self.from_issuer = Some(ParsedJwks { shared, ..parsed });
         is_new
     }
 
@@ -391,16 +393,18 @@ impl Refresh {
                 (end, Some(error))
             }
         };
-        self.retry_at = self
-            .issuer
-            .complete_refresh(&self.node, self.request, end, proof, error);
+        let (issuer, node) = (&self.issuer, &self.node);
+        self.retry_at = issuer.complete_refresh(node, self.request, end, proof, error);
     }
 }
 
 /// Returns the owners that a refresh may ask, and its state machine.
-fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, ask_members: bool) -> (Vec<GossipPeer>, KeyRefresh) {
+fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: bool) -> (Vec<GossipPeer>, KeyRefresh) {
     let config = RefreshConfig::of(issuer.machine.lock().policy());
-    let owners = if ask_members { issuer.owners(node) } else { Vec::new() };
+    let owners = match may_ask_owners {
+        true => issuer.owners(node),
+        false => Vec::new(),
+    };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
     let search = node.gossip().is_some() && !issuer.is_trusted(node.boot());
     let refresh = KeyRefresh::among(config, request, nonce, owners.len(), search, has_l2, Moment::ORIGIN);
