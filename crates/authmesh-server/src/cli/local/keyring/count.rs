@@ -13,8 +13,9 @@ use authmesh::proto::log::{LogEntry, Payload};
 use authmesh::proto::time::Unix;
 
 const PAGE_ENTRIES: usize = 512;
-/// Bounds the reading of one log. Nodes trim a log to `redis.log_entries`, which is at most 1,000,000.
-const MAX_PAGES: usize = 1_000_000 / PAGE_ENTRIES + 1;
+/// Bounds the reading of one log. Nodes trim a log to `redis.log_entries`, which is at most 1,000,000. The rest is
+/// for pages that overlap, and for entries that are added during the count.
+const MAX_PAGES: usize = 2 * 1_000_000 / PAGE_ENTRIES;
 
 /// Allowance for clock skew. Nodes ignore revocations that expired longer ago.
 const EXPIRY_GRACE_SECONDS: Unix = 3600;
@@ -118,7 +119,7 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
                 count.keys.entry(id).or_default().revocations += 1;
             }
         }
-        count_log(redis, channel, &mut count).await?;
+        count_log(redis, channel, MAX_PAGES, &mut count).await?;
     }
     for member in Members::list(redis).await? {
         count.add(Kind::Member, &member.sealed, |usage| usage.members += 1);
@@ -126,12 +127,17 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
     Ok(count)
 }
 
-async fn count_log(redis: &impl Log, channel: ChannelId, count: &mut KeyCounts) -> Result<(), PortError> {
+async fn count_log(
+    redis: &impl Log,
+    channel: ChannelId,
+    max_pages: usize,
+    count: &mut KeyCounts,
+) -> Result<(), PortError> {
     let mut cursor = Position {
         id: StreamId { millis: 0, sequence: 0 },
         nonce: Nonce([0; 16]),
     };
-    for _ in 0..MAX_PAGES {
+    for _ in 0..max_pages {
         let page = redis.read(channel, cursor, PAGE_ENTRIES).await?;
         // Each page begins with the last entry of the previous one.
         let last_id = cursor.id;
@@ -148,7 +154,9 @@ async fn count_log(redis: &impl Log, channel: ChannelId, count: &mut KeyCounts) 
             cursor = entry.head.position;
         }
     }
-    Ok(())
+    Err(PortError::Unavailable(
+        "a revocation log is too long to count: try again when fewer entries are being added".into(),
+    ))
 }
 
 #[cfg(test)]
@@ -254,5 +262,9 @@ mod tests {
         let count = count_by_key(&cluster, 0).await.unwrap();
         assert_eq!(count.keys[&id(2)].statements, (2 * PAGE_ENTRIES + 3) as u64);
         assert_eq!(count.keys[&id(2)].revocations, 1);
+
+        let channel = ChannelId::new(5).unwrap();
+        let incomplete = count_log(&cluster, channel, 2, &mut KeyCounts::default()).await;
+        assert!(incomplete.unwrap_err().to_string().contains("too long"));
     }
 }
