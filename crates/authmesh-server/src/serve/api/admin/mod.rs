@@ -112,7 +112,7 @@ async fn enforce_timeout(State(app): State<AdminState>, request: Request, next: 
 
 async fn with_timeout(timeout: Duration, response: impl Future<Output = Response>) -> Response {
     tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
-        let detail = "the request timed out, but the operation continues in the background";
+        let detail = "the request timed out, but the operation may still complete: send the request again";
         Problem::new(problem::TIMED_OUT, detail).into_response()
     })
 }
