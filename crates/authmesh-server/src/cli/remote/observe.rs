@@ -176,11 +176,11 @@ fn print(out: &mut dyn Write, report: &ObservationResponse) -> io::Result<()> {
             count(group.count, "occurrence", "occurrences"),
             format_duration(group.oldest_seconds)
         )?;
-        row(out, "first", &first.what)?;
-        let name = format!("{}, channel {}", first.name, first.channel);
+        row(out, "first", &sanitize(&first.what))?;
+        let name = format!("{}, channel {}", sanitize(&first.name), first.channel);
         row(out, "hash", &name)?;
         if let Some(peer) = &first.peer {
-            row(out, "member", peer)?;
+            row(out, "member", &sanitize(peer))?;
         }
     }
     Ok(())
