@@ -1,7 +1,8 @@
-//! Extra values that a member announces in its list of statement kinds, such as its clock and maximum token lifetime.
+//! Extra values that a member (a node) announces to other members, such as its clock and maximum token lifetime.
 //!
-//! Older members parse messages strictly, so a new field would break them. But they only search the list of kinds for
-//! the kind that they want to send, so numbers that no kind uses can carry other information.
+//! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Older members
+//! parse messages strictly, so a new field would break them. But they only search that list for the kind that they want
+//! to send, so numbers that no kind uses can carry other information.
 //!
 //! | number | meaning |
 //! | --- | --- |
@@ -24,7 +25,7 @@ pub const PACKED_ANSWERS: u16 = 0x9000;
 /// The longest lifetime of tokens that any policy accepts, in hours: 7 days.
 pub const LONGEST_HOURS: u16 = 168;
 
-/// Announces the longest lifetime of tokens that a member accepts, in hours.
+/// Encodes the longest token lifetime that a member accepts, as a number for its list of kinds.
 #[must_use]
 pub fn lifetime(hours: u16) -> u16 {
     LIFETIME_TAG + hours.clamp(1, LONGEST_HOURS)
@@ -37,7 +38,7 @@ pub fn lifetime_in(kinds: &[u16]) -> Option<u16> {
     hours.find(|hours| (1..=LONGEST_HOURS).contains(hours))
 }
 
-/// Announces a member's wall-clock time.
+/// Encodes a member's wall-clock time as two numbers for its list of kinds.
 #[must_use]
 pub fn clock(now: Unix) -> [u16; 2] {
     let minutes = now / 60;

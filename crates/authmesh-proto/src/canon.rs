@@ -1,11 +1,11 @@
-//! Helpers for the canonical forms of the state machines. The model checker compares states by these forms: two
-//! machines with the same hash behave the same.
+//! Helpers for hashing the state machines. The model checker compares states by their hashes, so two machines with the
+//! same hash must behave the same.
 
 use core::time::Duration;
 
 use crate::time::Moment;
 
-/// Rounds up to milliseconds. No period is shorter, and the model checker uses nanoseconds only to order events.
+/// The time until `at` in milliseconds, rounded up. The model checker uses nanoseconds only to order events.
 pub(crate) const fn ms_until(now: Moment, at: Moment) -> u64 {
     match at {
         Moment::NEVER => u64::MAX,
@@ -13,8 +13,8 @@ pub(crate) const fn ms_until(now: Moment, at: Moment) -> u64 {
     }
 }
 
-/// The age in milliseconds. `None`: the event never happened, or is older than `limit`. With an unlimited `limit`, the
-/// age never matters and is always 0.
+/// The milliseconds since the event at `at`. `None`: the event never happened, or is older than `limit`. If `limit` is
+/// `Duration::MAX`, the age never matters and is always 0.
 pub(crate) fn age(now: Moment, at: Option<Moment>, limit: Duration) -> Option<u128> {
     let age = now.since(at?);
     match limit {

@@ -1,11 +1,11 @@
 //! Freshness: whether an L1 entry may still be served.
 //!
-//! An entry is valid while its **stamps are current**, so invalidating an entry does not require removing it. An entry
-//! stores the invalidation versions that its fill captured before reading the source. If one of these versions has
-//! changed, the entry is invalid. An entry also stores the revocation counter at its last check against the
-//! revocations. If the counter has changed, the revocations are checked again.
+//! Each entry belongs to a [`Slot`], and each slot has a counter, its *invalidation version*. Before a fill reads the
+//! source, it captures the versions of the entry and its tags as *stamps*. The entry is valid while its **stamps are
+//! current**, so invalidating an entry does not require removing it. An entry also stores the revocation counter at its
+//! last check against the revocations. If the counter has changed, the revocations are checked again.
 //!
-//! This relies on two orderings. Code that *applies* a statement changes the revocation table **first**, and then
+//! This relies on two orderings. Code that *applies* a revocation changes the revocation table **first**, and then
 //! increments the version or the counter. Code that *reads* loads the counter **first**, and then checks the table.
 
 use alloc::boxed::Box;
@@ -19,7 +19,7 @@ use crate::ident::{CHANNELS, ChannelId, STRIPES, Slot};
 pub struct InvalidationVersions {
     counters: Box<[AtomicU64; CHANNELS * STRIPES]>,
     /// How often any version of each channel was incremented. Incremented *before* the version itself.
-    bumps: [AtomicU64; CHANNELS],
+    channel_bumps: [AtomicU64; CHANNELS],
 }
 
 /// An invalidation version as a fill captured it: the slot in the first 12 bits, the counter in the other 52. At a
@@ -65,7 +65,7 @@ impl InvalidationVersions {
     pub fn new() -> Self {
         Self {
             counters: Box::new([const { AtomicU64::new(0) }; CHANNELS * STRIPES]),
-            bumps: [const { AtomicU64::new(0) }; CHANNELS],
+            channel_bumps: [const { AtomicU64::new(0) }; CHANNELS],
         }
     }
 
@@ -80,7 +80,7 @@ impl InvalidationVersions {
     /// [`InvalidationVersions::capture_since`] afterwards.
     #[must_use]
     pub fn snapshot(&self) -> VersionSnapshot {
-        VersionSnapshot(self.bumps.each_ref().map(|bumps| bumps.load(Ordering::Acquire)))
+        VersionSnapshot(self.channel_bumps.each_ref().map(|count| count.load(Ordering::Acquire)))
     }
 
     /// The stamp of a slot at the time of the snapshot; `None` if anything in its channel was invalidated since.
@@ -90,24 +90,21 @@ impl InvalidationVersions {
         // that had incremented only the count before the snapshot invalidates this stamp in its second step.
         let stamp = self.capture(slot);
         let channel = slot.channel.index();
-        (self.bumps[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)
+        (self.channel_bumps[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)
     }
 
     /// Captures every version, for a fill that learns its tags only from the source. Takes about 1 µs.
     #[must_use]
     pub fn capture_all(&self) -> Captured {
-        Captured(
-            self.counters
-                .iter()
-                .map(|counter| counter.load(Ordering::Acquire))
-                .collect(),
-        )
+        let versions = self.counters.iter().map(|counter| counter.load(Ordering::Acquire));
+        Captured(versions.collect())
     }
 
     /// Whether nothing in the slot was invalidated since the stamp was captured.
     #[must_use]
     pub fn is_current(&self, stamp: &Stamp) -> bool {
         let counter = self.counters[stamp.index()].load(Ordering::Acquire);
+        // The shift drops the slot's bits, so that only the counters are compared.
         (counter ^ stamp.0) << (u64::BITS - Stamp::COUNTER_BITS) == 0
     }
 
@@ -119,13 +116,13 @@ impl InvalidationVersions {
 
     /// Invalidates everything that is stamped with this slot.
     pub fn bump(&self, slot: Slot) {
-        self.bumps[slot.channel.index()].fetch_add(1, Ordering::AcqRel);
+        self.channel_bumps[slot.channel.index()].fetch_add(1, Ordering::AcqRel);
         self.counters[slot.index()].fetch_add(1, Ordering::AcqRel);
     }
 
     /// Invalidates a whole channel: its 64 versions.
     pub fn bump_channel(&self, channel: ChannelId) {
-        self.bumps[channel.index()].fetch_add(1, Ordering::AcqRel);
+        self.channel_bumps[channel.index()].fetch_add(1, Ordering::AcqRel);
         let first = channel.index() * STRIPES;
         for counter in &self.counters[first..first + STRIPES] {
             counter.fetch_add(1, Ordering::AcqRel);

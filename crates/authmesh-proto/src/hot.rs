@@ -1,4 +1,4 @@
-//! Cache warming: a new node requests the names of a member's hottest entries, and loads their values from L2.
+//! Cache warming: a new node requests the names of another node's most used entries, and loads their values from L2.
 
 use alloc::vec::Vec;
 
@@ -10,21 +10,21 @@ use crate::wire::{self, WireError};
 /// Maximum number of names in one response.
 pub const MAX_HOT: usize = 1000;
 
-/// Follows the version byte. In this position, a JWKS request has 0xff twice. An observer request has 0xff and then a
-/// length, which never begins with 0xfe.
+/// Marks these messages, after the version byte. There, a JWKS request has 0xff twice. An observer request has 0xff and
+/// then a length, which never begins with 0xfe.
 const PREFIX: [u8; 2] = [0xff, 0xfe];
 
-/// Asks a member for the names of hot entries of one namespace.
+/// Asks another node for the names of the most used (*hot*) entries of one cache namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct HotQuestion {
-    /// The tag that every entry of the namespace carries.
+    /// The namespace, given as the cache tag that all its entries carry.
     pub space: ScopeId,
-    /// How many names are wanted, at most [`MAX_HOT`].
+    /// The maximum number of names to return, at most [`MAX_HOT`].
     pub most: u16,
 }
 
 /// The response to a [`HotQuestion`]: entry names, the hottest first. The names are keyed hashes, so they reveal
-/// nothing without the naming key.
+/// nothing without the key ring.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct HotAnswer {
     /// The names.

@@ -1,4 +1,5 @@
-//! Identifiers: channels, epochs, origins, entries, scopes and positions.
+//! Identifiers: channels, epochs, origins, entries, scopes and positions. A *statement* is the wire message that
+//! carries one revocation or one invalidation of a cache key.
 
 use core::fmt;
 
@@ -6,10 +7,10 @@ use bincode::{Decode, Encode};
 
 /// How many channels a cluster has. Part of the wire format.
 pub const CHANNELS: usize = 64;
-/// How many invalidation versions a channel has.
+/// How many stripes a channel has. Each stripe has a counter, its *invalidation version*, that invalidates L1 entries.
 pub const STRIPES: usize = 64;
 
-/// One of the 64 fixed shards of keys and statements. In Redis a channel is one hash tag, so one slot.
+/// One of the 64 fixed shards of keys and statements. In Redis Cluster, a channel's keys share one hash slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelId(u8);
 
@@ -92,12 +93,12 @@ opaque!(
 #[doc(hidden)]
 pub use Epoch as Incarnation;
 opaque!(
-    /// One run of one node, from its start to its end: a random number. Statements are numbered per origin and channel.
+    /// The random ID of one run of a node, from its start to its exit. Statements are numbered per origin and channel.
     Origin, 16
 );
 opaque!(
-    /// The random number of one attempt to commit. Two primaries may give the same stream ID to different entries, but
-    /// these never have the same nonce.
+    /// The random ID of one attempt to commit, or of the holder of a lock in L2. Two Redis primaries may give the same
+    /// stream ID to different log entries, but these entries never have the same nonce.
     Nonce, 16
 );
 opaque!(
@@ -135,7 +136,8 @@ impl Digest {
     }
 }
 
-/// Which invalidation version a name belongs to: its channel and stripe, from the first bits of its first two bytes.
+/// The channel and stripe of an entry or a scope, from the upper six bits of its first two bytes. It selects an
+/// invalidation version, and is unrelated to the hash slots of Redis Cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Slot {
     /// The channel.
@@ -213,8 +215,8 @@ impl fmt::Debug for Position {
     }
 }
 
-/// The name of a statement. Counters have no gaps per origin and channel and begin at 1. A rejected statement uses
-/// none, and neither does a restatement.
+/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A rejected statement uses no
+/// counter, and neither does a [restatement](StatementName::RESTATED).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StatementName {
     /// The run of the node that made the statement.

@@ -14,13 +14,15 @@
 //! | [`statement`] | the messages that carry revocations and cache invalidations |
 //! | [`log`] | entries and heads of a channel's log |
 //! | [`marks`] | the in-memory revocation table |
+//! | [`lifetimes`] | how long revocations live |
 //! | [`freshness`] | whether a cached entry may still be served |
 //! | [`follower`] | whether this node has applied everything that the logs in Redis hold |
 //! | [`commit`] | how this node's statements get into the log |
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
-//! | [`gossip`] | whether this node has applied everything that the other members have |
+//! | [`gossip`] | whether this node has applied everything that the other nodes (*members*) have |
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
 //! | [`member`] | what a node says about itself when it registers |
+//! | [`announced`] | the clock and the limits that a node announces to the other nodes |
 //! | [`notice`] | messages between members through Redis |
 //! | [`observe`] | how an observer compares the members of a cluster |
 //! | [`outage`] | whether a node that has loaded no revocations may serve requests |

@@ -1,9 +1,9 @@
-//! How long revocations live: as long as the longest token that a member accepts.
+//! How long revocations live: as long as the longest token that any member (node) of the cluster accepts.
 //!
 //! Each member knows only its own maximum token lifetime. To make all members keep revocations long enough, a member
-//! publishes a [`Guarantee`]: "since T, every revocation lives at least N hours". A guarantee is stored as a revocation
-//! of the same kind as JWKS generations. It therefore reaches Redis, each node's memory and snapshots, and older
-//! members store and forward it.
+//! publishes a [`Guarantee`]: "since T, every revocation lives at least N hours". A guarantee is encoded as a
+//! revocation ([`Mark`]) that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even
+//! members that do not know guarantees store and forward it.
 //!
 //! When a limit is raised, earlier revocations may expire before the tokens that they cover. Tokens issued before the
 //! new guarantee therefore keep the previous limit. All such tokens expire within 7 days.
@@ -23,21 +23,22 @@ const DAY: u64 = 24 * HOUR;
 const MAX_TOKEN_SECS: u64 = LONGEST_HOURS as u64 * HOUR;
 /// Stands in for the issuer in the scope of guarantees. Real issuers are URLs, so the name cannot collide.
 const PSEUDO_ISSUER: &str = "authmesh:token-lifetimes";
-/// The issuer's clock may be ahead of ours by 5 min, and ours behind by 30 s.
+/// The issuer's clock may be ahead by 5 min, and this node's clock behind by 30 s.
 pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
+
 /// How long a guarantee stays valid after a member last published it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remembered {
-    /// 8 days: no token that such a member accepted lives longer.
+    /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
     ForAWeek,
-    /// One day, and retroactive. Used on behalf of members of older versions, whose limits are unknown.
+    /// One day, and the guarantee applies to all earlier tokens too. Used for older members, whose limits are unknown.
     ForADay,
 }
 
 impl Remembered {
     /// The lifetime of a guarantee, and the remaining time at which it is renewed. Members reject a revocation that
     /// lives longer than 8 days.
-    const fn periods(self) -> (u64, u64) {
+    const fn lifetime_and_renewal_secs(self) -> (u64, u64) {
         match self {
             Self::ForAWeek => (8 * DAY - HOUR, 7 * DAY),
             Self::ForADay => (DAY, DAY / 2),
@@ -56,7 +57,7 @@ pub struct Guarantee {
     pub until: Unix,
 }
 
-/// Wall-clock time by two clocks, of which one may be wrong.
+/// The current wall-clock (civil) time by two clocks, of which one may be wrong: this node's, and one such as Redis's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Civil {
     /// The earlier reading. Used for expiry, so that a guarantee does not end too early.
@@ -65,7 +66,7 @@ pub struct Civil {
     pub latest: Unix,
 }
 
-/// Rounds a limit of tokens' lifetimes up to hours.
+/// Rounds a maximum token lifetime up to hours, from 1 to 168.
 #[must_use]
 pub fn to_hours(lifetime: Duration) -> u16 {
     let hours = lifetime.as_secs().div_ceil(HOUR).clamp(1, LONGEST_HOURS.into());
@@ -92,16 +93,14 @@ pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
     matches!((kind, condition), (ScopeKind::KeySet, Condition::Except(_)))
 }
 
-/// The guarantees that a node knows.
+/// The guarantees in a revocation table, including expired ones. `scope` is the result of [`scope()`].
 #[must_use]
 pub fn known(table: &Revocations, scope: ScopeId) -> Vec<Guarantee> {
-    table
-        .of_scope(scope)
-        .filter_map(|mark| Guarantee::from_mark(&mark))
-        .collect()
+    let marks = table.of_scope(scope);
+    marks.filter_map(|mark| Guarantee::from_mark(&mark)).collect()
 }
 
-/// The scope of all guarantees.
+/// The scope (the lookup key in the revocation table) under which all guarantees are stored.
 #[must_use]
 pub fn scope(namer: &Namer) -> ScopeId {
     namer.scope(ScopeKind::KeySet, PSEUDO_ISSUER, b"")
@@ -112,28 +111,25 @@ pub fn scope(namer: &Namer) -> ScopeId {
 pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Duration {
     // Any token older than the maximum lifetime has expired. A token without `iat` is assumed to be that old.
     let issued_at = issued_at.unwrap_or(0).max(now.saturating_sub(MAX_TOKEN_SECS));
-    let applicable = guarantees
-        .iter()
-        .filter(|entry| entry.since <= issued_at && entry.until > now);
+    let applies = |entry: &&Guarantee| entry.since <= issued_at && entry.until > now;
+    let applicable = guarantees.iter().filter(applies);
     let hours = applicable.map(|entry| entry.hours).max().unwrap_or(LONGEST_HOURS);
     Duration::from_secs(u64::from(hours) * HOUR)
 }
 
-/// The guarantee that a member with a token lifetime of `hours` must publish now, if any. `shorter_at` is when the
-/// newest revocation with a shorter lifetime was made. Such a revocation breaks the guarantee and restarts it.
+/// The guarantee that a member with a maximum token lifetime of `hours` must publish now; `None` if the known
+/// `guarantees` suffice. `shorter_at` is when the newest revocation with a shorter lifetime was made
+/// ([`Revocations::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
 #[must_use]
-pub fn due(entries: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term: Remembered) -> Option<Guarantee> {
+pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term: Remembered) -> Option<Guarantee> {
     let (start, now) = (now.latest, now.earliest);
-    let (lifetime, renew_within) = term.periods();
-    let unexpired = || entries.iter().filter(|entry| entry.until > now);
-    let since = match unexpired()
-        .filter(|entry| entry.hours >= hours)
-        .map(|entry| entry.since)
-        .min()
-    {
+    let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
+    let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
+    let long_enough = unexpired().filter(|entry| entry.hours >= hours);
+    let since = match long_enough.map(|entry| entry.since).min() {
         _ if term == Remembered::ForADay => 0,
         Some(since) if since == 0 || shorter_at < since => since,
-        // Nothing is known of a shorter limit.
+        // There is no sign that any member ever had a shorter limit.
         None if unexpired().next().is_none() => 0,
         Some(_) => shorter_at + 1,
         None => start.max(shorter_at + 1),
@@ -148,7 +144,7 @@ pub fn due(entries: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term
 }
 
 impl Guarantee {
-    /// Encodes the guarantee as a [`Mark`].
+    /// Encodes the guarantee as a [`Mark`]. The hours go into its condition, so only guarantees with equal hours merge.
     #[must_use]
     pub fn mark(&self, scope: ScopeId, now: Unix) -> Mark {
         let mut hours = [0; 16];

@@ -1,4 +1,4 @@
-//! The log of a channel: its entries and its head.
+//! The revocation log of a channel: its entries and its head.
 //!
 //! The log is a capped Redis Stream, and its **head is its last entry**. The layout is fixed and big-endian, because a
 //! Lua script has to write it:
@@ -10,21 +10,21 @@
 //! | root digest (16) | payload length (4) | payload
 //! ```
 //!
-//! A notification has exactly these bytes.
+//! Sizes are in bytes. The pub/sub message that announces an entry (a *notification*) has exactly these bytes.
 
 use alloc::vec::Vec;
 
 use crate::ident::{ChannelId, Digest, Epoch, Nonce, Position, StreamId};
-use crate::wire::{VERSION, WireError};
+use crate::wire::{Reader, VERSION, WireError};
 
-/// The longest payload of a log entry, in bytes. Sealed statements are far shorter.
+/// The longest payload of a log entry, in bytes. Real payloads are far shorter.
 pub const MAX_PAYLOAD: usize = 4096;
 const HEADER_BYTES: usize = 3 + 16 + 8 + 32 + 1 + 32 + 16 + 4;
 
 /// The state of a channel's log after its last entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// The log's epoch.
+    /// The log's epoch: a random ID that changes whenever the log has lost writes.
     pub incarnation: Epoch,
     /// The L2 generation. Raising it invalidates all L2 values of the channel.
     pub generation: u64,
@@ -32,12 +32,13 @@ pub struct Head {
     pub position: Position,
     /// The position of the entry before it; `None` in the first entry of a log.
     pub previous: Option<Position>,
-    /// The root digest of the channel's revocations after this entry.
+    /// The digest of all the channel's revocations after this entry.
     pub root: Digest,
 }
 
 impl Head {
-    /// The epoch and generation that an L2 value must have to be valid at this head.
+    /// The pair (epoch, L2 generation), which this crate calls a *place*. Each L2 value records the place at which it
+    /// was written, and is valid only while the head of its channel's log has the same place.
     #[must_use]
     pub const fn place(&self) -> (Epoch, u64) {
         (self.incarnation, self.generation)
@@ -58,13 +59,13 @@ pub struct LogEntry {
 /// The content of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Payload {
-    /// A sealed [`Statement`](crate::statement::Statement).
+    /// An encrypted [`Statement`](crate::statement::Statement): a revocation, or the invalidation of a cache key.
     Statement(Vec<u8>),
-    /// A log-only entry with a sealed statement, or empty. The channel's slot was migrating, so neither the revocation
-    /// table nor a single L2 value could be changed. Instead the entry raises the L2 generation, which invalidates all
-    /// L2 values of the channel.
+    /// A log-only entry, with an encrypted statement or empty. The channel's Redis Cluster slot was migrating, so
+    /// neither the revocation table nor a single L2 value could be changed. Instead the entry raises the L2 generation,
+    /// which invalidates all L2 values of the channel.
     Bare(Vec<u8>),
-    /// A new epoch, started by a node that found lost writes.
+    /// The start of a new epoch. A node writes this entry, for example, when it finds that the log has lost writes.
     Mint,
 }
 
@@ -103,10 +104,10 @@ impl LogEntry {
         let [channel, kind] = reader.take()?;
         let channel = ChannelId::new(channel).ok_or(WireError::Malformed)?;
         let epoch = Epoch(reader.take()?);
-        let generation = reader.number()?;
-        let position = reader.position()?;
+        let generation = reader.take_u64()?;
+        let position = take_position(&mut reader)?;
         let [has_previous] = reader.take()?;
-        let previous = reader.position()?;
+        let previous = take_position(&mut reader)?;
         let previous = match has_previous {
             0 if previous == NO_POSITION => None,
             1 => Some(previous),
@@ -143,6 +144,7 @@ impl LogEntry {
     }
 }
 
+/// Encodes an absent previous position.
 const NO_POSITION: Position = Position {
     id: StreamId { millis: 0, sequence: 0 },
     nonce: Nonce([0; 16]),
@@ -154,26 +156,10 @@ fn put_position(out: &mut Vec<u8>, position: &Position) {
     out.extend_from_slice(position.nonce.as_bytes());
 }
 
-struct Reader<'a>(&'a [u8]);
-
-impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
-        let (head, tail) = self.0.split_first_chunk::<N>().ok_or(WireError::Malformed)?;
-        self.0 = tail;
-        Ok(*head)
-    }
-
-    fn number(&mut self) -> Result<u64, WireError> {
-        Ok(u64::from_be_bytes(self.take()?))
-    }
-
-    fn position(&mut self) -> Result<Position, WireError> {
-        Ok(Position {
-            id: StreamId {
-                millis: self.number()?,
-                sequence: self.number()?,
-            },
-            nonce: Nonce(self.take()?),
-        })
-    }
+fn take_position(reader: &mut Reader<'_>) -> Result<Position, WireError> {
+    let (millis, sequence) = (reader.take_u64()?, reader.take_u64()?);
+    Ok(Position {
+        id: StreamId { millis, sequence },
+        nonce: Nonce(reader.take()?),
+    })
 }

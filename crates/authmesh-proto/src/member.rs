@@ -1,4 +1,4 @@
-//! A member's registration and statistics.
+//! What a member (a node of the cluster) publishes about itself in Redis: its registration and its statistics.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use bincode::{Decode, Encode};
 use crate::ident::Origin;
 use crate::wire;
 
-/// A member's registration. It is sealed, and bound to the member's ID.
+/// A member's registration. It is encrypted, and bound to the member's *origin*: the random ID of its current run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct MemberRecord {
     /// The node's configured name.
@@ -19,13 +19,14 @@ pub struct MemberRecord {
     pub version: String,
     /// The wire versions that it speaks.
     pub wire_versions: Vec<u8>,
-    /// The statement kinds that it knows. A new kind is sent only once all members know it.
+    /// The kinds of [statements](crate::statement) that it knows, and [other values](crate::announced). A new kind is
+    /// sent only once all members know it.
     pub statement_kinds: Vec<u16>,
     /// Grows each time the record is written. Readers measure the record's age from when they last saw it change.
     pub sequence: u64,
     /// The member's gossip address; empty without gossip.
     pub gossip: String,
-    /// The first eight bytes of the origin of every other member in the view, at most [`MAX_VIEW`]. Empty without
+    /// The other members that it knows by gossip, each as [`MemberRecord::short`]. At most [`MAX_VIEW`]. Empty without
     /// gossip.
     pub view: Vec<[u8; 8]>,
 }
@@ -34,7 +35,7 @@ pub struct MemberRecord {
 pub const MAX_VIEW: usize = 1024;
 
 impl MemberRecord {
-    /// The short form of an origin, as [`MemberRecord::view`] lists it.
+    /// The first eight bytes of an origin, as [`MemberRecord::view`] lists it.
     #[must_use]
     pub fn short(origin: &Origin) -> [u8; 8] {
         let mut short = [0; 8];
@@ -42,7 +43,7 @@ impl MemberRecord {
         short
     }
 
-    /// Whether the record lists `origin`.
+    /// Whether this member knows the member `origin`, that is, whether [`MemberRecord::view`] lists it.
     #[must_use]
     pub fn views(&self, origin: &Origin) -> bool {
         self.view.contains(&Self::short(origin))
@@ -62,7 +63,8 @@ pub struct Figures {
     pub coherent: bool,
     /// The age of the member's newest coherence proof, in milliseconds.
     pub proof_age_ms: u64,
-    /// Whether the member is restoring its revocations to a Redis that has lost its data.
+    /// Whether the member is writing its revocations back to a Redis that has lost its data. A starting node without
+    /// gossip waits while any member has this flag, because the revocations in Redis are still incomplete.
     pub writes: bool,
 }
 

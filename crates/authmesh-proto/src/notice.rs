@@ -1,6 +1,6 @@
-//! Notices from one member to another, through Redis but not in a log.
+//! Notices: direct messages from one node to another through Redis pub/sub. They are not stored in a log.
 //!
-//! A notice is sealed for its recipient. Notices need no ordering, because each one stays true forever.
+//! A notice is encrypted (*sealed*) for its recipient. Notices need no ordering, because each one stays true forever.
 
 use alloc::vec::Vec;
 
@@ -9,7 +9,7 @@ use bincode::{Decode, Encode};
 use crate::ident::{ChannelId, Origin, StatementName};
 use crate::wire::{self, VERSION, WireError};
 
-/// Maximum number of statements that one notice names.
+/// Maximum number of revocations that one [`Notice::Applied`] acknowledges.
 pub const MAX_APPLIED: usize = 512;
 
 /// Distinguishes notices from log notifications, which share a subscription. No channel has the number 0xff.
@@ -18,14 +18,14 @@ const PREFIX: [u8; 2] = [VERSION, 0xff];
 /// A message from one member to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Notice {
-    /// The sender has applied these revocations of the recipient, each given by its channel and counter.
+    /// Acknowledges revocations that the recipient made, each given by its channel and its sequence number there.
     Applied(Vec<(u8, u64)>),
     /// The sender has left and will not renew its lease.
     Left,
 }
 
 impl Notice {
-    /// The statements of `origin` that the sender has applied.
+    /// The IDs of the acknowledged revocations. `origin` is the ID of the recipient, which made them.
     pub fn applied(&self, origin: Origin) -> impl Iterator<Item = StatementName> + '_ {
         let applied = match self {
             Self::Applied(applied) => applied.as_slice(),
@@ -40,7 +40,7 @@ impl Notice {
         })
     }
 
-    /// The bytes to seal, with the sender.
+    /// Encodes the notice together with its sender's ID. The caller encrypts the result.
     #[must_use]
     pub fn encode(&self, from: Origin) -> Vec<u8> {
         wire::encode(&(from.0, self))
@@ -56,7 +56,7 @@ impl Notice {
     }
 }
 
-/// A sealed notice as it is published.
+/// Prefixes a sealed notice for publishing.
 #[must_use]
 pub fn frame(sealed: &[u8]) -> Vec<u8> {
     [&PREFIX, sealed].concat()

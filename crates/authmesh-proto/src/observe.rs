@@ -1,7 +1,9 @@
-//! The requests and responses with which an observer, a background consistency check, compares the members.
+//! The requests and responses with which the *observer*, a background consistency check, compares this node with other
+//! members of the cluster.
 //!
-//! They travel like gossip messages: sealed, and only between members that have proven that they have the key ring.
-//! They contain keyed names and digests, never a value. All sizes are limited, since a member may be faulty.
+//! Revocations are compared by digests: first the *root* digest of each channel, then the digests of its *buckets*,
+//! which group revocations by expiry hour, and then those of single revocations. The messages are encrypted like
+//! gossip, and contain only keyed hashes, never a value. All sizes are limited, since a member may be faulty.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +22,8 @@ pub const MAX_BUCKETS: usize = 32;
 /// Maximum number of revocations in one response.
 pub const MAX_ELEMENTS: usize = 16_384;
 
-/// Follows the version byte, where a gossip request has its variant number. bincode never begins a number with 0xff.
+/// Marks an observer message. It follows the version byte, where a gossip request has its variant number, and bincode
+/// never begins a number with 0xff.
 const PREFIX: u8 = 0xff;
 
 /// An observer's request.
@@ -30,7 +33,7 @@ pub struct Question {
     pub roots: Vec<Digest>,
     /// Buckets whose revocations are wanted (channel, bucket).
     pub buckets: Vec<(u8, u8)>,
-    /// Names of cache entries whose values are wanted.
+    /// The cache entries for whose values the requester wants digests.
     pub entries: Vec<EntryName>,
 }
 
@@ -43,7 +46,7 @@ pub struct Reply {
     pub channels: Vec<(u8, Vec<Digest>)>,
     /// The revocations of each wanted bucket; `None`: too many for one response.
     pub buckets: Vec<Option<Vec<Element>>>,
-    /// The value of each requested entry; `None`: the entry is not in the member's L1.
+    /// The digest of each requested entry; `None`: the entry is not in the member's L1.
     pub entries: Vec<Option<Held>>,
 }
 
@@ -56,12 +59,12 @@ pub struct Element {
     pub expires: Unix,
 }
 
-/// A value in a member's L1.
+/// The digest and age of a value that a member holds in its L1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Held {
     /// Its keyed digest, bound to the entry's name.
     pub digest: Digest,
-    /// The filler's wall clock when it read the source.
+    /// When the value was read from its source, by the wall clock of the node that read it.
     pub filled_at: Unix,
 }
 
@@ -88,22 +91,13 @@ impl Question {
         let is_within_limits = (roots == 0 || roots == CHANNELS)
             && question.buckets.len() <= MAX_BUCKETS
             && question.entries.len() <= MAX_ENTRIES
-            && question
-                .buckets
-                .iter()
-                .all(|(channel, number)| parse_bucket(*channel, *number).is_some());
-        if is_within_limits {
-            Ok(question)
-        } else {
-            Err(WireError::Malformed)
-        }
+            && question.asked_buckets().count() == question.buckets.len();
+        is_within_limits.then_some(question).ok_or(WireError::Malformed)
     }
 
-    /// The wanted buckets.
+    /// The wanted buckets. Skips numbers that are out of range.
     pub fn asked_buckets(&self) -> impl Iterator<Item = (ChannelId, usize)> + '_ {
-        self.buckets
-            .iter()
-            .filter_map(|(channel, number)| parse_bucket(*channel, *number))
+        self.buckets.iter().copied().filter_map(parse_bucket)
     }
 }
 
@@ -133,7 +127,7 @@ impl Reply {
         if is_valid { Ok(reply) } else { Err(WireError::Malformed) }
     }
 
-    /// The buckets whose digests differ from those that `own_digests` returns for their channel.
+    /// The buckets, as (channel, bucket), whose digests differ from those that `own_digests` returns.
     #[must_use]
     pub fn differing(&self, own_digests: impl Fn(ChannelId) -> Digests) -> Vec<(u8, u8)> {
         let mut differing = Vec::new();
@@ -162,6 +156,7 @@ pub enum Lacks {
 /// because each node removes them by its own clocks.
 #[must_use]
 pub fn unequal(own: &[Element], theirs: &[Element], from: Unix) -> Vec<(Element, Lacks)> {
+    // `None`: both nodes have the revocation.
     let mut sides: BTreeMap<Element, Option<Lacks>> =
         own.iter().map(|element| (*element, Some(Lacks::There))).collect();
     for element in theirs {
@@ -174,7 +169,7 @@ pub fn unequal(own: &[Element], theirs: &[Element], from: Unix) -> Vec<(Element,
     unexpired.filter_map(|(element, side)| Some((element, side?))).collect()
 }
 
-fn parse_bucket(channel: u8, number: u8) -> Option<(ChannelId, usize)> {
+fn parse_bucket((channel, number): (u8, u8)) -> Option<(ChannelId, usize)> {
     let number = usize::from(number);
     (number < BUCKETS).then_some((ChannelId::new(channel)?, number))
 }

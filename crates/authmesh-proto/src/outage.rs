@@ -8,21 +8,22 @@ use core::time::Duration;
 
 use crate::time::Moment;
 
-/// How long Redis and all members must be silent before the node counts as cut off.
+/// How long Redis and all other nodes must be silent before the node counts as cut off.
 pub const SILENCE: Duration = Duration::from_secs(10);
 /// How long a node that was cut off may take to load the revocations once Redis or a member responds again. After that,
 /// the node assumes that it was rejected.
 pub const LOAD_WITHIN: Duration = Duration::from_secs(60);
-/// A call times out after 2 s, and the next call follows within 1 s.
+/// The most time that one call adds to a streak. A call times out after 2 s and the next one follows within 1 s, so a
+/// longer gap means that the node was suspended.
 const MAX_SILENCE_PER_CALL: Duration = Duration::from_secs(3);
 
 /// What a node without revocations knows about an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outage {
-    last_call: Moment,
+    last_call_at: Moment,
     /// How long calls have been consistently answered, or consistently unanswered.
     streak: Duration,
-    was_answered: bool,
+    was_last_call_answered: bool,
     is_cut_off: bool,
     expects_revocations: bool,
 }
@@ -32,9 +33,9 @@ impl Outage {
     #[must_use]
     pub const fn new(now: Moment) -> Self {
         Self {
-            last_call: now,
+            last_call_at: now,
             streak: Duration::ZERO,
-            was_answered: false,
+            was_last_call_answered: false,
             is_cut_off: false,
             expects_revocations: false,
         }
@@ -48,14 +49,14 @@ impl Outage {
     /// Records the end of a call. `is_answered`: Redis, or a member that may have the revocations, responded, even if
     /// with an error. Returns whether the node may now serve without the revocations.
     pub fn asked(&mut self, now: Moment, is_answered: bool) -> bool {
-        let step = now.since(self.last_call).min(MAX_SILENCE_PER_CALL);
-        self.last_call = self.last_call.max(now);
-        self.streak = match self.was_answered == is_answered {
+        let step = now.since(self.last_call_at).min(MAX_SILENCE_PER_CALL);
+        self.last_call_at = self.last_call_at.max(now);
+        self.streak = match self.was_last_call_answered == is_answered {
             true => self.streak.saturating_add(step),
             false if is_answered => Duration::ZERO,
             false => step,
         };
-        self.was_answered = is_answered;
+        self.was_last_call_answered = is_answered;
         self.is_cut_off = match self.is_cut_off {
             true => !is_answered || self.streak < LOAD_WITHIN,
             false => !is_answered && self.streak >= SILENCE && !self.expects_revocations,

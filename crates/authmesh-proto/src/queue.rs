@@ -1,4 +1,4 @@
-//! Queues that are long only in a burst.
+//! A helper for queues that grow in a burst and should not keep that memory.
 
 use alloc::collections::VecDeque;
 

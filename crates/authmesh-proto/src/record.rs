@@ -1,7 +1,9 @@
-//! What L2 stores under an entry's name: a sealed record, a fill lease or a hold.
+//! What L2 stores for a cache entry: a sealed (encrypted) record, a fill lease (the single-flight lock), or a hold.
 //!
-//! The outer part has a fixed layout and is not encrypted, because the lease script must recognize outdated values. The
-//! outer part is authenticated as associated data, so a record does not open if that part was changed.
+//! Each value names its *place*: the epoch and the L2 generation of its channel's log (see [`Head`](crate::log::Head)).
+//! A value is outdated once the log has another place. The header is not encrypted, because the Redis script that takes
+//! a lease must recognize outdated values. It is authenticated as associated data, so a record with a changed header
+//! cannot be decrypted.
 //!
 //! ```text
 //! version (1) | 1 | epoch (16) | generation (8) | nonce (16)                     a fill lease
@@ -19,14 +21,14 @@ use bincode::{Decode, Encode};
 use crate::crypto::{Context, Kind, NONCE_BYTES, OpenError, Sealer};
 use crate::ident::{EntryName, Epoch, Nonce, Position, ScopeId};
 use crate::time::Unix;
-use crate::wire::{self, VERSION, WireError};
+use crate::wire::{self, Reader, VERSION, WireError};
 
-/// An L2 value with its unencrypted part decoded.
+/// An L2 value with its unencrypted header decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
-    /// The epoch of the channel's log when it was written.
+    /// The epoch of the channel's log when this value was written.
     pub incarnation: Epoch,
-    /// The L2 generation of the channel when it was written.
+    /// The L2 generation of the channel when this value was written.
     pub generation: u64,
     /// The lease, the record or the hold.
     pub content: Content,
@@ -35,13 +37,13 @@ pub struct Stored {
 /// What L2 has under a name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
-    /// A node is loading the key.
+    /// A node is loading the key. The nonce identifies that fill.
     Lease(Nonce),
     /// A sealed [`Record`].
     Record {
         /// When it expires, in seconds since the Unix epoch.
         expires: Unix,
-        /// The envelope.
+        /// The encrypted record.
         sealed: Vec<u8>,
     },
     /// The source of the key is being written by these writers, 1 to [`MAX_HOLDERS`].
@@ -56,7 +58,7 @@ pub const MAX_HOLDERS: usize = 16;
 pub struct Holder {
     /// The writer's random ID.
     pub nonce: Nonce,
-    /// When the hold ends, in milliseconds by the store's own clock. Only the store reads this field.
+    /// When this writer's hold ends, in milliseconds by the clock of Redis. Only Redis reads this field.
     pub until: u64,
 }
 
@@ -66,8 +68,7 @@ impl Stored {
     /// The bytes to store.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        out.push(VERSION);
+        let mut out = alloc::vec![VERSION];
         out.push(match self.content {
             Content::Lease(_) => 1,
             Content::Record { .. } => 2,
@@ -91,7 +92,7 @@ impl Stored {
         out
     }
 
-    /// Whether these bytes are a lease or a hold, and not a value.
+    /// Whether these bytes are a lease or a hold, which guard a key, rather than a record.
     #[must_use]
     pub fn is_guard(bytes: &[u8]) -> bool {
         matches!(bytes, [VERSION, 1 | 3, ..])
@@ -102,27 +103,24 @@ impl Stored {
     /// # Errors
     /// If the bytes are not a value of this version. The caller treats that as a miss, and reports it.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let (&[version, kind], rest) = bytes.split_first_chunk().ok_or(WireError::Malformed)?;
+        let mut reader = Reader(bytes);
+        let [version, kind] = reader.take()?;
         if version != VERSION {
             return Err(WireError::Version(version));
         }
-        let (epoch, rest) = rest.split_first_chunk().ok_or(WireError::Malformed)?;
-        let (generation, rest) = rest.split_first_chunk().ok_or(WireError::Malformed)?;
+        let (incarnation, generation) = (Epoch(reader.take()?), reader.take_u64()?);
         let content = match kind {
-            1 => Content::Lease(Nonce(rest.try_into().map_err(|_| WireError::Malformed)?)),
-            2 => {
-                let (expires, sealed) = rest.split_first_chunk().ok_or(WireError::Malformed)?;
-                Content::Record {
-                    expires: Unix::from_be_bytes(*expires),
-                    sealed: sealed.to_vec(),
-                }
-            }
-            3 => Content::Hold(decode_holders(rest)?),
+            1 => Content::Lease(Nonce(reader.0.try_into().map_err(|_| WireError::Malformed)?)),
+            2 => Content::Record {
+                expires: reader.take_u64()?,
+                sealed: reader.0.to_vec(),
+            },
+            3 => Content::Hold(decode_holders(reader.0)?),
             _ => return Err(WireError::Malformed),
         };
         Ok(Self {
-            incarnation: Epoch(*epoch),
-            generation: u64::from_be_bytes(*generation),
+            incarnation,
+            generation,
             content,
         })
     }
@@ -134,11 +132,9 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
         return Err(WireError::Malformed);
     }
     let decode_holder = |holder: &[u8; HOLDER_BYTES]| {
-        let (nonce, until) = holder.split_first_chunk().ok_or(WireError::Malformed)?;
-        Ok(Holder {
-            nonce: Nonce(*nonce),
-            until: u64::from_be_bytes(until.try_into().map_err(|_| WireError::Malformed)?),
-        })
+        let mut reader = Reader(holder);
+        let (nonce, until) = (Nonce(reader.take()?), reader.take_u64()?);
+        Ok(Holder { nonce, until })
     };
     holders.iter().map(decode_holder).collect()
 }
@@ -146,7 +142,7 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
 /// A cache entry as L2 stores it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Record {
-    /// The filler's wall clock when it read the source.
+    /// When the *filler*, the node that loaded the value, read the source, by that node's wall clock.
     pub filled_at: Unix,
     /// For each tag, the position that the filler had applied in the tag's channel **before** it read the source.
     pub tags: Vec<TagPosition>,
@@ -166,14 +162,14 @@ pub struct TagPosition {
 /// Why a stored record is not used. It counts as a miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordError {
-    /// The envelope did not open.
+    /// The record could not be decrypted.
     Sealed(OpenError),
-    /// It opened, but its content is malformed.
+    /// The record was decrypted, but its content is malformed.
     Wire(WireError),
 }
 
 impl Record {
-    /// Seals the record for one entry, one epoch and L2 generation, and one expiry.
+    /// Encrypts the record, and binds it to the entry's name, the epoch and L2 generation (`place`), and the expiry.
     #[must_use]
     pub fn seal(
         &self,
@@ -202,10 +198,8 @@ impl Record {
 }
 
 fn context(name: &EntryName, (epoch, generation): (Epoch, u64), expires: Unix) -> Context {
-    Context::new()
-        .entry(name)
-        .incarnation(epoch, generation)
-        .expires(expires)
+    let context = Context::new().entry(name);
+    context.incarnation(epoch, generation).expires(expires)
 }
 
 /// Seals an L2 value with the subkey of `kind`, bound to its name, epoch, generation and expiry.
@@ -235,8 +229,6 @@ pub(crate) fn open_as<T: Decode<()>>(
     expires: Unix,
     sealed: &[u8],
 ) -> Result<T, RecordError> {
-    let plaintext = sealer
-        .open(kind, &context(name, place, expires), sealed)
-        .map_err(RecordError::Sealed)?;
-    wire::decode(&plaintext).map_err(RecordError::Wire)
+    let opened = sealer.open(kind, &context(name, place, expires), sealed);
+    wire::decode(&opened.map_err(RecordError::Sealed)?).map_err(RecordError::Wire)
 }

@@ -1,14 +1,15 @@
 //! The snapshot: a node's revocations on disk, for its next start.
 //!
 //! ```text
-//! "authmesh marks" (14) | version (1) | snapshot (16) | parts
-//! part: length (4) | envelope of kind 7
+//! "authmesh marks" (14) | version (1) | snapshot ID (16) | parts
+//! part: length (4) | envelope of the kind `Snapshot`
 //! ```
 //!
-//! An envelope contains up to [`MARKS`] revocations and a flag for the last part. The envelope has version 2 if version
-//! 1 cannot express one of its revocations. It is bound to the cluster, the snapshot and the part number, so parts of
-//! different snapshots cannot be mixed, and a missing part is detected. If a file is truncated, the complete parts are
-//! still used: only a node of this cluster can have written them, and each revocation is valid by itself.
+//! Sizes are in bytes. An *envelope* is an encrypted and authenticated value: *sealing* creates it, and *opening*
+//! decrypts it. Each envelope contains up to [`MARKS`] revocations and a flag for the last part. It is bound to the
+//! cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed, and a missing part is
+//! detected. If a file is truncated, the complete parts are still used: only a node of this cluster can have written
+//! them, and each revocation is valid by itself.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -21,9 +22,9 @@ use crate::wire::{self, DECODE_LIMIT, VERSION, WireError};
 
 /// Maximum number of revocations in one part.
 pub const MARKS: usize = 512;
-/// Length of the header.
+/// Length of the header, in bytes.
 pub const HEADER: usize = 31;
-/// The longest envelope of a part.
+/// Maximum length of a part's envelope, in bytes.
 pub const MAX_PART: usize = DECODE_LIMIT + ENVELOPE_OVERHEAD;
 
 const MAGIC: &[u8; 14] = b"authmesh marks";
@@ -96,7 +97,8 @@ pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
 }
 
 impl Part {
-    /// The part as the file stores it, including its length. `number` counts from 0.
+    /// Encrypts the part as the file stores it, after its length. `number` is the part's index in the snapshot. The
+    /// envelope has wire version 2 if version 1 cannot express one of the revocations.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self.marks.iter().map(Mark::version).max().unwrap_or(VERSION);
@@ -105,7 +107,7 @@ impl Part {
             _ => wire::encode(&(self.last, self.marks.iter().map(Version2).collect::<Vec<_>>())),
         };
         let sealed = sealer.seal_in(version, Kind::Snapshot, &context(id, number), nonce, &plaintext);
-        // At most MAX_PART.
+        // The length is at most `MAX_PART`, so it fits.
         let length = u32::try_from(sealed.len()).unwrap_or(u32::MAX);
         let mut out = Vec::with_capacity(4 + sealed.len());
         out.extend_from_slice(&length.to_be_bytes());
@@ -136,6 +138,7 @@ impl Part {
     }
 }
 
+/// The associated data of a part. Parts do not expire, so the expiry field carries the part number.
 fn context(id: &SnapshotId, number: u64) -> Context {
     Context::new().name(id).expires(number)
 }

@@ -2,12 +2,12 @@
 //!
 //! There are two clocks. A [`Moment`] comes from the monotonic clock, which also runs while the machine is suspended
 //! (`CLOCK_BOOTTIME` on Linux). It measures leases, backoff and ages. [`Unix`] seconds come from the wall clock, which
-//! can jump. They are used for `exp`, `nbf`, `iat` and the expiry of revocations. Neither clock orders statements.
+//! can jump. They are used for `exp`, `nbf`, `iat` and the expiry of revocations. Neither clock orders revocations.
 
 use core::fmt;
 use core::time::Duration;
 
-/// The clocks of two nodes may drift apart by 1/500 of a lease.
+/// During a lease, the clocks of two nodes may drift apart by the lease's length divided by this number.
 const DRIFT_DIVISOR: u32 = 500;
 
 /// An instant of the node's monotonic clock, in nanoseconds since an origin that only this process knows. Never sent to
@@ -45,15 +45,15 @@ impl Moment {
         self.plus(lease + lease / DRIFT_DIVISOR)
     }
 
-    /// The time since `earlier`; zero if it lies ahead.
+    /// The time since `earlier`; zero if `earlier` is later than this instant.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
-const fn nanos(d: Duration) -> u64 {
-    let n = d.as_nanos();
+pub(crate) const fn nanos(duration: Duration) -> u64 {
+    let n = duration.as_nanos();
     if n > u64::MAX as u128 { u64::MAX } else { n as u64 }
 }
 
@@ -69,7 +69,7 @@ pub type Unix = u64;
 /// One reading of both clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
-    /// The monotonic clock.
+    /// The monotonic clock (`CLOCK_BOOTTIME`).
     pub boot: Moment,
     /// Wall-clock time.
     pub wall: Unix,

@@ -1,5 +1,5 @@
-//! The encoding: bincode 2 (`standard` configuration: little endian, integers of variable length), with a limit for
-//! each decode.
+//! The wire encoding: bincode 2 (`standard` configuration: little endian, integers of variable length), with a size
+//! limit for decoding.
 //!
 //! bincode is no longer developed; version 2.0.1 is complete and pinned. Only this file calls it, and golden vectors in
 //! the tests fix the bytes, so it can be replaced here alone.
@@ -9,13 +9,13 @@ use core::fmt;
 
 use bincode::{Decode, Encode, config, decode_from_slice, encode_to_vec};
 
-/// The version of everything that leaves a process: envelopes, log entries, key prefixes and channel names.
+/// The version of all bytes that leave a process: encrypted values, log entries, Redis key prefixes and channel names.
 ///
 /// A node writes this version wherever it can express the value.
 pub const VERSION: u8 = 1;
 /// The version of [revocations](crate::statement::Mark) that version 1 cannot express, in tables, snapshots and gossip.
 pub const EXTENDED: u8 = 2;
-/// The versions that this node reads, as members announce them.
+/// The versions that this node reads. Each node announces this list to the other nodes.
 pub const VERSIONS: [u8; 2] = [VERSION, EXTENDED];
 
 /// The longest value that [`decode`] reads, and the most memory that it takes: 1 MiB.
@@ -63,6 +63,7 @@ pub(crate) fn frame<T: Encode>(prefix: &[u8], value: &T) -> Vec<u8> {
     frame_in(VERSION, prefix, value)
 }
 
+/// [`frame`] with another version byte.
 pub(crate) fn frame_in<T: Encode>(version: u8, prefix: &[u8], value: &T) -> Vec<u8> {
     let mut out = alloc::vec![version];
     out.extend_from_slice(prefix);
@@ -92,5 +93,20 @@ pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, WireError> {
         Ok(value)
     } else {
         Err(WireError::TrailingBytes)
+    }
+}
+
+/// The unread rest of a value with a fixed, big-endian layout. The Lua scripts in Redis cannot use bincode.
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
+
+impl Reader<'_> {
+    pub(crate) fn take<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
+        let (head, tail) = self.0.split_first_chunk::<N>().ok_or(WireError::Malformed)?;
+        self.0 = tail;
+        Ok(*head)
+    }
+
+    pub(crate) fn take_u64(&mut self) -> Result<u64, WireError> {
+        Ok(u64::from_be_bytes(self.take()?))
     }
 }

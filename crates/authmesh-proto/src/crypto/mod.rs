@@ -4,7 +4,7 @@
 //! value. All keys are derived with HKDF-SHA256 (RFC 5869) from the ring's secrets:
 //!
 //! - **sealing keys**: XChaCha20-Poly1305, with one subkey for each [`Kind`]. The first key of the ring seals, every
-//!   key opens. The envelope names its key, so only that one is tried.
+//!   key opens. An encrypted value (an *envelope*) names its key, so only that one is tried.
 //! - the **naming key**, from which the names of entries and scopes are derived. Rotating the ring never changes it.
 //! - the **digest key**, for the digests of revocations;
 //! - **nonce keys**, one for each sealing key, with which every node recognizes the nonces that any node has issued.

@@ -1,4 +1,5 @@
-//! Keyed names: what Redis and the network see instead of tokens, users and cache keys.
+//! Keyed names: the HMACs that Redis and the network see instead of tokens, users and cache keys. A *scope* is what a
+//! revocation applies to, such as one user of one issuer.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -34,7 +35,7 @@ pub enum ScopeKind {
     Issuer = 7,
     /// A cache tag, or a whole namespace of the cache. Not about tokens.
     Tag = 8,
-    /// The JWKS of an issuer: `not_before` is the newest generation that the cluster knows. Not about tokens.
+    /// Not about tokens: announces the newest generation (version) of an issuer's JWKS, or a lifetime guarantee.
     KeySet = 9,
     /// The tokens with a given value at a JSON pointer into their claims. In an array, one matching element is enough.
     /// See [`claim_value`].
@@ -113,13 +114,14 @@ impl fmt::Display for ScopeKind {
     }
 }
 
-/// Derives the keyed names of one cluster. Cheap to clone. `Debug` shows no key.
+/// Derives the keyed names of one cluster, with a separate HMAC key for each purpose. Cheap to clone.
 #[derive(Clone)]
 pub struct Namer {
     entries: Hmac<Sha256>,
     scopes: Hmac<Sha256>,
     digests: Hmac<Sha256>,
     clients: Hmac<Sha256>,
+    /// The raw key of `scopes`.
     scope_key: Zeroizing<[u8; 32]>,
 }
 
@@ -150,7 +152,7 @@ impl Namer {
         EntryName(mac_parts(self.entries.clone(), &[namespace.as_bytes(), key]))
     }
 
-    /// The name of a scope: kind, issuer and value, each length-prefixed.
+    /// The name of a scope: the HMAC of its kind, issuer and value, each length-prefixed.
     #[must_use]
     pub fn scope(&self, kind: ScopeKind, issuer: &str, value: &[u8]) -> ScopeId {
         let mac = mac_parts(self.scopes.clone(), &[&[kind as u8], issuer.as_bytes(), value]);

@@ -1,4 +1,4 @@
-//! Stateless server nonces that every node of the cluster recognizes (RFC 9449 section 9).
+//! Stateless DPoP server nonces that every node of the cluster recognizes (RFC 9449 section 9).
 //!
 //! ```text
 //! key ID (8) | period (8, big-endian) | HMAC-SHA256 over the cluster and the fields before it, first 16 bytes
@@ -24,7 +24,7 @@ const TAG_OFFSET: usize = 16;
 /// Makes and recognises the nonces of one cluster.
 #[derive(Clone)]
 pub struct ServerNonces {
-    /// One MAC for each key of the ring, in its order. Each has already read the cluster's name.
+    /// One MAC for each key of the ring, in its order. The cluster's name is already fed into each MAC.
     keys: Vec<(SealKeyId, Hmac<Sha256>)>,
 }
 
@@ -44,7 +44,8 @@ impl ServerNonces {
         Self { keys: keys.collect() }
     }
 
-    /// The nonce of a period, which the caller defines. It is the same on every node with the same first key.
+    /// The nonce of a period, the caller's number for a time window. All nodes with the same first key make the same
+    /// one.
     #[must_use]
     pub fn make(&self, period: u64) -> [u8; SERVER_NONCE_BYTES] {
         // The ring is never empty: `KeyRing::new` rejects that.

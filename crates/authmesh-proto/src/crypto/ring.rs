@@ -1,4 +1,5 @@
-//! The key ring: the secrets that the nodes of a cluster share.
+//! The key ring: the secrets that the nodes of a cluster share. *Sealing keys* encrypt (seal) and decrypt (open), and
+//! can be rotated. The *naming key* hashes the names of users and cache entries, and never changes.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,7 +13,7 @@ pub const SECRET_BYTES: usize = 32;
 
 const MAX_SEALING_KEYS: usize = 16;
 
-/// The ID of a sealing key, as envelopes name it: eight bytes derived from the key.
+/// The ID of a sealing key, as the header of an encrypted value has it: eight bytes derived from the key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SealKeyId(pub [u8; 8]);
 
@@ -141,7 +142,7 @@ impl KeyRing {
 impl fmt::Debug for KeyRing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyRing")
-            .field("sealing", &self.sealing.iter().map(|(id, _)| id).collect::<Vec<_>>())
+            .field("sealing", &self.key_ids().collect::<Vec<_>>())
             .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,7 @@
-//! Sealing: XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03), whose 192-bit nonce is safe to draw at random.
+//! Sealing: authenticated encryption with XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03), whose 192-bit nonce is safe
+//! to draw at random. To *open* a value is to decrypt and authenticate it.
 //!
-//! An envelope is
+//! A sealed value is an *envelope* (sizes in bytes):
 //!
 //! ```text
 //! version (1) | kind (1) | key ID (8) | nonce (24) | ciphertext | tag (16)
@@ -33,7 +34,7 @@ pub const ENVELOPE_OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// A statement in a channel's log.
+    /// A revocation or a key invalidation in a channel's log.
     Statement = 1,
     /// A revocation in a channel's revocation table.
     Mark = 2,
@@ -47,7 +48,7 @@ pub enum Kind {
     Datagram = 6,
     /// A part of a snapshot of a node's revocations.
     Snapshot = 7,
-    /// What a member tells another one through Redis.
+    /// A direct message from one node to another through Redis.
     Notice = 8,
     /// A member's statistics for operators.
     Figures = 9,
@@ -83,6 +84,7 @@ impl Context {
         Self(Vec::with_capacity(192))
     }
 
+    /// Appends a field with its label and length, so that no two lists of fields give the same bytes.
     fn field(mut self, label: u8, bytes: &[u8]) -> Self {
         self.0.push(label);
         self.0.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
@@ -127,8 +129,8 @@ impl Context {
     }
 }
 
-/// Why an envelope did not open. A value that does not open is a cache miss. A *statement* that does not open stops its
-/// channel from renewing the lease.
+/// Why an envelope did not open. A cached value that does not open is a miss. If a *log entry* does not open, its
+/// channel no longer proves that the node is coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OpenError {
@@ -224,19 +226,17 @@ impl Sealer {
     }
 
     fn derive_ciphers(ring: &KeyRing) -> Vec<(SealKeyId, [XChaCha20Poly1305; KINDS.len()])> {
-        ring.sealing()
-            .iter()
-            .map(|(id, secret)| {
-                let hkdf = Hkdf::<Sha256>::new(Some(b"authmesh/v1 seal"), &**secret);
-                let ciphers = KINDS.map(|kind| {
-                    let mut subkey = Zeroizing::new([0u8; 32]);
-                    // 32 bytes are far below HKDF's limit of 8,160; the call cannot fail.
-                    let _ = hkdf.expand(&[kind as u8], &mut *subkey);
-                    XChaCha20Poly1305::new(&Key::from(*subkey))
-                });
-                (*id, ciphers)
-            })
-            .collect()
+        let keys = ring.sealing().iter().map(|(id, secret)| {
+            let hkdf = Hkdf::<Sha256>::new(Some(b"authmesh/v1 seal"), &**secret);
+            let ciphers = KINDS.map(|kind| {
+                let mut subkey = Zeroizing::new([0u8; 32]);
+                // 32 bytes are far below HKDF's limit of 8,160; the call cannot fail.
+                let _ = hkdf.expand(&[kind as u8], &mut *subkey);
+                XChaCha20Poly1305::new(&Key::from(*subkey))
+            });
+            (*id, ciphers)
+        });
+        keys.collect()
     }
 
     /// The IDs of the keys. The first one seals.
@@ -250,7 +250,7 @@ impl Sealer {
         self.seal_in(VERSION, kind, context, nonce, plaintext)
     }
 
-    /// [`Sealer::seal`] for content of another wire version, which becomes the first byte of the envelope.
+    /// [`Sealer::seal`] for content in the wire version `version`, which becomes the first byte of the envelope.
     #[must_use]
     pub fn seal_in(
         &self,
@@ -313,7 +313,7 @@ impl Sealer {
 impl fmt::Debug for Sealer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sealer")
-            .field("keys", &self.keys.iter().map(|(id, _)| id).collect::<Vec<_>>())
+            .field("keys", &self.key_ids().collect::<Vec<_>>())
             .finish_non_exhaustive()
     }
 }

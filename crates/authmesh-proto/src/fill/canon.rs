@@ -1,4 +1,4 @@
-//! The canonical form of a [`Fill`], for the model checker.
+//! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
 
 use core::hash::{Hash, Hasher};
 
@@ -23,9 +23,8 @@ impl Fill {
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);
         // The captured epoch matters only in comparison with the epoch of the current or a future lease.
-        lease_place
-            .map(|place| (place, *captured_epoch == Some(place.0)))
-            .hash(hasher);
+        let lease = lease_place.map(|place| (place, *captured_epoch == Some(place.0)));
+        lease.hash(hasher);
         match state {
             FillState::ReadingL2 => (0_u8, waited_for).hash(hasher),
             FillState::Leasing => (1_u8, waited_for, captured_epoch).hash(hasher),

@@ -1,15 +1,15 @@
 //! Single-flight fills: one node of the cluster loads a key, and the others wait for the value.
 //!
-//! A pure state machine for one fill of one key. The driver reads L2, takes the lease, runs the loader and stores the
-//! value; this machine decides what comes next.
+//! A pure state machine for one fill of one key. Its caller reads L2 (a *look*), takes the *lease* (a short lock in L2,
+//! identified by a random nonce), runs the loader and stores the value. This machine decides what comes next.
 //!
 //! ```text
-//! look -> (L2 has a valid value) answer
-//!      -> (no value) take the lease -> (taken) load and renew -> keep, store if this node still has the lease
+//! look -> (L2 has a valid value) done
+//!      -> (no value) take the lease -> (taken) load and renew -> keep in L1, store in L2 if the lease still holds
 //!                                   -> (another node has it) wait for it, once per nonce -> look
-//!                                   -> (not available) load -> keep
-//!                                   -> (the key is on hold) load -> answer
-//!      -> (the key is on hold) load -> answer
+//!                                   -> (not available) load -> keep in L1
+//!                                   -> (the key is on hold) load -> return the value uncached
+//!      -> (the key is on hold) load -> return the value uncached
 //! ```
 //!
 //! Every wait is bounded: a fill waits for at most [`FillConfig::patience`] holders, for each at most
@@ -55,15 +55,16 @@ impl Default for FillConfig {
     }
 }
 
-/// The epoch and L2 generation of a channel's log, to which an L2 value is bound.
+/// The epoch and L2 generation of a channel's log. An L2 value is valid only while the log has the pair that it was
+/// stored with. The epoch changes when the log loses writes, and the generation when the whole channel is invalidated.
 pub type Place = (Epoch, u64);
 
-/// What the lease script did.
+/// The result of an attempt to take the lease in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseOutcome {
     /// This node has the lease. The value must be stored for this epoch and generation.
     Taken(Epoch, u64),
-    /// Another loader holds it.
+    /// Another fill holds the lease, under this nonce.
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
@@ -73,7 +74,7 @@ pub enum LeaseOutcome {
     OnHold,
 }
 
-/// What the hold script did.
+/// The result of a writer's attempt to put a key on hold in L2. A nonce identifies the writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HoldOutcome {
     /// The key is on hold now. This nonce did not hold it before.
@@ -89,9 +90,9 @@ pub enum HoldOutcome {
 /// What an L2 read found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Look {
-    /// A valid value.
+    /// A valid value, which counts as a hit. The fill ends.
     Counts,
-    /// An outdated value. It is invalid for every node that has applied as much as this one, so a fill may replace it.
+    /// An outdated value, with its bytes. It is invalid for every node that is as up to date, so a fill may replace it.
     Void(Vec<u8>),
     /// No value, or a value whose validity this node cannot determine.
     Nothing,
@@ -106,8 +107,8 @@ pub enum Input {
     Looked {
         /// What was found.
         look: Look,
-        /// The epoch that this node had applied in the entry's channel when it captured the invalidation versions,
-        /// before the read.
+        /// The epoch of the entry's channel as this node knew it before the read, when it captured the [invalidation
+        /// versions](crate::freshness). `None`: the node knew no epoch.
         captured: Option<Epoch>,
         /// Whether the node is coherent. A blind node takes no lease, because it could not store a valid value.
         coherent: bool,
@@ -125,11 +126,13 @@ pub enum Input {
 pub enum Action {
     /// Capture the invalidation versions, then read L2; respond with [`Input::Looked`].
     Look,
-    /// Take the lease, in place of exactly these bytes if there are any; respond with [`Input::Leased`].
+    /// Take the lease; respond with [`Input::Leased`]. `Some`: it may replace an outdated value with exactly these
+    /// bytes.
     Lease(Option<Vec<u8>>),
     /// Wait until this lease has ended; respond with [`Input::Gone`]. Stop waiting when [`Action::Look`] follows.
     Wait(Nonce),
-    /// Run the loader, under the versions that were captured before the last read; respond with [`Input::Loaded`].
+    /// Run the loader; respond with [`Input::Loaded`]. Its value is stamped with the versions from before the last
+    /// read.
     Load,
     /// Renew the lease.
     Renew,
@@ -149,10 +152,13 @@ pub struct Fill {
     config: FillConfig,
     nonce: Nonce,
     state: FillState,
+    /// The `captured` field of the last [`Input::Looked`].
     captured_epoch: Option<Epoch>,
     /// The epoch and generation of the fill lease, if this node has taken one.
     lease_place: Option<Place>,
     on_hold: bool,
+    /// The leases that this fill has waited for. Its own nonce stands for a second read after
+    /// [`LeaseOutcome::Present`].
     waited_for: Vec<Nonce>,
     actions: VecDeque<Action>,
 }
@@ -303,8 +309,8 @@ impl Fill {
     fn on_loaded(&mut self, has_value: bool) {
         self.state = FillState::Over;
         if has_value {
-            self.actions
-                .push_back(if self.on_hold { Action::Answer } else { Action::Keep });
+            let action = if self.on_hold { Action::Answer } else { Action::Keep };
+            self.actions.push_back(action);
         }
         if let Some(lease_place) = self.lease_place {
             // The captured versions do not cover other epochs, so the value is stored only in the captured epoch.

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use crate::time::Moment;
 
-/// A token bucket of attempts, which gains one per period. A part of it is reserved for the cluster.
+/// A token bucket of fetch attempts, which gains one per period. Only [`Spender::Cluster`] may take the last `reserve`.
 #[derive(Debug)]
 pub(super) struct Budget {
     size: u32,
@@ -16,9 +16,9 @@ pub(super) struct Budget {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spender {
-    /// A request, which anyone can send.
+    /// A token with an unknown key ID, which anyone can send.
     Request,
-    /// The cluster, by announcing a newer generation.
+    /// Another node, by announcing that a newer JWKS exists.
     Cluster,
 }
 

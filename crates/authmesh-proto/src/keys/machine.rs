@@ -1,4 +1,5 @@
-//! When a newer JWKS is fetched, and what callers do until it arrives.
+//! When a newer JWKS is fetched, and what callers do until it arrives. A *kid* is a key ID. A *generation* is the
+//! cluster-wide version of a JWKS, which the node that fetched it announces to all nodes.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -7,7 +8,7 @@ use core::time::Duration;
 use super::budget::{Budget, Spender};
 use super::policy::fraction;
 use super::{KeyPolicy, MAX_KID_BYTES};
-use crate::time::Moment;
+use crate::time::{Moment, nanos};
 
 /// Why a newer JWKS is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub enum Why {
 }
 
 impl Why {
-    /// Whether the request must bypass caches, which may have an older JWKS.
+    /// Whether the request to the issuer must bypass HTTP caches, which may have an older JWKS.
     #[must_use]
     pub const fn no_cache(self) -> bool {
         matches!(self, Self::UnknownKid | Self::Newer(_) | Self::Asked | Self::Operator)
@@ -114,17 +115,19 @@ pub struct KeyMachine {
     fetched_at: Option<Moment>,
     trusted_until: Moment,
     refresh_at: Moment,
+    /// When to check with the issuer that an old JWKS from another node is still current.
     confirm_at: Option<Moment>,
     generation: u64,
-    /// The newest generation that the cluster has announced.
-    announced: u64,
-    failures: u32,
+    announced_generation: u64,
+    consecutive_failures: u32,
     retry_at: Moment,
     failed_at: Option<Moment>,
-    next_catch_up: Moment,
-    next_allowed: Moment,
+    /// The earliest time for the next attempt to get the announced generation.
+    catch_up_at: Moment,
+    min_interval_ends_at: Moment,
     budget: Budget,
-    cluster_budget_at: Moment,
+    cluster_budget_refills_at: Moment,
+    /// The negative cache: kids that a fresh JWKS did not have, each with the expiry of its entry.
     absent_kids: BTreeMap<Box<str>, Moment>,
 }
 
@@ -142,14 +145,14 @@ impl KeyMachine {
             refresh_at: now,
             confirm_at: None,
             generation: 0,
-            announced: 0,
-            failures: 0,
+            announced_generation: 0,
+            consecutive_failures: 0,
             retry_at: now,
             failed_at: None,
-            next_catch_up: now,
-            next_allowed: now,
+            catch_up_at: now,
+            min_interval_ends_at: now,
             budget: Budget::new(policy.unknown_kid_burst, policy.reserve, policy.unknown_kid_period, now),
-            cluster_budget_at: now,
+            cluster_budget_refills_at: now,
             absent_kids: BTreeMap::new(),
         }
     }
@@ -166,7 +169,7 @@ impl KeyMachine {
         self.trusted_until
     }
 
-    /// When the issuer last confirmed the current JWKS; not before [`Moment::ORIGIN`].
+    /// When the issuer last confirmed the current JWKS, but not before [`Moment::ORIGIN`]; `None`: there is no JWKS.
     #[must_use]
     pub const fn fetched_at(&self) -> Option<Moment> {
         self.fetched_at
@@ -181,7 +184,7 @@ impl KeyMachine {
     /// The newest generation that the cluster has announced; 0: none.
     #[must_use]
     pub const fn stated(&self) -> u64 {
-        self.announced
+        self.announced_generation
     }
 
     /// The refresh in progress.
@@ -193,13 +196,13 @@ impl KeyMachine {
     /// Consecutive failed refreshes, including those that were skipped because another node's fetch had failed.
     #[must_use]
     pub const fn failures(&self) -> u32 {
-        self.failures
+        self.consecutive_failures
     }
 
-    /// Whether the circuit is open: see [`KeyPolicy::open_after`].
+    /// Whether the circuit breaker is open: see [`KeyPolicy::open_after`].
     #[must_use]
     pub const fn is_open(&self) -> bool {
-        self.failures >= self.policy.open_after
+        self.consecutive_failures >= self.policy.open_after
     }
 
     /// When the backoff after a failed refresh ends.
@@ -214,7 +217,7 @@ impl KeyMachine {
         if self.in_progress.is_some() {
             return Moment::NEVER;
         }
-        // Without a JWKS, there is one fetch at the start.
+        // Even with refreshes on demand, a timer starts the first fetch.
         let mut due = match self.is_on_demand() {
             true => Moment::NEVER,
             false => self.refresh_at,
@@ -222,10 +225,10 @@ impl KeyMachine {
         if let Some(at) = self.confirm_at {
             due = due.min(at);
         }
-        if self.announced > self.generation {
-            due = due.min(self.next_catch_up);
+        if self.announced_generation > self.generation {
+            due = due.min(self.catch_up_at);
         }
-        let due = due.max(self.retry_at).max(self.next_allowed);
+        let due = due.max(self.retry_at).max(self.min_interval_ends_at);
         self.planned.map_or(due, |(at, _)| due.min(at))
     }
 
@@ -237,13 +240,13 @@ impl KeyMachine {
         if let Some((_, why)) = self.planned.take_if(|(at, _)| now >= *at) {
             return Some(self.begin(why));
         }
-        if now < self.retry_at.max(self.next_allowed) {
+        if now < self.retry_at.max(self.min_interval_ends_at) {
             return None;
         }
-        if self.announced > self.generation && now >= self.next_catch_up {
+        if self.announced_generation > self.generation && now >= self.catch_up_at {
             match self.budget.draw(now, Spender::Cluster) {
-                Ok(()) => return Some(self.begin(Why::Newer(self.announced))),
-                Err(wait) => self.next_catch_up = now.plus(wait),
+                Ok(()) => return Some(self.begin(Why::Newer(self.announced_generation))),
+                Err(wait) => self.catch_up_at = now.plus(wait),
             }
         }
         if self.fetched_at.is_none() {
@@ -252,9 +255,8 @@ impl KeyMachine {
         if now >= self.refresh_at && !self.is_on_demand() {
             return Some(self.begin(Why::Due));
         }
-        self.confirm_at
-            .is_some_and(|at| now >= at)
-            .then(|| self.begin(Why::Confirm))
+        let must_confirm = self.confirm_at.is_some_and(|at| now >= at);
+        must_confirm.then(|| self.begin(Why::Confirm))
     }
 
     /// Whether a due refresh starts only when the JWKS is used, rather than by a timer.
@@ -264,14 +266,14 @@ impl KeyMachine {
 
     /// Call when the current JWKS is used. Returns the refresh to start, if one is due and no timer starts it.
     pub fn used(&mut self, now: Moment) -> Option<RefreshRequest> {
-        let is_due = self.is_on_demand() && now >= self.refresh_at.max(self.retry_at).max(self.next_allowed);
+        let is_due = self.is_on_demand() && now >= self.refresh_at.max(self.retry_at).max(self.min_interval_ends_at);
         (is_due && self.in_progress.is_none() && self.planned.is_none()).then(|| self.begin(Why::Due))
     }
 
     /// Tells a caller without a trusted JWKS what to do.
     pub fn want_set(&mut self, now: Moment) -> Need {
         if let Some(refresh) = self.in_progress {
-            return wait(refresh.number, false);
+            return wait_for_running(refresh);
         }
         if now < self.retry_at {
             return not_now(self.retry_at.since(now));
@@ -289,52 +291,52 @@ impl KeyMachine {
             return Need::Absent;
         }
         if let Some(refresh) = self.in_progress {
-            return wait(refresh.number, false);
+            return wait_for_running(refresh);
         }
         if self.planned.is_some() {
-            return wait(self.refresh_count + 1, true);
+            return self.wait_for_planned();
         }
-        let blocked_until = self.retry_at.max(self.cluster_budget_at);
+        let blocked_until = self.retry_at.max(self.cluster_budget_refills_at);
         if now < blocked_until {
             return not_now(blocked_until.since(now));
         }
         if let Err(wait) = self.budget.draw(now, Spender::Request) {
             return not_now(wait);
         }
-        self.begin_or_plan(now, Why::UnknownKid)
+        self.begin_or_plan(now, now, Why::UnknownKid)
     }
 
     /// Requests a refresh for an operator or the application. Only the minimum interval applies, even after a failure.
     pub fn want_refresh_now(&mut self, now: Moment) -> Need {
         if let Some(refresh) = self.in_progress {
-            return wait(refresh.number, false);
+            return wait_for_running(refresh);
         }
         if self.planned.is_some() {
-            return wait(self.refresh_count + 1, true);
+            return self.wait_for_planned();
         }
         let earliest = self.failed_at.map(|at| at.plus(self.policy.min_interval));
-        self.begin_or_plan_after(now, earliest.unwrap_or(now), Why::Operator)
+        self.begin_or_plan(now, earliest.unwrap_or(now), Why::Operator)
     }
 
     /// Requests a refresh for another node. The back-off and the minimum interval apply.
     pub fn want_refresh(&mut self, now: Moment) -> Need {
         if let Some(refresh) = self.in_progress {
-            return wait(refresh.number, false);
+            return wait_for_running(refresh);
         }
         if self.planned.is_some() {
-            return wait(self.refresh_count + 1, true);
+            return self.wait_for_planned();
         }
         if now < self.retry_at {
             return not_now(self.retry_at.since(now));
         }
-        self.begin_or_plan(now, Why::Asked)
+        self.begin_or_plan(now, now, Why::Asked)
     }
 
     /// Records a generation that the cluster has announced.
     pub fn heard(&mut self, now: Moment, generation: u64) {
-        if generation > self.announced {
-            self.announced = generation;
-            self.next_catch_up = now;
+        if generation > self.announced_generation {
+            self.announced_generation = generation;
+            self.catch_up_at = now;
         }
     }
 
@@ -347,14 +349,14 @@ impl KeyMachine {
                 max_age,
                 generation,
             } => {
-                self.next_allowed = now.plus(self.policy.min_interval);
+                self.min_interval_ends_at = now.plus(self.policy.min_interval);
                 if let Some(Why::Newer(target)) = refresh.map(|refresh| refresh.why)
                     && generation < target
-                    && self.announced == target
+                    && self.announced_generation == target
                 {
                     // If the announcement were still valid, the fetched JWKS would have a higher generation. So the
                     // announcement has expired, and no JWKS will ever have its generation.
-                    self.announced = generation;
+                    self.announced_generation = generation;
                 }
                 self.record_fetch(now, now.since(asked), max_age, generation, jitter);
                 self.confirm_at = None;
@@ -377,20 +379,15 @@ impl KeyMachine {
                 }
             }
             End::Failed { retry_after } => {
-                if let Some(RefreshRequest {
-                    why: Why::UnknownKid,
-                    attempts,
-                    ..
-                }) = refresh
-                {
+                if let Some(refresh) = refresh.filter(|refresh| refresh.why == Why::UnknownKid) {
                     // The budget counts attempts, of which the first is already counted.
-                    for _ in 1..attempts {
+                    for _ in 1..refresh.attempts {
                         let _ = self.budget.draw(now, Spender::Request);
                     }
                 }
                 self.failed_at = Some(now);
-                let wait = self.policy.backoff(self.failures, jitter);
-                self.failures = self.failures.saturating_add(1);
+                let wait = self.policy.backoff(self.consecutive_failures, jitter);
+                self.consecutive_failures = self.consecutive_failures.saturating_add(1);
                 let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
                 self.retry_at = now.plus(wait.max(requested_wait));
             }
@@ -400,21 +397,22 @@ impl KeyMachine {
                 let min_wait = self.policy.backoff_floor / 8;
                 let until = now.plus(retry_after.max(min_wait).min(self.policy.backoff_ceiling));
                 if by_budget {
-                    self.cluster_budget_at = until;
+                    self.cluster_budget_refills_at = until;
                 } else {
                     // Failures of other nodes count too. Otherwise each node would begin its own back-off.
-                    self.failures = self.failures.saturating_add(1);
+                    self.consecutive_failures = self.consecutive_failures.saturating_add(1);
                     self.retry_at = until;
                 }
             }
         }
-        if self.announced > self.generation {
+        if self.announced_generation > self.generation {
             // The refresh did not bring the announced generation. The next attempt must wait.
-            self.next_catch_up = self.next_catch_up.max(now.plus(self.policy.backoff(0, jitter)));
+            self.catch_up_at = self.catch_up_at.max(now.plus(self.policy.backoff(0, jitter)));
         }
     }
 
-    /// Records that a kid is absent: a JWKS that was fetched after the caller arrived does not have it.
+    /// Adds a kid to the negative cache; this is not a query. Call it if a JWKS that was fetched after the caller
+    /// arrived does not have the kid.
     pub fn is_absent(&mut self, now: Moment, kid: &str) {
         if kid.len() > MAX_KID_BYTES {
             return;
@@ -423,8 +421,8 @@ impl KeyMachine {
             self.absent_kids.retain(|_, until| now < *until);
         }
         if self.absent_kids.len() < self.policy.absent_cap {
-            self.absent_kids
-                .insert(kid.into(), now.plus(self.policy.absent_lifetime));
+            let until = now.plus(self.policy.absent_lifetime);
+            self.absent_kids.insert(kid.into(), until);
         }
     }
 
@@ -435,32 +433,34 @@ impl KeyMachine {
         }
     }
 
-    /// Ages are subtracted from the remaining time and not from `now`, since the node's clock may have begun after the
-    /// fetch.
+    /// Records a JWKS that was fetched `age` ago. The age is subtracted from durations and not from `now`, because the
+    /// monotonic clock may have started after the fetch.
     fn record_fetch(&mut self, now: Moment, age: Duration, max_age: Option<Duration>, generation: u64, jitter: u32) {
-        self.failures = 0;
+        self.consecutive_failures = 0;
         self.retry_at = now;
         self.fetched_at = Some(Moment::from_nanos(now.as_nanos().saturating_sub(nanos(age))));
         self.trusted_until = now.plus(self.policy.max_trust_age.saturating_sub(age));
         self.generation = generation;
-        self.announced = self.announced.max(generation);
+        self.announced_generation = self.announced_generation.max(generation);
         let lifetime = self.policy.lifetime(max_age);
         let lead_time = lifetime / 100 * u32::from(self.policy.refresh_ahead_percent.min(100));
         let refresh_in = lifetime.saturating_sub(fraction(lead_time, jitter));
         self.refresh_at = now.plus(refresh_in.saturating_sub(age));
     }
 
-    fn begin_or_plan(&mut self, now: Moment, why: Why) -> Need {
-        self.begin_or_plan_after(now, now, why)
-    }
-
-    fn begin_or_plan_after(&mut self, now: Moment, earliest: Moment, why: Why) -> Need {
-        let at = self.next_allowed.max(earliest);
+    /// Begins a refresh now, or plans it if `earliest` or the end of the minimum interval is still ahead.
+    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, why: Why) -> Need {
+        let at = self.min_interval_ends_at.max(earliest);
         if now < at {
             self.planned = Some((at, why));
-            return wait(self.refresh_count + 1, true);
+            return self.wait_for_planned();
         }
         Need::Fetch(self.begin(why))
+    }
+
+    const fn wait_for_planned(&self) -> Need {
+        let refresh = self.refresh_count + 1;
+        Need::Wait { refresh, proves: true }
     }
 
     fn begin(&mut self, why: Why) -> RefreshRequest {
@@ -475,12 +475,9 @@ impl KeyMachine {
     }
 }
 
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-const fn wait(refresh: u64, proves: bool) -> Need {
-    Need::Wait { refresh, proves }
+const fn wait_for_running(request: RefreshRequest) -> Need {
+    let refresh = request.number;
+    Need::Wait { refresh, proves: false }
 }
 
 const fn not_now(retry_after: Duration) -> Need {

@@ -5,16 +5,16 @@
 //! | [`KeyPolicy`] | the settings, their defaults, and which of them contradict each other |
 //! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what callers do until then ([`Need`]), and how long the current JWKS is trusted |
 //! | [`KeyRefresh`] | one per refresh: **how** the node gets the newer JWKS, so that only one node of the cluster asks the issuer |
-//! | [`KeySet`], [`Ticket`] | what nodes store in L2 and send each other, sealed |
+//! | [`KeySet`], [`Ticket`] | what nodes store in L2 and send each other, encrypted |
 //!
-//! All of them are pure: time and random numbers are arguments, and the driver carries out the actions.
+//! All of them are pure: time and random numbers are arguments, and the caller executes the actions that they return.
 //!
-//! - A JWKS is refreshed before its soft lifetime ends, so callers with a usable JWKS never wait.
+//! - A JWKS is refreshed before its normal (*soft*) lifetime ends, so callers with a usable JWKS never wait.
 //! - An unknown `kid` causes a refresh, within a budget of attempts. If the budget is spent, the caller immediately
 //!   gets "unavailable", and never "unknown key".
 //! - A `kid` that is missing from a fresh JWKS is negatively cached for a short time.
 //! - A JWKS is trusted up to a hard maximum age, even if the issuer is down or nodes restart.
-//! - A JWKS has a generation. The cluster announces the newest one by a statement, so an older JWKS cannot return.
+//! - A JWKS has a version, its *generation*. The newest one is announced to all nodes, so an older JWKS cannot return.
 
 mod budget;
 mod machine;

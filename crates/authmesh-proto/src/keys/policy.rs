@@ -1,4 +1,4 @@
-//! The settings of the key machine, and which of them contradict each other.
+//! The settings for refreshing an issuer's JWKS, and the checks for settings that contradict each other.
 
 use core::fmt;
 use core::time::Duration;
@@ -24,13 +24,13 @@ pub struct KeyPolicy {
     /// The shortest time between the end of one fetch and the start of the next one in the cluster. It also applies to
     /// unknown kids and requested refreshes. Default: 1 s.
     pub min_interval: Duration,
-    /// How many fetches in a row unknown kids may cause on one node. Failed attempts count too. The cluster has its own
-    /// budget besides. Default: 10.
+    /// How many fetches in a row tokens with unknown key IDs (kids) may cause on one node. Failed attempts count too.
+    /// The cluster as a whole has a separate limit. Default: 10.
     pub unknown_kid_burst: u32,
     /// How long it takes until one more such fetch is allowed. Default: 10 s.
     pub unknown_kid_period: Duration,
-    /// How many of these fetches are reserved for newer generations that the cluster announces, which no attacker can
-    /// cause. Scheduled refreshes do not use the budget. Default: 2.
+    /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced, which no
+    /// attacker can cause. Scheduled refreshes do not count against this limit. Default: 2.
     pub reserve: u32,
     /// How long a kid that is missing in a fresh JWKS counts as unknown. Default: 30 s.
     pub absent_lifetime: Duration,
@@ -77,7 +77,7 @@ impl KeyPolicy {
         refuse_changed_keys: false,
     };
 
-    /// The longest trust age that can be set. The generations that the cluster announces are kept for about as long.
+    /// The highest `max_trust_age` that can be set. Announcements of a new JWKS are kept for about as long.
     pub const MAX_TRUST_AGE: Duration = Duration::from_secs(7 * 86_400);
 
     /// Rejects settings that contradict each other.
@@ -93,8 +93,10 @@ impl KeyPolicy {
             ("backoff_floor", self.backoff_floor),
         ];
         if let Some((setting, _)) = durations.into_iter().find(|(_, value)| value.is_zero()) {
-            return Err(PolicyConflict::new(setting, "must be more than zero"));
+            let problem = "must be more than zero";
+            return Err(PolicyConflict { setting, problem });
         }
+        // Each rule is: whether it is broken, the setting, and the problem.
         let rules: [(bool, &'static str, &'static str); 15] = [
             (
                 self.lifetime_floor > self.soft_lifetime,
@@ -166,7 +168,7 @@ impl KeyPolicy {
             (self.open_after == 0, "open_after", "must be at least 1"),
         ];
         match rules.into_iter().find(|(is_broken, ..)| *is_broken) {
-            Some((_, setting, problem)) => Err(PolicyConflict::new(setting, problem)),
+            Some((_, setting, problem)) => Err(PolicyConflict { setting, problem }),
             None => Ok(()),
         }
     }
@@ -174,21 +176,17 @@ impl KeyPolicy {
     /// The soft lifetime of a JWKS for which the issuer sent `max_age`.
     #[must_use]
     pub fn lifetime(&self, max_age: Option<Duration>) -> Duration {
-        max_age
-            .unwrap_or(self.soft_lifetime)
-            .max(self.lifetime_floor)
-            .min(self.lifetime_ceiling)
+        let requested = max_age.unwrap_or(self.soft_lifetime);
+        requested.max(self.lifetime_floor).min(self.lifetime_ceiling)
     }
 
-    /// The wait after a failure that follows `failures` consecutive earlier ones. Uses full jitter (Brooker,
-    /// "Exponential Backoff And Jitter", 2015), but is never zero: between an eighth and the whole of the doubled
-    /// floor. `jitter` is a random number.
+    /// The wait after a failure that follows `failures` consecutive earlier ones. The upper bound is `backoff_floor`,
+    /// doubled for each failure. The random number `jitter` selects between an eighth of that bound and all of it: full
+    /// jitter (Brooker, "Exponential Backoff And Jitter", 2015), but never zero.
     #[must_use]
     pub fn backoff(&self, failures: u32, jitter: u32) -> Duration {
-        let longest = self
-            .backoff_floor
-            .saturating_mul(1 << failures.saturating_add(1).min(16))
-            .min(self.backoff_ceiling);
+        let factor = 1 << failures.saturating_add(1).min(16);
+        let longest = self.backoff_floor.saturating_mul(factor).min(self.backoff_ceiling);
         let shortest = longest / 8;
         shortest + fraction(longest - shortest, jitter)
     }
@@ -213,12 +211,6 @@ pub struct PolicyConflict {
     pub setting: &'static str,
     /// What is wrong with it.
     pub problem: &'static str,
-}
-
-impl PolicyConflict {
-    const fn new(setting: &'static str, problem: &'static str) -> Self {
-        Self { setting, problem }
-    }
 }
 
 impl fmt::Display for PolicyConflict {

@@ -1,4 +1,5 @@
-//! The JWKS as nodes share it, in L2 and by stream.
+//! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*). To *seal* a
+//! value is to encrypt and authenticate it, and to *open* it is to decrypt it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,23 +19,23 @@ pub const MAX_DOCUMENT_BYTES: usize = 512 * 1024;
 /// The longest entity tag, in bytes.
 pub const MAX_ETAG_BYTES: usize = 256;
 
-/// Follows the version byte. In this position, a gossip request has its variant number, and an observer request has
-/// 0xff and a length. bincode never begins a number with 0xff.
+/// Marks a JWKS message, after the version byte. There, a gossip request has its variant number, and an observer
+/// request has 0xff and a length. bincode never begins a number with 0xff.
 const PREFIX: [u8; 2] = [0xff, 0xff];
 
 /// An issuer's JWKS, as one node fetched it for all others.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct KeySet {
-    /// Its generation, which the node that first saw this content has assigned.
+    /// The cluster-wide version of the JWKS. The first node that sees new content assigns the next one.
     pub generation: u64,
-    /// When the JWKS was last fetched, by the wall clock of the fetching node. Its trust age is measured from then on
-    /// every node, even after a restart.
+    /// When the JWKS was last fetched, by the wall clock of the fetching node. Every node measures
+    /// [`KeyPolicy::max_trust_age`](super::KeyPolicy::max_trust_age) from then, even after a restart.
     pub asked: Unix,
-    /// How long the issuer allows it to be used, in seconds, if it says so.
+    /// The `max-age` of the issuer's `Cache-Control` header, in seconds, if it sent one.
     pub max_age: Option<u32>,
-    /// The entity tag of the document.
+    /// The `ETag` header of the document.
     pub etag: Option<String>,
-    /// The run of the node that fetched the JWKS.
+    /// The ID of the node that fetched the JWKS.
     pub by: Origin,
     /// The JWK set (RFC 7517 section 5) as the issuer sent it. Each node parses it by its own rules.
     pub document: Vec<u8>,
@@ -56,7 +57,7 @@ impl KeySet {
         self.max_age.map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    /// Seals the JWKS for its issuer's entry name and an L2 epoch and generation. It expires with its trust age.
+    /// Seals the JWKS for L2, bound to its entry name, to `expires`, and to the log's epoch and generation (`place`).
     #[must_use]
     pub fn seal(
         &self,
@@ -87,26 +88,24 @@ impl KeySet {
 
     fn check_limits(self) -> Result<Self, WireError> {
         let etag_fits = self.etag.as_ref().is_none_or(|etag| etag.len() <= MAX_ETAG_BYTES);
-        if etag_fits && self.document.len() <= MAX_DOCUMENT_BYTES {
-            Ok(self)
-        } else {
-            Err(WireError::Malformed)
-        }
+        let fits = etag_fits && self.document.len() <= MAX_DOCUMENT_BYTES;
+        if fits { Ok(self) } else { Err(WireError::Malformed) }
     }
 }
 
-/// The result of a fetch, for other nodes that would have made the same one.
+/// A short-lived L2 record with the outcome of the last JWKS fetch, so that other nodes do not repeat that fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Ticket {
-    /// The lease of the fetch.
+    /// The nonce of the single-flight lock (the *lease*) under which the JWKS was fetched.
     pub lease: Nonce,
-    /// After a failure: how long no node may fetch again, in milliseconds from when the ticket was written.
+    /// `None`: the fetch succeeded. `Some`: it failed, and no node may fetch for this many milliseconds from when the
+    /// ticket was written.
     pub failed: Option<u32>,
 }
 
 impl Ticket {
-    /// The remaining backoff after a failure, at `now` by the reader's wall clock. Since clocks differ, the result is
-    /// clamped to between an eighth of the original backoff and all of it.
+    /// The backoff that is left at `now`, for a ticket that expires at `expires`; `None` if the fetch succeeded. Since
+    /// the clocks of nodes differ, the result is clamped to between an eighth of the original backoff and all of it.
     #[must_use]
     pub fn left(&self, expires: Unix, now: Unix) -> Option<Duration> {
         let backoff = Duration::from_millis(self.failed?.into());
@@ -146,13 +145,13 @@ impl Ticket {
 pub struct KeyQuestion {
     /// The keyed name of the issuer's JWKS.
     pub issuer: ScopeId,
-    /// The generation and fetch time of the requester's current JWKS; zeros if it has none.
+    /// The generation and the fetch time of the requester's current JWKS; zeros if it has none.
     pub have: (u64, Unix),
     /// The lowest generation that is wanted; 0: any.
     pub generation: u64,
     /// The kid that is wanted.
     pub kid: Option<String>,
-    /// Whether the JWKS must be fetched after this request arrives.
+    /// Whether the member must fetch the JWKS again, rather than return one from before this request.
     pub afresh: bool,
 }
 
@@ -163,7 +162,7 @@ pub enum KeyAnswer {
     Set {
         /// The JWKS.
         set: KeySet,
-        /// Whether the JWKS was fetched after the request arrived.
+        /// Whether the JWKS was fetched after the request arrived, which proves that a missing kid does not exist.
         proof: bool,
     },
     /// The member may not call the issuer, or could not reach it. Retry after this many milliseconds.
@@ -173,8 +172,8 @@ pub enum KeyAnswer {
 }
 
 impl KeyQuestion {
-    /// A value for [`KeyQuestion::have`] that no JWKS has. The member immediately returns its trusted JWKS, or
-    /// [`KeyAnswer::Nothing`]. Older members also return their JWKS, but may call the issuer if they have none.
+    /// A value for [`KeyQuestion::have`] that means "send whatever JWKS you hold". The member immediately returns its
+    /// trusted JWKS, or [`KeyAnswer::Nothing`]. Older members may call the issuer if they have none.
     pub const HELD: (u64, Unix) = (u64::MAX, 0);
 
     /// Whether `request` is a JWKS request.

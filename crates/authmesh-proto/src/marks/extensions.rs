@@ -1,4 +1,5 @@
-//! The extensions of version 2 revocations, interned: few distinct extensions exist, and many revocations share them.
+//! Interns the extensions of revocations. An [`Extension`] says which claims a revocation needs to read. Few distinct
+//! extensions exist, and many revocations share each one.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -1,8 +1,10 @@
-//! The in-memory revocation table. A [`Mark`] is one revocation.
+//! The in-memory revocation table. A [`Mark`] is one revocation, and its *scope* is what it revokes, such as a user, a
+//! session or a cache tag. JWKS announcements and [lifetime guarantees](crate::lifetimes) are stored as marks too.
 //!
 //! Revocations merge by maximum, so any transport, any order and any number of copies give the same table. A token is
 //! revoked if **any** revocation in its scopes matches it. A revocation is never evicted. It is removed an hour after
-//! both clocks agree that all tokens it covers have expired.
+//! the wall clock and the monotonic clock agree that all tokens it covers have expired. To compare two tables cheaply,
+//! each channel's revocations are grouped into *buckets* by expiry hour, and each bucket has a digest.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -21,7 +23,7 @@ mod extensions;
 mod scopes;
 mod table;
 
-use table::{MarkStore, Terms, saturate};
+use table::{MarkStore, MarkValue, PackedMark, saturate};
 
 pub use scopes::TokenScopes;
 
@@ -34,7 +36,7 @@ pub const GRACE: Duration = Duration::from_secs(3600);
 /// The longest that a revocation can be needed: a policy accepts token lifetimes of up to seven days.
 const MAX_LIFETIME: Duration = Duration::from_secs(8 * 86_400);
 
-/// How far the clock of a revocation's origin may be ahead of this node's.
+/// How many seconds the clock of the node that made a revocation may be ahead of this node's clock.
 const MAX_CLOCK_AHEAD: Unix = 300;
 
 /// Number of buckets per channel. A revocation's bucket is its expiry hour modulo this number.
@@ -82,13 +84,13 @@ pub const fn bucket_of_hour(hour: u64) -> usize {
 pub struct StoredMark {
     /// The expiry in hours since the Unix epoch. The bucket is this number modulo [`BUCKETS`].
     pub hour: u64,
-    /// Scope and condition: the field in the bucket.
+    /// The [`MarkKey::field`] under which the bucket stores it.
     pub field: [u8; 33],
     /// Of two revocations with the same field and hour, the one with the higher rank stays.
     pub rank: u64,
     /// The revocation's contribution to the channel's root digest.
     pub digest: Digest,
-    /// The sealed revocation.
+    /// The encrypted revocation.
     pub sealed: Vec<u8>,
 }
 
@@ -100,29 +102,31 @@ pub struct Revocations {
     cap: usize,
     revision: u64,
     /// Number of lifetime guarantees in the table. They do not count as revocations, nor towards the cap.
-    guarantees: usize,
-    /// Indexed by lifetime in hours, up to 168: when the newest token revocation with that lifetime was made.
-    last_made: Vec<u32>,
-    /// The latest expiry of a revocation that version 1 cannot express.
+    guarantee_count: usize,
+    /// Indexed by lifetime in hours, up to 168: when the newest token revocation with that lifetime was made (Unix
+    /// time).
+    newest_by_lifetime: Vec<u32>,
+    /// The latest expiry of a revocation that needs wire version 2.
     extended_until: Unix,
 }
 
 #[derive(Debug)]
 struct ChannelSummary {
-    tags: BTreeMap<ScopeId, TagMark>,
+    tags: BTreeMap<ScopeId, TagInvalidation>,
     digests: Digests,
 }
 
 impl ChannelSummary {
+    /// Adds a revocation's digest to its bucket's digest, or removes it again.
     fn toggle(&mut self, expires: Unix, element: Digest) {
         let digest = &mut self.digests[bucket_of(expires)];
         *digest = digest.toggled(element);
     }
 }
 
-/// The newest statement about a tag, as far as this node knows.
+/// Where in the channel's log the newest known invalidation of a cache tag is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TagMark {
+enum TagInvalidation {
     At(Epoch, Position),
     /// Received by gossip, which has no positions, so no L2 value can prove that it is newer.
     Unpositioned,
@@ -144,7 +148,7 @@ pub struct Page {
     pub next: Option<MarkKey>,
 }
 
-/// Why a token is revoked.
+/// The revocation that matches a token: why the token is no longer valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voided {
     /// The kind of the scope that was revoked.
@@ -168,13 +172,14 @@ impl Revocations {
             channels: (0..CHANNELS).map(channel).collect(),
             cap,
             revision: 0,
-            guarantees: 0,
-            last_made: vec![0; usize::from(LONGEST_HOURS) + 1],
+            guarantee_count: 0,
+            newest_by_lifetime: vec![0; usize::from(LONGEST_HOURS) + 1],
             extended_until: 0,
         }
     }
 
-    /// A number that changes whenever a revocation about tokens is added, extended or removed.
+    /// A number that changes whenever a revocation other than a tag invalidation is added or extended, or any is
+    /// removed.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
@@ -183,7 +188,7 @@ impl Revocations {
     /// The number of revocations, not counting lifetime guarantees.
     #[must_use]
     pub const fn len(&self) -> usize {
-        self.table.len().saturating_sub(self.guarantees)
+        self.table.len().saturating_sub(self.guarantee_count)
     }
 
     /// Whether there are none.
@@ -192,11 +197,13 @@ impl Revocations {
         self.len() == 0
     }
 
-    /// When the newest token revocation with a lifetime below `hours` was made; 0 if there is none. A lifetime that is
-    /// only one hour shorter is ignored, because revocations are kept for [`GRACE`].
+    /// The time of the newest token revocation that was made with a lifetime of less than `hours`; 0 if there was none.
+    /// A guarantee that revocations live for `hours` can only begin after that time (see [`lifetimes::due`]). A
+    /// lifetime that is only one hour shorter does not count, because revocations are kept for another [`GRACE`].
     #[must_use]
     pub fn revoked_for_less(&self, hours: u16) -> Unix {
-        let made_at = self.last_made.iter().take(usize::from(hours.saturating_sub(1)));
+        let too_short = usize::from(hours.saturating_sub(1));
+        let made_at = self.newest_by_lifetime.iter().take(too_short);
         made_at.max().copied().unwrap_or_default().into()
     }
 
@@ -206,7 +213,7 @@ impl Revocations {
         self.cap
     }
 
-    /// Checks for space before a revocation gets its statement name, because a named statement cannot be rejected.
+    /// Checks that a new revocation fits. Call it before numbering its statement, which cannot be rejected afterwards.
     ///
     /// # Errors
     /// [`Full`] at the cap.
@@ -222,15 +229,13 @@ impl Revocations {
         let is_missing = |key: &&MarkKey| self.table.find(key).is_none();
         let new_keys: BTreeSet<&MarkKey> = keys.into_iter().filter(is_missing).collect();
         // A revocation that merges needs no space, even if other nodes' revocations have exceeded the cap.
-        if new_keys.is_empty() || self.len().saturating_add(new_keys.len()) <= self.cap {
-            Ok(())
-        } else {
-            Err(Full { cap: self.cap })
-        }
+        let fits = new_keys.is_empty() || self.len().saturating_add(new_keys.len()) <= self.cap;
+        if fits { Ok(()) } else { Err(Full { cap: self.cap }) }
     }
 
-    /// Applies a revocation, whichever way it arrived. It is never rejected, since the cap binds only the origin.
-    /// Returns whether the table changed. A statement about a tag always counts as a change.
+    /// Applies a revocation. It is never rejected, because only the node that makes a revocation checks the cap.
+    /// `position` is its entry in the channel's log; `None` if it arrived in another way. Returns whether the table
+    /// changed. A tag invalidation always counts as a change.
     ///
     /// **Afterwards** the caller raises the [`RevocationCounter`](crate::freshness::RevocationCounter), and for a tag
     /// the invalidation version.
@@ -267,11 +272,15 @@ impl Revocations {
         let is_tag = mark.kind == ScopeKind::Tag;
         let channel = &mut self.channels[mark.key.scope.slot().channel.index()];
         if is_tag {
-            let new = position.map_or(TagMark::Unpositioned, |(epoch, position)| TagMark::At(epoch, position));
+            let new = position.map_or(TagInvalidation::Unpositioned, |(epoch, position)| {
+                TagInvalidation::At(epoch, position)
+            });
             let current = channel.tags.entry(mark.key.scope).or_insert(new);
-            // A log that lost writes may show an older statement than this node knows.
+            // A log that lost writes may show an older invalidation than this node knows.
             let is_older = match (*current, new) {
-                (TagMark::At(epoch, at), TagMark::At(new_epoch, new_at)) => epoch == new_epoch && new_at.id < at.id,
+                (TagInvalidation::At(epoch, at), TagInvalidation::At(new_epoch, new_at)) => {
+                    epoch == new_epoch && new_at.id < at.id
+                }
                 _ => false,
             };
             if !is_older {
@@ -280,42 +289,42 @@ impl Revocations {
         }
         if mark.kind.is_about_tokens() {
             let (hours, from) = lifetimes::hours_of(&mark);
-            let newest = &mut self.last_made[usize::from(hours.min(LONGEST_HOURS))];
+            let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
             *newest = saturate(from.min(now.wall.saturating_add(MAX_CLOCK_AHEAD))).max(*newest);
         }
-        // Uses the origin's clock or this node's, whichever keeps the revocation longer. A clock that is days ahead
-        // must not shorten its life.
+        // Uses the clock of the revoking node or of this node, whichever keeps the revocation longer. A clock that is
+        // days ahead must not shorten its life.
         let is_stale = from_snapshot && mark.expires <= now.wall;
         let from = if is_stale { now.wall } else { now.wall.min(mark.note.at) };
         let lifetime = Duration::from_secs(mark.expires.saturating_sub(from));
-        let until = now.boot.plus(lifetime.min(MAX_LIFETIME)).plus(GRACE);
+        let keep_until = now.boot.plus(lifetime.min(MAX_LIFETIME)).plus(GRACE);
         if mark.extension.is_some() {
             self.extended_until = self.extended_until.max(mark.expires);
         }
-        let new = Terms {
+        let new = MarkValue {
             kind: mark.kind,
             not_before: mark.not_before,
             expires: to_full_hour(mark.expires),
-            until,
+            keep_until,
             note: mark.note,
             extension: mark.extension,
         };
         let changed = match self.table.seek(&mark.key) {
             Err(index) => {
-                let digest = digest.unwrap_or_else(|| terms_digest(namer, &mark.key, &new));
+                let digest = digest.unwrap_or_else(|| value_digest(namer, &mark.key, &new));
                 channel.toggle(new.expires, digest);
-                self.guarantees += usize::from(lifetimes::is_guarantee(new.kind, &mark.key.condition));
+                self.guarantee_count += usize::from(lifetimes::is_guarantee(new.kind, &mark.key.condition));
                 self.table.insert(index, &mark.key, &new);
                 true
             }
             Ok(index) => {
-                let current = self.table.terms(index);
+                let current = self.table.value(index);
                 let merged = merge(&current, &new);
                 // Only these two fields affect which tokens are revoked, and until when. A different note is no change.
                 let changed = (merged.not_before, merged.expires) != (current.not_before, current.expires);
                 if changed {
-                    channel.toggle(current.expires, terms_digest(namer, &mark.key, &current));
-                    channel.toggle(merged.expires, terms_digest(namer, &mark.key, &merged));
+                    channel.toggle(current.expires, value_digest(namer, &mark.key, &current));
+                    channel.toggle(merged.expires, value_digest(namer, &mark.key, &merged));
                 }
                 if merged != current {
                     self.table.replace(index, &merged);
@@ -343,9 +352,8 @@ impl Revocations {
         let claims = || claims.get_or_init(|| read(&pointers())).as_slice();
         let find_in = |kind, scope| self.find_in_scope(token, kind, scope, &claims);
         token.iter().find_map(|(kind, scope)| find_in(kind, scope)).or_else(|| {
-            let mut extensions = token
-                .issuers()
-                .flat_map(|issuer| self.table.extensions.for_issuer(issuer));
+            let issuers = token.issuers();
+            let mut extensions = issuers.flat_map(|issuer| self.table.extensions.for_issuer(issuer));
             // Unless some revocation has a claim as its scope, only conditions need the claims.
             let has_claim_scope = extensions.any(|extension| extension.of_scope().is_some());
             let scopes = if has_claim_scope { claims() } else { &[] };
@@ -381,7 +389,8 @@ impl Revocations {
         })
     }
 
-    /// When the last version 2 revocation is removed; `None` if there is none. Older nodes cannot load them.
+    /// When the last revocation that needs wire version 2 is removed; `None` if there is none. Nodes of older releases
+    /// cannot load such revocations.
     #[must_use]
     pub fn extended_until(&self) -> Option<Unix> {
         let until = self.extended_until.saturating_add(GRACE.as_secs());
@@ -392,10 +401,8 @@ impl Revocations {
     #[must_use]
     pub fn claims_of(&self, issuer: ScopeId) -> Vec<&str> {
         let extensions = self.table.extensions.for_issuer(issuer);
-        let pointers: BTreeSet<&str> = extensions
-            .flat_map(|extension| &extension.claims)
-            .map(|claim| &*claim.pointer)
-            .collect();
+        let claims = extensions.flat_map(|extension| &extension.claims);
+        let pointers: BTreeSet<&str> = claims.map(|claim| &*claim.pointer).collect();
         pointers.into_iter().collect()
     }
 
@@ -405,27 +412,27 @@ impl Revocations {
         self.channel(tag).tags.contains_key(&tag)
     }
 
-    /// The positions of the newest statements about a channel's tags; `None` where one has none.
+    /// The invalidated tags of a channel, each with the log position of its newest invalidation, if that is known.
     #[doc(hidden)]
     pub fn tags_of(&self, channel: ChannelId) -> impl Iterator<Item = (ScopeId, Option<(Epoch, Position)>)> + '_ {
         let tags = self.channels[channel.index()].tags.iter();
         tags.map(|(tag, newest)| match newest {
-            TagMark::At(epoch, position) => (*tag, Some((*epoch, *position))),
-            TagMark::Unpositioned => (*tag, None),
+            TagInvalidation::At(epoch, position) => (*tag, Some((*epoch, *position))),
+            TagInvalidation::Unpositioned => (*tag, None),
         })
     }
 
-    /// Whether an L2 record with the position `fill_position` for `tag` is newer than every statement about the tag
-    /// that this node knows. `fill_position` is what the filler had applied in the tag's channel before it read the
-    /// source. This node must have applied it too ([`Follower::knows`](crate::follower::Follower::knows)).
+    /// Whether an L2 record with the position `fill_position` for `tag` is newer than every invalidation of the tag
+    /// that this node knows. `fill_position` is how far the node that loaded the record had read the tag's log before
+    /// it read the source. This node must have read as far ([`Follower::knows`](crate::follower::Follower::knows)).
     #[must_use]
     pub fn tag_allows(&self, tag: ScopeId, fill_position: Option<(Epoch, Position)>) -> bool {
         match (self.channel(tag).tags.get(&tag), fill_position) {
             (None, Some(_)) => true,
-            (Some(TagMark::At(epoch, position)), Some((fill_epoch, filled_at))) => {
+            (Some(TagInvalidation::At(epoch, position)), Some((fill_epoch, filled_at))) => {
                 *epoch == fill_epoch && position.id <= filled_at.id
             }
-            (Some(TagMark::Unpositioned), _) | (_, None) => false,
+            (Some(TagInvalidation::Unpositioned), _) | (_, None) => false,
         }
     }
 
@@ -482,8 +489,7 @@ impl Revocations {
         self.table.channel_len(channel)
     }
 
-    /// The key and the kind of each revocation of a channel, and when it was made. Cheaper than
-    /// [`Revocations::of_channel`].
+    /// When each revocation of a channel was made, with its kind and its key. Cheaper than [`Revocations::of_channel`].
     pub fn ages(&self, channel: ChannelId) -> impl Iterator<Item = (Unix, ScopeKind, MarkKey)> + '_ {
         let marks = self.table.in_channel(channel);
         marks.map(|(key, element)| (element.made_at(), element.kind, key))
@@ -502,7 +508,7 @@ impl Revocations {
         bucket: usize,
         after: Option<MarkKey>,
     ) -> impl Iterator<Item = Mark> + '_ {
-        let is_in_channel = move |(key, _): &(MarkKey, &table::PackedMark)| key.scope.slot().channel == channel;
+        let is_in_channel = move |(key, _): &(MarkKey, &PackedMark)| key.scope.slot().channel == channel;
         let (rest, all) = match after {
             Some(after) => (Some(self.table.iter_after(Some(after)).take_while(is_in_channel)), None),
             None => (None, Some(self.table.in_channel(channel))),
@@ -517,14 +523,14 @@ impl Revocations {
     #[must_use]
     pub fn covers(&self, mark: &Mark) -> bool {
         self.table.find(&mark.key).is_some_and(|index| {
-            let current = self.table.terms(index);
+            let current = self.table.value(index);
             current.not_before >= mark.not_before && current.expires >= mark.expires
         })
     }
 
-    /// The revocations of a channel that another table lacks, or has in a weaker form. `other_table` is that table,
-    /// without the buckets in `equal_buckets`, whose digests are equal. Ignores revocations that have expired by both
-    /// clocks of this node, or that expire by `expired_by`.
+    /// The revocations of a channel that `other_table` lacks, or has in a weaker form. Skips `equal_buckets`, the
+    /// buckets whose digests are equal in both tables. Also skips revocations that have expired by both clocks of this
+    /// node, or whose `expires` is at most `expired_by`.
     #[must_use]
     pub fn lacking_in<'a>(
         &self,
@@ -539,65 +545,66 @@ impl Revocations {
             marks
                 .filter(|(_, mark)| mark.expires() > expired_by)
                 .filter(|(_, mark)| !equal_buckets.contains(bucket_of(mark.expires())))
-                .filter(|(_, mark)| now.wall < mark.expires() || now.boot.plus(GRACE) < mark.until())
+                .filter(|(_, mark)| now.wall < mark.expires() || now.boot.plus(GRACE) < mark.keep_until())
         };
         // Fast path for a new node, which has no revocations and loads many.
         if own_marks().next().is_none() {
             return Vec::new();
         }
-        let mut other_terms: BTreeMap<MarkKey, (Unix, Unix)> = BTreeMap::new();
+        let mut other_times: BTreeMap<MarkKey, (Unix, Unix)> = BTreeMap::new();
         for mark in other_table {
             // A table in Redis can have the same key once for each expiry hour.
-            let (not_before, expires) = other_terms.entry(mark.key).or_default();
+            let (not_before, expires) = other_times.entry(mark.key).or_default();
             *not_before = mark.not_before.max(*not_before);
             *expires = mark.expires.max(*expires);
         }
-        let is_missing = |key: &MarkKey, terms: (Unix, Unix)| {
-            other_terms
-                .get(key)
-                .is_none_or(|(not_before, expires)| terms.0 > *not_before || terms.1 > *expires)
+        let is_covered = |key: &MarkKey, mark: &PackedMark| {
+            let times = other_times.get(key);
+            times.is_some_and(|(not_before, expires)| *not_before >= mark.not_before() && *expires >= mark.expires())
         };
         own_marks()
-            .filter(|(key, mark)| is_missing(key, (mark.not_before(), mark.expires())))
+            .filter(|(key, mark)| !is_covered(key, mark))
             .map(|(key, mark)| self.table.mark(key, mark))
             .collect()
     }
 
-    /// Records that the table in Redis has the tag invalidations of these buckets as of position `at`. Records that
-    /// were filled at this position or later already reflect them.
+    /// Assigns the log position `at` to the tag invalidations in these buckets, because the table in Redis had them at
+    /// that position. L2 records that were filled at this position or later already reflect them.
     pub fn position_tags(&mut self, channel: ChannelId, at: (Epoch, Position), buckets: Buckets) {
         for (scope, tag) in &mut self.channels[channel.index()].tags {
             let mut marks = self.table.in_scope(*scope);
             if marks.any(|(mark, _)| buckets.contains(bucket_of(mark.expires()))) {
-                *tag = TagMark::At(at.0, at.1);
+                *tag = TagInvalidation::At(at.0, at.1);
             }
         }
     }
 
-    /// Removes the revocations that expired more than [`GRACE`] ago by both clocks. Returns how many were removed.
+    /// Garbage collection: removes the revocations that expired over [`GRACE`] ago by both clocks. Returns their
+    /// number.
     pub fn collect(&mut self, now: Now, namer: &Namer) -> usize {
         ChannelId::all()
             .map(|channel| self.collect_channel(channel, now, 0, namer))
             .sum()
     }
 
-    /// [`Revocations::collect`] for one channel, for callers that must not hold the lock for long. Also removes
-    /// revocations that expired before `past_before`, because the monotonic clock underestimates the age of a
-    /// revocation that was loaded late.
+    /// [`Revocations::collect`] for one channel, for callers that must not hold the lock for long.
+    ///
+    /// It also removes every revocation whose `expires` is below `past_before`, because the monotonic clock
+    /// underestimates the age of a revocation that was loaded late. `past_before` is a wall-clock time that a second
+    /// clock, such as that of Redis, confirms to be at least [`GRACE`] ago. Pass 0 if there is no such time.
     pub fn collect_channel(&mut self, channel: ChannelId, now: Now, past_before: Unix, namer: &Namer) -> usize {
         let old_len = self.table.len();
-        let (summary, guarantees) = (&mut self.channels[channel.index()], &mut self.guarantees);
-        self.table.collect(channel, |key, mark| {
-            let is_past_grace = now.boot >= mark.until() && now.wall >= mark.expires().saturating_add(GRACE.as_secs());
+        let (summary, guarantee_count) = (&mut self.channels[channel.index()], &mut self.guarantee_count);
+        self.table.remove_if(channel, |key, mark| {
+            let is_past_grace =
+                now.boot >= mark.keep_until() && now.wall >= mark.expires().saturating_add(GRACE.as_secs());
             let is_expired = is_past_grace || mark.expires() < past_before;
             if is_expired {
-                summary.toggle(
-                    mark.expires(),
-                    compute_digest(namer, key, mark.kind, mark.not_before(), mark.expires()),
-                );
+                let digest = compute_digest(namer, key, mark.kind, mark.not_before(), mark.expires());
+                summary.toggle(mark.expires(), digest);
                 summary.tags.remove(&key.scope);
                 let was_guarantee = usize::from(lifetimes::is_guarantee(mark.kind, &key.condition));
-                *guarantees = guarantees.saturating_sub(was_guarantee);
+                *guarantee_count = guarantee_count.saturating_sub(was_guarantee);
             }
             is_expired
         });
@@ -612,17 +619,14 @@ impl Revocations {
 }
 
 /// The maximum of each field, so merging is commutative, associative and idempotent.
-fn merge(a: &Terms, b: &Terms) -> Terms {
-    let newer = if (b.not_before, &b.note) > (a.not_before, &a.note) {
-        b
-    } else {
-        a
-    };
-    Terms {
+fn merge(a: &MarkValue, b: &MarkValue) -> MarkValue {
+    let is_b_newer = (b.not_before, &b.note) > (a.not_before, &a.note);
+    let newer = if is_b_newer { b } else { a };
+    MarkValue {
         kind: a.kind,
         not_before: a.not_before.max(b.not_before),
         expires: a.expires.max(b.expires),
-        until: a.until.max(b.until),
+        keep_until: a.keep_until.max(b.keep_until),
         note: newer.note.clone(),
         extension: a.extension.clone(),
     }
@@ -634,8 +638,8 @@ pub fn element_digest(namer: &Namer, mark: &Mark) -> Digest {
     compute_digest(namer, &mark.key, mark.kind, mark.not_before, mark.expires)
 }
 
-fn terms_digest(namer: &Namer, key: &MarkKey, terms: &Terms) -> Digest {
-    compute_digest(namer, key, terms.kind, terms.not_before, terms.expires)
+fn value_digest(namer: &Namer, key: &MarkKey, value: &MarkValue) -> Digest {
+    compute_digest(namer, key, value.kind, value.not_before, value.expires)
 }
 
 fn compute_digest(namer: &Namer, key: &MarkKey, kind: ScopeKind, not_before: Unix, expires: Unix) -> Digest {

@@ -1,4 +1,4 @@
-//! The scopes of one token.
+//! The scopes of one token: the keyed hashes of its subject, session, client and other values that can be revoked.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,8 +7,8 @@ use crate::crypto::{Namer, ScopeKind};
 use crate::ident::ScopeId;
 use crate::time::Unix;
 
-/// The scopes that a token belongs to. They are derived once, when the token is verified, and checked again when the
-/// revocation counter has changed.
+/// The scopes that a token belongs to. They are derived once, when the token is verified, and looked up in the
+/// revocation table again whenever that table has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenScopes {
     /// `u64::MAX` if the token has no `iat`.
@@ -37,7 +37,7 @@ impl TokenScopes {
         }
     }
 
-    /// Adds the scopes under another name of the same issuer: revocations may name it either way.
+    /// Adds `other`, the same token's scopes under another spelling of its issuer. Revocations may use either spelling.
     #[must_use]
     pub fn also_of(mut self, other: Self) -> Self {
         // The primary issuer's scope must stay last.
@@ -45,7 +45,7 @@ impl TokenScopes {
         self
     }
 
-    /// Adds a scope that is not derived from a value.
+    /// Adds a scope that is already hashed.
     #[must_use]
     pub fn with(mut self, kind: ScopeKind, scope: ScopeId) -> Self {
         self.scopes = [(kind, scope)].into_iter().chain(self.scopes).collect();
@@ -67,7 +67,7 @@ impl TokenScopes {
         }
     }
 
-    /// The scope of the whole issuer.
+    /// The scope of the whole issuer, under the name that was given to [`TokenScopes::new`].
     #[must_use]
     pub fn issuer(&self) -> ScopeId {
         // The constructor puts it last.

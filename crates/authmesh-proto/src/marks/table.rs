@@ -1,8 +1,9 @@
-//! Compact storage for revocations: 48 bytes each. A lookup that finds nothing reads one or two cache lines.
+//! Compact storage for revocations ([`Mark`]): 48 bytes each. A lookup that finds nothing reads one or two cache lines.
 //!
-//! Scope names are keyed hashes, so they are evenly distributed, and interpolation search finds a name in its sorted
-//! stripe. A four-byte prefix of each name is stored separately, so that a search reads little else. With 512 blocks,
-//! insertions stay cheap, and a burst does not fragment the heap with thousands of small allocations.
+//! A revocation is found by its *scope*, a keyed hash of what it revokes. The scope's first bits select a channel, and
+//! one of the channel's 64 *stripes*. Eight stripes form a sorted block. Scopes are evenly distributed, so
+//! interpolation search finds one in its block. A four-byte prefix of each scope is stored separately, so that a search
+//! reads little else. With 512 blocks, insertions stay cheap, and a burst does not fragment the heap.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,10 +18,11 @@ use crate::time::{Moment, Unix};
 
 use super::extensions::Extensions;
 
-const HOUR: u64 = 3600;
-const SECOND: u64 = 1_000_000_000;
+const SECS_PER_HOUR: u64 = 3600;
+const NANOS_PER_SEC: u64 = 1_000_000_000;
 const STRIPES_PER_BLOCK: usize = 8;
 
+/// A revocation whose times are cut to 32 bits, and whose larger parts are indexes into the [`MarkStore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PackedMark {
     scope: ScopeId,
@@ -28,9 +30,9 @@ pub(super) struct PackedMark {
     /// 0: no condition; otherwise the index of the condition, plus one.
     condition: u32,
     /// `expires` in hours since the Unix epoch.
-    hour: u32,
-    /// When the revocation may be removed, in seconds of the monotonic clock, rounded up.
-    until: u32,
+    expiry_hour: u32,
+    /// In seconds of the monotonic clock, rounded up.
+    keep_until: u32,
     /// In seconds since the Unix epoch.
     made_at: u32,
     note_index: u32,
@@ -43,11 +45,12 @@ const _: () = assert!(size_of::<PackedMark>() == 44);
 
 /// The content of a revocation without its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Terms {
+pub(super) struct MarkValue {
     pub(super) kind: ScopeKind,
     pub(super) not_before: Unix,
     pub(super) expires: Unix,
-    pub(super) until: Moment,
+    /// When the revocation may be removed, by the monotonic clock.
+    pub(super) keep_until: Moment,
     pub(super) note: Note,
     pub(super) extension: Option<Arc<Extension>>,
 }
@@ -78,10 +81,9 @@ struct Block {
 
 impl MarkStore {
     pub(super) fn new() -> Self {
+        let block_count = CHANNELS * STRIPES / STRIPES_PER_BLOCK;
         Self {
-            blocks: (0..CHANNELS * STRIPES / STRIPES_PER_BLOCK)
-                .map(|_| Block::default())
-                .collect(),
+            blocks: (0..block_count).map(|_| Block::default()).collect(),
             conditions: Slab::default(),
             notes: NoteInterner::default(),
             extensions: Extensions::default(),
@@ -127,16 +129,16 @@ impl MarkStore {
         Err(StoreIndex { block: index, at })
     }
 
-    pub(super) fn terms(&self, location: StoreIndex) -> Terms {
-        self.unpack_terms(&self.blocks[location.block].elements[location.at])
+    pub(super) fn value(&self, location: StoreIndex) -> MarkValue {
+        self.unpack_value(&self.blocks[location.block].elements[location.at])
     }
 
-    pub(super) fn unpack_terms(&self, element: &PackedMark) -> Terms {
-        Terms {
+    pub(super) fn unpack_value(&self, element: &PackedMark) -> MarkValue {
+        MarkValue {
             kind: element.kind,
             not_before: element.not_before(),
-            expires: u64::from(element.hour) * HOUR,
-            until: Moment::from_nanos(u64::from(element.until) * SECOND),
+            expires: element.expires(),
+            keep_until: element.keep_until(),
             note: self.note(element),
             extension: self.extension(element).cloned(),
         }
@@ -161,40 +163,41 @@ impl MarkStore {
     }
 
     /// Inserts a new revocation at the index that [`MarkStore::seek`] returned.
-    pub(super) fn insert(&mut self, location: StoreIndex, key: &MarkKey, terms: &Terms) {
+    pub(super) fn insert(&mut self, location: StoreIndex, key: &MarkKey, value: &MarkValue) {
         let condition = match key.condition {
             Condition::None => 0,
             condition => self.conditions.insert(condition) + 1,
         };
-        let element = self.element(key.scope, condition, terms);
+        let element = self.pack(key.scope, condition, value);
         let block = &mut self.blocks[location.block];
-        insert(&mut block.prefixes, location.at, sort_prefix(key.scope));
-        insert(&mut block.elements, location.at, element);
+        insert_compactly(&mut block.prefixes, location.at, sort_prefix(key.scope));
+        insert_compactly(&mut block.elements, location.at, element);
         self.count += 1;
     }
 
-    pub(super) fn replace(&mut self, location: StoreIndex, terms: &Terms) {
+    pub(super) fn replace(&mut self, location: StoreIndex, value: &MarkValue) {
         let old = self.blocks[location.block].elements[location.at];
         // Acquires the new note and extension first, so that unchanged ones are not freed in between.
-        let new = self.element(old.scope, old.condition, terms);
+        let new = self.pack(old.scope, old.condition, value);
         self.notes.release(old.note_index);
         self.extensions.release(extension_index(old.extension));
         self.blocks[location.block].elements[location.at] = new;
     }
 
-    fn element(&mut self, scope: ScopeId, condition: u32, terms: &Terms) -> PackedMark {
-        let extension = terms.extension.as_ref();
+    /// Interns the note and the extension. `condition` is the value for [`PackedMark::condition`].
+    fn pack(&mut self, scope: ScopeId, condition: u32, value: &MarkValue) -> PackedMark {
+        let extension = value.extension.as_ref();
         let extension = extension.map_or(0, |extension| self.extensions.acquire(extension) + 1);
         let [low, middle, high, _] = extension.to_le_bytes();
         PackedMark {
             scope,
-            not_before: saturate(terms.not_before),
+            not_before: saturate(value.not_before),
             condition,
-            hour: saturate(terms.expires.div_ceil(HOUR)),
-            until: saturate(terms.until.as_nanos().div_ceil(SECOND)),
-            made_at: saturate(terms.note.at),
-            note_index: self.notes.acquire(&terms.note.by, &terms.note.why),
-            kind: terms.kind,
+            expiry_hour: saturate(value.expires.div_ceil(SECS_PER_HOUR)),
+            keep_until: saturate(value.keep_until.as_nanos().div_ceil(NANOS_PER_SEC)),
+            made_at: saturate(value.note.at),
+            note_index: self.notes.acquire(&value.note.by, &value.note.why),
+            kind: value.kind,
             extension: [low, middle, high],
         }
     }
@@ -230,18 +233,18 @@ impl MarkStore {
     }
 
     pub(super) fn mark(&self, key: MarkKey, element: &PackedMark) -> Mark {
-        let terms = self.unpack_terms(element);
+        let value = self.unpack_value(element);
         Mark {
             key,
-            kind: terms.kind,
-            not_before: terms.not_before,
-            expires: terms.expires,
-            note: terms.note,
-            extension: terms.extension,
+            kind: value.kind,
+            not_before: value.not_before,
+            expires: value.expires,
+            note: value.note,
+            extension: value.extension,
         }
     }
 
-    pub(super) fn collect(&mut self, channel: ChannelId, mut is_expired: impl FnMut(&MarkKey, &PackedMark) -> bool) {
+    pub(super) fn remove_if(&mut self, channel: ChannelId, mut is_expired: impl FnMut(&MarkKey, &PackedMark) -> bool) {
         for block in &mut self.blocks[block_range(channel)] {
             let old_len = block.elements.len();
             block.elements.retain(|element| {
@@ -265,17 +268,14 @@ impl MarkStore {
             if new_len < old_len {
                 self.count -= old_len - new_len;
                 block.elements.shrink_to(new_len + new_len / 8);
-                block.prefixes = block
-                    .elements
-                    .iter()
-                    .map(|element| sort_prefix(element.scope))
-                    .collect();
+                let scopes = block.elements.iter().map(|element| element.scope);
+                block.prefixes = scopes.map(sort_prefix).collect();
             }
         }
     }
 }
 
-fn insert<T>(items: &mut Vec<T>, at: usize, item: T) {
+fn insert_compactly<T>(items: &mut Vec<T>, at: usize, item: T) {
     if items.len() == items.capacity() {
         // Grows in small steps: doubling many blocks would leave a third of the memory unused.
         items.reserve_exact(items.len() / 32 + 1);
@@ -289,15 +289,15 @@ impl PackedMark {
     }
 
     pub(super) const fn expires(&self) -> Unix {
-        self.hour as u64 * HOUR
+        self.expiry_hour as u64 * SECS_PER_HOUR
     }
 
     pub(super) const fn made_at(&self) -> Unix {
         self.made_at as u64
     }
 
-    pub(super) const fn until(&self) -> Moment {
-        Moment::from_nanos(self.until as u64 * SECOND)
+    pub(super) const fn keep_until(&self) -> Moment {
+        Moment::from_nanos(self.keep_until as u64 * NANOS_PER_SEC)
     }
 }
 
@@ -314,12 +314,13 @@ fn extension_index([low, middle, high]: [u8; 3]) -> Option<u32> {
     u32::from_le_bytes([low, middle, high, 0]).checked_sub(1)
 }
 
-/// Times after the year 2106 are stored as the maximum value, which revokes forever.
-pub(super) fn saturate(value: u64) -> u32 {
-    u32::try_from(value).unwrap_or(u32::MAX)
+/// Caps a number at `u32::MAX`. A time after the year 2106 therefore revokes forever.
+pub(super) fn saturate(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// 32 bits that order a name within its block: its stripe in the block, then its bytes without the slot bits.
+/// 32 bits that order a scope within its block: its stripe in the block, then the scope's first remaining bits. The
+/// upper six bits of the first two bytes are left out, because they are the channel and the stripe.
 fn sort_prefix(scope: ScopeId) -> u32 {
     let [a, b, c, d, e, f, ..] = scope.0;
     let stripe = u64::from(scope.slot().stripe) % STRIPES_PER_BLOCK as u64;
@@ -330,7 +331,7 @@ fn sort_prefix(scope: ScopeId) -> u32 {
 /// The first index whose prefix is not smaller than `prefix`.
 fn lower_bound(prefixes: &[u32], prefix: u32) -> usize {
     let len = prefixes.len();
-    // Names are evenly distributed, so the prefix predicts the index.
+    // Scopes are evenly distributed, so the prefix predicts the index.
     let guess = ((u64::from(prefix) * len as u64) >> 32) as usize;
     let (mut low, mut high, mut step) = (guess, guess, 8);
     // Exponential search around the guess, then binary search within the range.
@@ -366,16 +367,12 @@ impl<T> Default for Slab<T> {
 
 impl<T> Slab<T> {
     pub(super) fn insert(&mut self, item: T) -> u32 {
-        match self.free.pop() {
-            Some(at) => {
-                self.items[at as usize] = Some(item);
-                at
-            }
-            None => {
-                self.items.push(Some(item));
-                saturate(self.items.len() as u64 - 1)
-            }
+        if let Some(at) = self.free.pop() {
+            self.items[at as usize] = Some(item);
+            return at;
         }
+        self.items.push(Some(item));
+        saturate(self.items.len() as u64 - 1)
     }
 
     pub(super) fn get(&self, at: u32) -> Option<&T> {
@@ -387,11 +384,9 @@ impl<T> Slab<T> {
     }
 
     pub(super) fn remove(&mut self, at: u32) -> Option<T> {
-        let item = self.items.get_mut(at as usize)?.take();
-        if item.is_some() {
-            self.free.push(at);
-        }
-        item
+        let item = self.items.get_mut(at as usize)?.take()?;
+        self.free.push(at);
+        Some(item)
     }
 }
 
@@ -400,6 +395,7 @@ impl<T> Slab<T> {
 struct NoteInterner {
     indexes: BTreeMap<Box<str>, u32>,
     texts: Slab<SharedNote>,
+    /// The index of the note that was acquired last.
     last_index: u32,
 }
 

@@ -1,7 +1,8 @@
-//! Revocations, and their encoding.
+//! Revocations ([`Mark`]), and their encoding. A revocation applies to a *scope*: a set of tokens such as those of one
+//! user or session, or the cache entries with one tag.
 //!
-//! Version 2 encodes what version 1 cannot express: [`Condition::Only`], and revocations by an arbitrary claim. All
-//! other revocations use version 1, so that older nodes can read them.
+//! Wire version 2 encodes what version 1 cannot express: [`Condition::Only`], and revocations by an arbitrary claim.
+//! All other revocations use version 1, so that older nodes can read them.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -17,7 +18,7 @@ use crate::ident::ScopeId;
 use crate::time::Unix;
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
-/// Maximum length of a note's `by` and `why`, in bytes. The origin rejects longer strings.
+/// Maximum length of a note's `by` and `why`, in bytes. The revoking node rejects longer strings.
 pub const MAX_NOTE_BYTES: usize = 256;
 /// Maximum length of a claim's JSON pointer, in bytes.
 pub const MAX_POINTER_BYTES: usize = 256;
@@ -35,7 +36,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// The scope that it names.
+    /// The scope that the condition names; `None` for [`Condition::None`].
     #[must_use]
     pub const fn scope(&self) -> Option<ScopeId> {
         match self {
@@ -75,7 +76,7 @@ impl From<ScopeId> for MarkKey {
 }
 
 impl MarkKey {
-    /// The name of a revocation within its bucket of the table: the scope, and the parts of the condition.
+    /// The key as a field name of the revocation table in Redis: the scope, followed by [`Condition::parts`].
     #[must_use]
     pub fn field(&self) -> [u8; 33] {
         let mut field = [0; 33];
@@ -119,9 +120,9 @@ pub struct ClaimPlace {
 /// Sorted by the issuer of the claims first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Extension {
-    /// The location of the scope's claim, if the scope is a claim, followed by that of the condition's claim.
+    /// Where to find up to two claims: first the one that is the revocation's scope, then the one in its condition.
     pub claims: Vec<ClaimPlace>,
-    /// The kind of [`Condition::Only`].
+    /// The kind of the scope in [`Condition::Only`]; `None` if the revocation has no such condition.
     pub condition: Option<ScopeKind>,
 }
 
@@ -143,8 +144,9 @@ pub struct Mark {
     /// The kind of the scope.
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
+    /// For [`ScopeKind::KeySet`], this field holds the JWKS generation, or the start of a lifetime guarantee.
     pub not_before: Unix,
-    /// When all covered tokens have expired. Always a full hour, because the revocations of an hour share a bucket.
+    /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,
     /// Who made it, why and when.
     pub note: Note,
@@ -155,7 +157,7 @@ pub struct Mark {
 /// Who made a revocation, and why. Only for people to read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Encode, Decode)]
 pub struct Note {
-    /// The origin's wall clock when the revocation was made.
+    /// When the revocation was made, by the wall clock of the node that made it.
     pub at: Unix,
     /// Who made it: a principal of the admin API, or the service that embeds the SDK. At most [`MAX_NOTE_BYTES`].
     pub by: String,
@@ -179,7 +181,8 @@ impl Mark {
         }
     }
 
-    /// A scope that contains every token this revocation can match, and that can be checked without reading claims.
+    /// A scope that contains every token this revocation can match, and that can be checked without reading claims: the
+    /// whole issuer for a revocation by a claim, and otherwise the revocation's own scope.
     #[must_use]
     pub fn reach(&self) -> ScopeId {
         let claim = self.extension.as_ref().and_then(|extension| extension.of_scope());
@@ -211,14 +214,8 @@ impl Mark {
         }
     }
 
-    fn new(fields: Fields, extension: Extension) -> Result<Self, DecodeError> {
-        let Fields {
-            key,
-            kind,
-            not_before,
-            expires,
-            note,
-        } = fields;
+    fn from_parts(fields: CommonFields, extension: Extension) -> Result<Self, DecodeError> {
+        let (key, kind, not_before, expires, note) = fields;
         let is_only = matches!(key.condition, Condition::Only(_));
         let kinds = [Some(kind), extension.condition];
         let claim_count = kinds.iter().filter(|kind| **kind == Some(ScopeKind::Claim)).count();
@@ -245,17 +242,10 @@ impl Mark {
     }
 }
 
-/// The leading fields of both versions.
-#[derive(Decode)]
-struct Fields {
-    key: MarkKey,
-    kind: ScopeKind,
-    not_before: Unix,
-    expires: Unix,
-    note: Note,
-}
+/// The leading fields of both versions: `key`, `kind`, `not_before`, `expires` and `note`.
+type CommonFields = (MarkKey, ScopeKind, Unix, Unix, Note);
 
-/// Version 1.
+/// Encodes a revocation in version 1, which omits its extension.
 impl Encode for Mark {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         (&self.key, self.kind, self.not_before, self.expires, &self.note).encode(encoder)
@@ -264,7 +254,7 @@ impl Encode for Mark {
 
 impl<C> Decode<C> for Mark {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        Self::new(Fields::decode(decoder)?, Extension::default())
+        Self::from_parts(Decode::decode(decoder)?, Extension::default())
     }
 }
 bincode::impl_borrow_decode!(Mark);
@@ -284,7 +274,7 @@ impl Encode for Version2<&Mark> {
 impl<C> Decode<C> for Version2<Mark> {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (fields, condition, claims) = Decode::decode(decoder)?;
-        Mark::new(fields, Extension { claims, condition }).map(Self)
+        Mark::from_parts(fields, Extension { claims, condition }).map(Self)
     }
 }
 bincode::impl_borrow_decode!(Version2<Mark>);

@@ -1,7 +1,8 @@
-//! Statements: what a node announces to the cluster.
+//! Statements: the wire messages by which a node announces a change to the cluster.
 //!
-//! A statement carries one revocation or one key invalidation. It is named, encrypted and idempotent, and may arrive
-//! on any transport, in any order, and more than once.
+//! A statement carries one revocation ([`Mark`]) or one invalidation of a cache key. It is encrypted and idempotent,
+//! and may arrive on any transport, in any order, and more than once. A *restatement* repeats an existing revocation,
+//! for example for a Redis that has lost it.
 
 use alloc::vec::Vec;
 
@@ -21,7 +22,7 @@ pub use mark::{
 /// The wire message for one revocation or one key invalidation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Statement {
-    /// The node that made it, the channel, and its number there. For a restatement, the node that repeated it.
+    /// Its ID: the node that made or restated it (its *origin*), the channel, and a sequence number.
     pub name: StatementName,
     /// The revocation or key invalidation.
     pub body: Body,
@@ -32,12 +33,12 @@ pub struct Statement {
 pub enum Body {
     /// A key invalidation: removes one cache entry.
     Drop(EntryName),
-    /// A revocation or tag invalidation: invalidates everything in a scope.
+    /// A revocation or a tag invalidation: invalidates all tokens or cache entries in a scope, such as a user or a tag.
     Mark(Mark),
 }
 
 impl Body {
-    /// The number of its kind. Members announce which kinds they know; see [`KINDS`].
+    /// The wire number of its kind. Nodes announce which kinds they know; see [`KINDS`].
     #[must_use]
     pub const fn kind(&self) -> u16 {
         match self {
@@ -46,7 +47,7 @@ impl Body {
         }
     }
 
-    /// The slot whose invalidation version it raises.
+    /// The channel and stripe that it affects. They select the counter by which L1 entries are invalidated.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {
@@ -56,8 +57,9 @@ impl Body {
     }
 }
 
+/// A statement as it is encoded.
 #[derive(Encode, Decode)]
-struct Frame {
+struct WireStatement {
     origin: Origin,
     channel: u8,
     counter: u64,
@@ -68,14 +70,14 @@ struct Frame {
 
 const KIND_DROP: u16 = 1;
 const KIND_MARK: u16 = 2;
-/// A JWKS generation ([`ScopeKind::KeySet`]). It has its own kind, because members without support must not receive it.
+/// Announces a new JWKS ([`ScopeKind::KeySet`]). It has its own kind, because nodes without support must not get it.
 pub const KIND_KEY_SET: u16 = 3;
 /// A revocation that version 1 cannot express: with [`Condition::Only`], or about a claim.
 pub const KIND_EXTENDED: u16 = 4;
 
-/// The statement kinds that this version knows, as members announce them.
+/// The statement kinds that this release knows. Each node announces this list to the other nodes.
 pub const KINDS: [u16; 4] = [KIND_DROP, KIND_MARK, KIND_KEY_SET, KIND_EXTENDED];
-/// The kinds that every version knows.
+/// The kinds that every release of authmesh knows, so they are always safe to send.
 pub const FIRST_KINDS: [u16; 3] = [KIND_DROP, KIND_MARK, KIND_KEY_SET];
 
 const fn mark_kind(mark: &Mark) -> u16 {
@@ -86,7 +88,7 @@ const fn mark_kind(mark: &Mark) -> u16 {
     }
 }
 
-/// Why this node cannot apply a statement. The statement's channel then stops renewing the lease.
+/// Why this node cannot apply a statement. The statement's channel then no longer proves that the node is coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StatementError {
@@ -111,14 +113,14 @@ impl core::fmt::Display for StatementError {
 impl core::error::Error for StatementError {}
 
 impl Statement {
-    /// The bytes to seal.
+    /// Encodes the statement. The caller encrypts the result.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (kind, body) = match &self.body {
             Body::Drop(name) => (KIND_DROP, wire::encode(name)),
             Body::Mark(mark) => (mark_kind(mark), mark.pack()),
         };
-        wire::encode(&Frame {
+        wire::encode(&WireStatement {
             origin: self.name.origin,
             channel: self.name.channel.number(),
             counter: self.name.counter,
@@ -132,14 +134,14 @@ impl Statement {
     /// # Errors
     /// If the bytes are malformed, have an unknown kind, or name the wrong channel for the body.
     pub fn decode(bytes: &[u8]) -> Result<Self, StatementError> {
-        let frame: Frame = wire::decode(bytes).map_err(StatementError::Wire)?;
+        let encoded: WireStatement = wire::decode(bytes).map_err(StatementError::Wire)?;
         let malformed = StatementError::Wire(WireError::Malformed);
-        let channel = ChannelId::new(frame.channel).ok_or(malformed)?;
-        let body = match frame.kind {
-            KIND_DROP => Body::Drop(wire::decode(&frame.body).map_err(StatementError::Wire)?),
+        let channel = ChannelId::new(encoded.channel).ok_or(malformed)?;
+        let body = match encoded.kind {
+            KIND_DROP => Body::Drop(wire::decode(&encoded.body).map_err(StatementError::Wire)?),
             kind @ (KIND_MARK | KIND_KEY_SET | KIND_EXTENDED) => {
                 let version = if kind == KIND_EXTENDED { EXTENDED } else { VERSION };
-                let mark = Mark::unpack(version, &frame.body).map_err(StatementError::Wire)?;
+                let mark = Mark::unpack(version, &encoded.body).map_err(StatementError::Wire)?;
                 if mark.note.by.len() > MAX_NOTE_BYTES
                     || mark.note.why.len() > MAX_NOTE_BYTES
                     || !mark.expires.is_multiple_of(3600)
@@ -152,15 +154,15 @@ impl Statement {
             other => return Err(StatementError::UnknownKind(other)),
         };
         // Only revocations can be restated, since nodes keep nothing else.
-        let is_invalid_restatement = frame.counter == StatementName::RESTATED && !matches!(body, Body::Mark(_));
+        let is_invalid_restatement = encoded.counter == StatementName::RESTATED && !matches!(body, Body::Mark(_));
         if body.slot().channel != channel || is_invalid_restatement {
             return Err(malformed);
         }
         Ok(Self {
             name: StatementName {
-                origin: frame.origin,
+                origin: encoded.origin,
                 channel,
-                counter: frame.counter,
+                counter: encoded.counter,
             },
             body,
         })

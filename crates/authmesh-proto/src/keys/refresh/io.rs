@@ -1,4 +1,5 @@
-//! Inputs and actions of a JWKS refresh.
+//! Inputs and actions of a JWKS refresh. Only the node that holds the *lease*, a short lock in L2, calls the issuer. It
+//! then leaves a *ticket* with the outcome. The *machine* is the [`KeyMachine`](crate::keys::KeyMachine).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -37,11 +38,11 @@ impl RefreshConfig {
     }
 }
 
-/// What this node needs to know about a JWKS that another node fetched. The JWKS must be trustworthy: it opened, it is
-/// within the trust age, and its generation is not older than the announced one or that of the current JWKS.
+/// What this node needs to know about a JWKS that another node fetched. The JWKS must be trustworthy: it was decrypted,
+/// is within `max_trust_age`, and its generation is not older than the announced one or that of the current JWKS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedSet {
-    /// Its generation.
+    /// The cluster-wide version of the JWKS, which rises whenever its content changes.
     pub generation: u64,
     /// How long ago the JWKS was fetched.
     pub age: Duration,
@@ -49,7 +50,7 @@ pub struct SharedSet {
     pub max_age: Option<Duration>,
     /// Whether the JWKS was fetched later than this node's current one. True if this node has none.
     pub newer: bool,
-    /// Whether it has the kid that the caller needs. False if no particular kid is needed.
+    /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed.
     pub holds: bool,
     /// Whether the JWKS was fetched after this refresh began. Only a member's response can set this.
     pub proof: bool,
@@ -60,7 +61,7 @@ pub struct SharedSet {
 pub enum TicketState {
     /// L2 does not answer, or there is none.
     Unknown,
-    /// No valid ticket or lease. Contains the invalid bytes, if any.
+    /// There is no valid ticket or lease. Contains the entry's bytes if it exists but is invalid.
     Nothing(Option<Vec<u8>>),
     /// A node is fetching, under this lease.
     By(Nonce),
@@ -73,11 +74,11 @@ pub enum TicketState {
 pub enum LeaseEnd {
     /// This node has the lease.
     Taken,
-    /// Another node holds it.
+    /// Another node holds the lease, under this nonce.
     Held(Nonce),
-    /// There is a ticket: read again.
+    /// The entry has become a ticket since the last read: read again.
     Present,
-    /// L2 does not answer, or has no space for it.
+    /// L2 does not respond, or has no space for the lease.
     Unknown,
 }
 
@@ -151,9 +152,11 @@ pub enum Source {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Read the ticket **first** and then the JWKS, or both at one instant; respond with [`Input::Looked`]. In the
-    /// other order a ticket could come with the JWKS from before its fetch, and would prove something false.
+    /// other order, a new ticket could vouch for the JWKS from before its fetch, and a new kid would be taken for
+    /// absent.
     Look,
-    /// Take the lease, in place of exactly these bytes if there are any; respond with [`Input::Leased`].
+    /// Take the lease; respond with [`Input::Leased`]. `Some`: it may replace an invalid entry with exactly these
+    /// bytes.
     Lease(Option<Vec<u8>>),
     /// Take an attempt from the cluster's budget for unknown kids; respond with [`Input::Drawn`]. One attempt per
     /// [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period) is always available, so that a
@@ -176,9 +179,9 @@ pub enum Action {
     },
     /// Renew the lease.
     Renew,
-    /// Renew the lease, and respond with [`Input::Holds`].
+    /// Check that this node still holds the lease, by renewing it; respond with [`Input::Holds`].
     Hold,
-    /// Use this JWKS from now on.
+    /// Use the JWKS from this source from now on.
     Take(Source),
     /// The refresh has ended: report it to the machine, and wake the callers. They do not wait for the actions that
     /// follow.

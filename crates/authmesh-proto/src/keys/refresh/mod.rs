@@ -1,25 +1,25 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! look (read the issuer's key set, or JWKS, and its ticket from L2)
-//!   -> the set is good enough: take it
+//! look (read the issuer's JWKS, the "set", and its ticket from L2)
+//!   -> the set satisfies this refresh: use it
 //!   -> another node is fetching: wait until its lease has ended -> look
 //!   -> another node has just fetched: take its set, or wait for the minimum interval -> look
 //!   -> no other node: take the lease -> (unknown kid: use the cluster's budget) -> fetch, and renew the lease
 //!        -> known keys are missing: fetch once more, and bypass all caches
 //!        -> this node still has the lease: use the set, announce its generation, store it, leave a ticket
 //!        -> the lease is lost: look. Wait if another node is fetching, else use the better set, and leave no ticket
-//! no L2 -> ask the owner among the live members, then the next one -> fetch
-//! no trusted set -> before the fetch and after its failure, ask any members for the set that they hold
+//! no L2 -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
+//! no trusted set -> before the fetch and after its failure, ask any other nodes (members) for the set that they hold
 //! ```
 //!
-//! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a lease. Afterwards it
-//! briefly holds the result of the fetch. A failed fetch therefore does not replace the last good JWKS, and the whole
-//! cluster observes the minimum interval and the backoff.
+//! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a **lease**: a short
+//! lock. Afterwards it briefly holds the result of the fetch. A failed fetch therefore does not replace the last good
+//! JWKS, and the whole cluster observes the minimum interval and the backoff.
 //!
-//! No clock is needed to tell whether a fetch began after a caller arrived: it did if its lease was absent at the first
-//! look. The ticket of such a lease proves that a kid missing from the JWKS does not exist. For that reason, a fetch
-//! under a lease bypasses all caches, and leaves a success ticket only after its JWKS is stored.
+//! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
+//! exist. No clock is needed to recognize such a fetch, because its lease was absent at the first look. For the proof
+//! to hold, a fetch under a lease bypasses HTTP caches, and leaves a success ticket only after its JWKS is stored.
 
 mod io;
 
@@ -38,6 +38,7 @@ pub struct KeyRefresh {
     config: RefreshConfig,
     request: RefreshRequest,
     nonce: Nonce,
+    /// How many owners come before this node, and are therefore asked before it fetches the JWKS itself.
     owners: usize,
     has_l2: bool,
     /// How many more times the refresh may ask arbitrary members for a first JWKS.
@@ -47,23 +48,26 @@ pub struct KeyRefresh {
     has_read_l2: bool,
     /// The lease that existed at the first look. Its fetch began before this refresh.
     initial_lease: Option<Nonce>,
+    /// How often the refresh has yielded to another node's lease or ticket. Limited by [`RefreshConfig::patience`].
     wait_count: usize,
-    has_paused: bool,
+    has_waited_min_interval: bool,
     awaited_lease: Option<Nonce>,
     has_lease: bool,
-    budget_drawn: bool,
-    attempts: u32,
-    is_second_fetch: bool,
+    has_drawn_budget: bool,
+    attempts_made: u32,
+    /// Whether a first fetch lacked known keys, so that the JWKS is being fetched a second time.
+    is_confirming_removal: bool,
     bypasses_caches: bool,
     /// The fetch result, kept until this node knows whether it still has the lease.
     fetched: Option<FetchedSet>,
     /// The shortest wait that an owner reported before it may call the issuer.
     owner_wait: Option<Duration>,
-    deadline_at: Moment,
-    renew_at: Moment,
+    fetch_deadline: Moment,
+    renew_lease_at: Moment,
     actions: VecDeque<Action>,
 }
 
+/// The fields of [`FetchEnd::Brought`] that are needed after the fetch.
 #[derive(Debug, Clone, Copy)]
 struct FetchedSet {
     asked: Moment,
@@ -76,18 +80,18 @@ enum RefreshState {
     ReadingL2,
     Leasing,
     DrawingBudget,
-    Waiting { until: Moment },
-    Pausing { until: Moment },
+    WaitingForLease { until: Moment },
+    WaitingMinInterval { until: Moment },
     AskingOwner(usize),
-    Searching(Fallback),
+    AskingAnyMember(Fallback),
     Fetching,
     Retrying { at: Moment },
     CheckingLease,
-    Publishing { proves: bool },
+    Publishing { is_own_fetch: bool },
     Over,
 }
 
-/// What to do if no member has a JWKS.
+/// What to do if no member has a JWKS. `Refuse` and `Fail` carry the fields of [`End::Refused`] and [`End::Failed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fallback {
     Fetch,
@@ -110,8 +114,8 @@ impl KeyRefresh {
         Self::among(config, request, nonce, owners, false, has_l2, now)
     }
 
-    /// [`KeyRefresh::new`] for a node that may have members. `can_search`: whether this node has no trusted JWKS and
-    /// can request one from other members.
+    /// [`KeyRefresh::new`] with one more argument, `can_search`: whether this node has no trusted JWKS, and may ask
+    /// arbitrary members for theirs.
     #[must_use]
     pub fn among(
         config: RefreshConfig,
@@ -122,33 +126,31 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
+        let may_search = can_search && !matches!(request.why, Why::Asked | Why::Operator);
         let mut refresh = Self {
             config,
             request,
             nonce,
             owners,
             has_l2,
-            searches_left: if can_search && !matches!(request.why, Why::Asked | Why::Operator) {
-                2
-            } else {
-                0
-            },
+            // One search before the fetch, and one after it has failed.
+            searches_left: if may_search { 2 } else { 0 },
             state: RefreshState::ReadingL2,
             started_at: now,
             has_read_l2: false,
             initial_lease: None,
             wait_count: 0,
-            has_paused: false,
+            has_waited_min_interval: false,
             awaited_lease: None,
             has_lease: false,
-            budget_drawn: false,
-            attempts: 0,
-            is_second_fetch: false,
+            has_drawn_budget: false,
+            attempts_made: 0,
+            is_confirming_removal: false,
             bypasses_caches: false,
             fetched: None,
             owner_wait: None,
-            deadline_at: Moment::NEVER,
-            renew_at: Moment::NEVER,
+            fetch_deadline: Moment::NEVER,
+            renew_lease_at: Moment::NEVER,
             actions: VecDeque::new(),
         };
         if has_l2 {
@@ -181,13 +183,13 @@ impl KeyRefresh {
     #[must_use]
     pub fn poll_timeout(&self) -> Moment {
         let state_timeout = match self.state {
-            RefreshState::Waiting { until } | RefreshState::Pausing { until } => until,
+            RefreshState::WaitingForLease { until } | RefreshState::WaitingMinInterval { until } => until,
             RefreshState::Retrying { at } => at,
-            RefreshState::Fetching => self.deadline_at,
+            RefreshState::Fetching => self.fetch_deadline,
             _ => Moment::NEVER,
         };
         match self.has_lease && self.state != RefreshState::Over {
-            true => state_timeout.min(self.renew_at),
+            true => state_timeout.min(self.renew_lease_at),
             false => state_timeout,
         }
     }
@@ -200,13 +202,15 @@ impl KeyRefresh {
     /// Starts all work that is due at `now`.
     pub fn tick(&mut self, now: Moment) {
         match self.state {
-            RefreshState::Waiting { until } | RefreshState::Pausing { until } if now >= until => self.read_l2(),
+            RefreshState::WaitingForLease { until } | RefreshState::WaitingMinInterval { until } if now >= until => {
+                self.read_l2()
+            }
             RefreshState::Retrying { at } if now >= at => self.attempt(),
-            RefreshState::Fetching if now >= self.deadline_at => self.search_or(now, Fallback::Fail(None)),
+            RefreshState::Fetching if now >= self.fetch_deadline => self.search_or(now, Fallback::Fail(None)),
             _ => {}
         }
-        if self.has_lease && self.state != RefreshState::Over && now >= self.renew_at {
-            self.renew_at = now.plus(self.config.lease / 3);
+        if self.has_lease && self.state != RefreshState::Over && now >= self.renew_lease_at {
+            self.renew_lease_at = now.plus(self.config.lease / 3);
             self.actions.push_back(Action::Renew);
         }
     }
@@ -216,7 +220,7 @@ impl KeyRefresh {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::Looked { set, ticket }) => self.on_l2_read(now, set, ticket),
             (RefreshState::Leasing, Input::Leased(end)) => self.on_lease(now, end),
-            (RefreshState::DrawingBudget, Input::Drawn(None)) => self.fetch(now),
+            (RefreshState::DrawingBudget, Input::Drawn(None)) => self.search_or_fetch(now),
             (RefreshState::DrawingBudget, Input::Drawn(Some(retry_after))) => {
                 let by_budget = true;
                 self.end(End::Refused { retry_after, by_budget }, false);
@@ -225,12 +229,12 @@ impl KeyRefresh {
                     self.actions.push_back(Action::Release);
                 }
             }
-            (RefreshState::Waiting { .. }, Input::Gone) => self.read_l2(),
+            (RefreshState::WaitingForLease { .. }, Input::Gone) => self.read_l2(),
             (RefreshState::AskingOwner(owner), Input::Answered(answer)) => self.on_answer(now, owner, answer),
-            (RefreshState::Searching(_), Input::Answered(Ok(set))) if self.is_sufficient(&set, false) => {
+            (RefreshState::AskingAnyMember(_), Input::Answered(Ok(set))) if self.is_sufficient(&set, false) => {
                 self.take_from_search(now, &set)
             }
-            (RefreshState::Searching(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
+            (RefreshState::AskingAnyMember(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
             (RefreshState::CheckingLease, Input::Holds(true)) => self.use_fetched(),
             (RefreshState::CheckingLease, Input::Holds(false)) => {
@@ -238,9 +242,9 @@ impl KeyRefresh {
                 self.has_lease = false;
                 self.read_l2();
             }
-            (RefreshState::Publishing { proves }, Input::Published(is_stored)) => {
+            (RefreshState::Publishing { is_own_fetch }, Input::Published(is_stored)) => {
                 self.state = RefreshState::Over;
-                if is_stored && proves {
+                if is_stored && is_own_fetch {
                     self.leave_ticket(false);
                 } else if self.has_lease {
                     // A ticket would claim that the JWKS in L2 was fetched under this lease.
@@ -275,14 +279,14 @@ impl KeyRefresh {
                 self.state = RefreshState::Leasing;
                 self.actions.push_back(Action::Lease(stale_bytes));
             }
-            // The issuer may be back.
-            TicketState::Ticket(_, Some(_)) if self.request.why == Why::Operator => self.fetch(now),
+            // An operator's request ignores the backoff, because the issuer may be back.
+            TicketState::Ticket(_, Some(_)) if self.request.why == Why::Operator => self.search_or_fetch(now),
             TicketState::Ticket(_, Some(retry_after)) => {
                 let by_budget = false;
                 self.search_or(now, Fallback::Refuse { retry_after, by_budget });
             }
-            // That fetch succeeded, but its JWKS is not sufficient, so the minimum interval must pass first.
-            TicketState::Ticket(_, None) => self.pause(now),
+            // Another node's fetch succeeded, but its JWKS is not sufficient, so the minimum interval must pass first.
+            TicketState::Ticket(_, None) => self.wait_min_interval(now),
         }
     }
 
@@ -290,8 +294,8 @@ impl KeyRefresh {
         match end {
             LeaseEnd::Taken => {
                 self.has_lease = true;
-                self.renew_at = now.plus(self.config.lease / 3);
-                self.fetch(now);
+                self.renew_lease_at = now.plus(self.config.lease / 3);
+                self.search_or_fetch(now);
             }
             LeaseEnd::Held(nonce) => self.wait_for(now, nonce),
             LeaseEnd::Present if self.wait_count < self.config.patience => {
@@ -316,9 +320,9 @@ impl KeyRefresh {
 
     fn on_fetch(&mut self, now: Moment, end: FetchEnd) {
         match end {
-            FetchEnd::Brought { removed: true, .. } if !self.is_second_fetch => {
+            FetchEnd::Brought { removed: true, .. } if !self.is_confirming_removal => {
                 // The keys may be missing only because a cache served an old JWKS, so a second fetch bypasses caches.
-                self.is_second_fetch = true;
+                self.is_confirming_removal = true;
                 self.attempt();
             }
             FetchEnd::Brought {
@@ -341,7 +345,7 @@ impl KeyRefresh {
             }
             FetchEnd::Failed {
                 transient: true, pause, ..
-            } if self.attempts < self.request.attempts && now.plus(pause) < self.deadline_at => {
+            } if self.attempts_made < self.request.attempts && now.plus(pause) < self.fetch_deadline => {
                 self.state = RefreshState::Retrying { at: now.plus(pause) };
             }
             FetchEnd::Failed { retry_after, .. } => self.search_or(now, Fallback::Fail(retry_after)),
@@ -361,7 +365,7 @@ impl KeyRefresh {
 
     fn take_set(&mut self, now: Moment, source: Source, set: &SharedSet, proof: bool) {
         self.actions.push_back(Action::Take(source));
-        // With proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
+        // With a proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
         // skew would make the JWKS due again immediately, in a loop.
         let age = match proof {
             true => set.age.min(now.since(self.started_at)),
@@ -391,23 +395,23 @@ impl KeyRefresh {
         if self.awaited_lease == Some(nonce) || self.wait_count >= self.config.patience {
             return match self.fetched {
                 Some(_) => self.use_fetched(),
-                None => self.fetch(now),
+                None => self.search_or_fetch(now),
             };
         }
         self.awaited_lease = Some(nonce);
         self.wait_count += 1;
         let until = now.plus(self.config.deadline).plus(self.config.lease);
-        self.state = RefreshState::Waiting { until };
+        self.state = RefreshState::WaitingForLease { until };
         self.actions.push_back(Action::Wait(nonce));
     }
 
-    fn pause(&mut self, now: Moment) {
-        if core::mem::replace(&mut self.has_paused, true) {
-            return self.fetch(now);
+    fn wait_min_interval(&mut self, now: Moment) {
+        if core::mem::replace(&mut self.has_waited_min_interval, true) {
+            return self.search_or_fetch(now);
         }
         // A little longer, so that the ticket has expired by then.
         let until = now.plus(self.config.min_interval).plus(self.config.lease / 50);
-        self.state = RefreshState::Pausing { until };
+        self.state = RefreshState::WaitingMinInterval { until };
     }
 
     fn ask_owner(&mut self, now: Moment, owner: usize) {
@@ -419,7 +423,7 @@ impl KeyRefresh {
             self.search_or(now, Fallback::Refuse { retry_after, by_budget });
         } else {
             // There is no one to ask, or this node is an owner itself.
-            self.fetch(now);
+            self.search_or_fetch(now);
         }
     }
 
@@ -429,7 +433,7 @@ impl KeyRefresh {
             return self.fall_back(now, fallback);
         }
         self.searches_left -= 1;
-        self.state = RefreshState::Searching(fallback);
+        self.state = RefreshState::AskingAnyMember(fallback);
         self.actions.push_back(Action::Search);
     }
 
@@ -444,58 +448,52 @@ impl KeyRefresh {
         }
     }
 
-    /// Uses a member's JWKS, and stores it for the others. Leaves no ticket, since the issuer was not called.
+    /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no ticket, since the issuer was not called.
     fn take_from_search(&mut self, now: Moment, set: &SharedSet) {
         self.take_set(now, Source::Member, set, false);
         if self.has_l2 {
-            self.state = RefreshState::Publishing { proves: false };
+            self.state = RefreshState::Publishing { is_own_fetch: false };
             self.actions.push_back(Action::Publish { changed: false });
         }
     }
 
-    fn fetch(&mut self, now: Moment) {
+    fn search_or_fetch(&mut self, now: Moment) {
         self.search_or(now, Fallback::Fetch);
     }
 
     /// Unknown kids draw from the budget first, even without a lease. Otherwise, during a flood, they would wait for
     /// one lease holder after another and then fetch anyway.
     fn begin_fetch(&mut self, now: Moment) {
-        if self.request.why == Why::UnknownKid && self.has_l2 && !core::mem::replace(&mut self.budget_drawn, true) {
+        if self.request.why == Why::UnknownKid && self.has_l2 && !core::mem::replace(&mut self.has_drawn_budget, true) {
             self.state = RefreshState::DrawingBudget;
             self.actions.push_back(Action::Draw);
             return;
         }
-        self.deadline_at = now.plus(self.config.deadline);
+        self.fetch_deadline = now.plus(self.config.deadline);
         self.attempt();
     }
 
     fn attempt(&mut self) {
-        self.attempts += 1;
+        self.attempts_made += 1;
         self.state = RefreshState::Fetching;
-        self.bypasses_caches = self.is_second_fetch || self.has_lease || self.request.why.no_cache();
+        self.bypasses_caches = self.is_confirming_removal || self.has_lease || self.request.why.no_cache();
         let no_cache = self.bypasses_caches;
         self.actions.push_back(Action::Fetch { no_cache });
     }
 
     /// Uses the fetched JWKS on this node, and then shares it.
     fn use_fetched(&mut self) {
-        let Some(FetchedSet {
-            asked,
-            max_age,
-            changed,
-        }) = self.fetched.take()
-        else {
-            return;
-        };
+        let Some(fetched) = self.fetched.take() else { return };
+        let (asked, max_age, changed) = (fetched.asked, fetched.max_age, fetched.changed);
         self.actions.push_back(Action::Take(Source::Issuer));
-        // The driver fills in the generation, which it knows once it has taken the JWKS.
+        // The code that executes the actions fills in the generation, which it knows once it has installed the JWKS.
         let end = End::Fetched {
             asked,
             max_age,
             generation: 0,
         };
         self.end(end, self.bypasses_caches);
-        self.state = RefreshState::Publishing { proves: true };
+        self.state = RefreshState::Publishing { is_own_fetch: true };
         self.actions.push_back(Action::Publish { changed });
     }
 

@@ -315,27 +315,27 @@ proptest! {
         let mut table = MarkStore::new();
         let mut plain = BTreeMap::new();
         for (key, not_before, hours, who) in changes {
-            let terms = Terms {
+            let value = MarkValue {
                 kind: ScopeKind::Session,
                 not_before,
                 expires: hours * 3600,
-                until: Moment::ORIGIN.plus(Duration::from_secs(not_before)),
+                keep_until: Moment::ORIGIN.plus(Duration::from_secs(not_before)),
                 note: Note { at: hours, by: who.to_string(), why: "w".to_string() },
                 extension: None,
             };
             match table.seek(&key) {
                 Ok(place) => {
-                    prop_assert_eq!(&table.terms(place), &plain[&key]);
-                    table.replace(place, &terms);
+                    prop_assert_eq!(&table.value(place), &plain[&key]);
+                    table.replace(place, &value);
                 }
-                Err(place) => table.insert(place, &key, &terms),
+                Err(place) => table.insert(place, &key, &value),
             }
-            plain.insert(key, terms);
+            plain.insert(key, value);
         }
         for pass in 0..2 {
             prop_assert_eq!(table.len(), plain.len());
             let held: BTreeMap<_, _> = ChannelId::all()
-                .flat_map(|channel| table.in_channel(channel).map(|(key, mark)| (key, table.unpack_terms(mark))).collect::<Vec<_>>())
+                .flat_map(|channel| table.in_channel(channel).map(|(key, mark)| (key, table.unpack_value(mark))).collect::<Vec<_>>())
                 .collect();
             prop_assert_eq!(&held, &plain);
             for key in plain.keys() {
@@ -344,8 +344,8 @@ proptest! {
                 prop_assert_eq!(in_scope, expected);
             }
             if pass == 0 {
-                plain.retain(|_, terms: &mut Terms| terms.expires != gone * 3600);
-                ChannelId::all().for_each(|channel| table.collect(channel, |_, mark| mark.expires() == gone * 3600));
+                plain.retain(|_, value: &mut MarkValue| value.expires != gone * 3600);
+                ChannelId::all().for_each(|channel| table.remove_if(channel, |_, mark| mark.expires() == gone * 3600));
             }
         }
     }
