@@ -53,14 +53,14 @@
 //!
 //! - the token's validity period
 //! - the age of the verdict and the age of the JWKS
-//! - the invalidation versions and the revocations
+//! - that the entry was not invalidated, and the token not revoked
 //! - that the issuer still publishes the signing key
 //! - the lease, which shows that the node is *coherent*: it can prove that it has every revocation
 //!
 //! If nothing has changed, each check is one comparison.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
-// Only the metrics read some of the counters.
+// Some counters are read only by the OpenTelemetry metrics.
 #![cfg_attr(not(feature = "opentelemetry"), allow(dead_code))]
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.

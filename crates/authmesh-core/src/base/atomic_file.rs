@@ -17,9 +17,7 @@ pub fn replace_file<T>(
     mode: u32,
     write: impl FnOnce(&File) -> io::Result<T>,
 ) -> io::Result<T> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(suffix);
-    let temporary = PathBuf::from(temporary);
+    let temporary = with_suffix(path, suffix);
     // Opening an existing file would keep its mode, or follow a link.
     let _ = fs::remove_file(&temporary);
     let file = create_new(&temporary, mode)?;
@@ -35,6 +33,12 @@ pub fn replace_file<T>(
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()?;
     }
     Ok(value)
+}
+
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    PathBuf::from(name)
 }
 
 pub(crate) fn create_new(path: &Path, mode: u32) -> io::Result<File> {

@@ -35,6 +35,7 @@ impl Budget {
         Ok(())
     }
 
+    /// Gives back a token that was not used.
     pub(crate) fn refund(&mut self) {
         let period = u64::try_from(self.period.as_nanos()).unwrap_or(u64::MAX);
         self.full_at = Moment::from_nanos(self.full_at.as_nanos().saturating_sub(period));

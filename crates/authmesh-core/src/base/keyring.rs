@@ -2,11 +2,12 @@
 //!
 //! ```toml
 //! naming  = "<32 random bytes, base64>"
-//! sealing = ["<32 random bytes, base64>", "<an older key that still opens>"]
+//! sealing = ["<32 random bytes, base64>", "<an older key that still decrypts>"]
 //! ```
 //!
-//! `authmesh keyring generate` creates one; a node reads it with
-//! [`Builder::key_ring_file`](crate::Builder::key_ring_file).
+//! The `naming` key hashes the names of users and cache entries, and never changes. The `sealing` keys are the
+//! encryption keys: the first one encrypts, and all decrypt. `authmesh keyring generate` creates a file, and a node
+//! reads it with [`Builder::key_ring_file`](crate::Builder::key_ring_file).
 
 use std::fmt::{self, Write as _};
 use std::fs::{self, File};
@@ -22,7 +23,7 @@ use crate::base::atomic_file::{create_new, replace_file};
 use crate::base::text;
 
 /// A full ring takes about 1,500 bytes.
-const MAX_BYTES: u64 = 64 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 type Key = [u8; SECRET_BYTES];
 
@@ -77,8 +78,8 @@ impl RingFile {
     /// When the system gives no random bytes.
     pub fn generate() -> Result<Self, String> {
         Ok(Self {
-            naming: random()?,
-            sealing: vec![random()?],
+            naming: random_key()?,
+            sealing: vec![random_key()?],
         })
     }
 
@@ -94,9 +95,9 @@ impl RingFile {
         }
         let mut bytes = Vec::new();
         let length = File::open(path)
-            .and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes))
+            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
             .map_err(read_error)?;
-        if length as u64 > MAX_BYTES {
+        if length as u64 > MAX_FILE_BYTES {
             return Err(to_error("is longer than 64 KiB, so it is not a key ring"));
         }
         let text = text::decode(&bytes).map_err(|error| to_error(&error.to_string()))?;
@@ -129,7 +130,7 @@ impl RingFile {
             Place::First => 0,
             Place::Last => self.sealing.len(),
         };
-        self.sealing.insert(index, random()?);
+        self.sealing.insert(index, random_key()?);
         self.ring().map(drop)
     }
 
@@ -188,7 +189,9 @@ impl RingFile {
     /// When it exists, or cannot be written.
     pub fn create(&self, path: &Path) -> Result<(), RingError> {
         let text = self.to_toml().map_err(|why| RingError::new(path, why))?;
-        write_new(path, &text, 0o600).map_err(|error| match error.kind() {
+        let write = |mut file: File| file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+        let result = create_new(path, 0o600).and_then(write);
+        result.map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => RingError::new(
                 path,
                 "already exists and was not changed, because the cluster may need its keys. Choose another file, or \
@@ -205,18 +208,12 @@ impl RingFile {
     pub fn replace(&self, path: &Path) -> Result<(), RingError> {
         let write_error = |error: io::Error| RingError::new(path, format!("cannot be written: {error}"));
         let text = self.to_toml().map_err(|why| RingError::new(path, why))?;
-        // Replaces the target of a link.
+        // If the path is a symbolic link, its target is replaced.
         let path = fs::canonicalize(path).map_err(write_error)?;
         let mode = mode(&fs::metadata(&path).map_err(write_error)?);
         let suffix = format!(".{}.new", std::process::id());
         replace_file(&path, &suffix, mode, |mut file| file.write_all(text.as_bytes())).map_err(write_error)
     }
-}
-
-fn write_new(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let mut file = create_new(path, mode)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
 }
 
 /// The mode of a file: 0600 if the system has no file modes.
@@ -249,7 +246,7 @@ pub(crate) fn secret_text(secret: &[u8; SECRET_BYTES]) -> String {
     hex::encode(secret)
 }
 
-fn random() -> Result<Key, String> {
+fn random_key() -> Result<Key, String> {
     let mut key = [0; SECRET_BYTES];
     getrandom::fill(&mut key).map_err(|error| format!("the system's random number generator failed: {error}"))?;
     Ok(key)

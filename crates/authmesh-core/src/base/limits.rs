@@ -11,13 +11,13 @@ pub(crate) const REVOCATIONS: usize = 1_000_000;
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
 pub(crate) const REVOKED_VALUE: usize = 1024;
-/// How many revocations of single tokens of one subject a node makes, before it revokes the subject instead.
+/// How many single tokens of one subject a node revokes. Beyond that, it revokes the whole subject instead.
 pub(crate) const TOKENS_OF_A_SUBJECT: usize = 64;
-/// How many different claims of an issuer the revocations in force may name. After a revocation, all of them are read
-/// once from every token of the issuer.
+/// How many different claims the active revocations of one issuer may name. The limit exists because, after each
+/// revocation, all these claims are read again from every token of the issuer.
 pub(crate) const REVOKED_CLAIMS: usize = 32;
 
-/// The longest answer of a provider about a token, in bytes.
+/// The longest introspection or userinfo response, in bytes.
 pub(crate) const PROVIDER_ANSWER: usize = 64 * 1024;
 /// How many issuers a node learns from tokens that match one issuer pattern: `[default, maximum]`.
 pub(crate) const LEARNED_ISSUERS: [usize; 2] = [256, 4096];
@@ -32,7 +32,7 @@ pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 pub(crate) const ENTRY_TAGS: usize = 16;
 /// The maximum number of keys in one call of `Cache::write`.
 pub(crate) const WRITTEN_KEYS: usize = 64;
-/// The defaults of how long a write keeps its keys out of the caches: `[if its node dies, at most]`.
+/// How long `Cache::write` keeps its keys out of the caches by default: `[if its node dies, if the write never ends]`.
 pub(crate) const WRITE_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Per-thread state: a thread number, and samplers for cache hits.
+//! Per-thread state: a thread number, a fast random generator, and the choice of which cache hits to sample or to time.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 struct ThreadState {
     /// Counts from 1. 0 means not assigned yet.
     number: Cell<usize>,
-    /// The number of hits until the next sampled hit.
+    /// The number of hits until [`is_sampled`] selects the next one.
     hits_to_skip: Cell<u32>,
     /// The state of xorshift.
     rng: Cell<u32>,
@@ -32,8 +32,8 @@ pub(crate) fn number() -> usize {
     })
 }
 
-/// Selects one in `interval` hits on average. The gaps are random, because a cyclic access pattern could otherwise
-/// always select the same row.
+/// Counts a hit, and returns `true` for one in `interval` hits on average. The gaps are random, because a cyclic access
+/// pattern could otherwise always select the same cache entry.
 #[inline]
 pub(crate) fn is_sampled(interval: u32) -> bool {
     STATE.with(|state| {

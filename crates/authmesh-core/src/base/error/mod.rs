@@ -102,7 +102,7 @@ pub enum VerifyError {
         /// When there may be room again.
         retry_after: Duration,
     },
-    /// The token's lifetime exceeds `max_token_lifetime`, for which revocations are kept.
+    /// The token's lifetime exceeds `max_token_lifetime`. Revocations are kept only that long, so it could outlive one.
     #[error("the token's lifetime exceeds {limit:?}")]
     LifetimeTooLong {
         /// The limit.
@@ -207,7 +207,7 @@ impl VerifyError {
     /// Whether the issuer sent an invalid response. Waiting does not help: fix the issuer or the configuration.
     #[must_use]
     pub fn issuer_answered(&self) -> bool {
-        matches!(self, Self::CouldNotAsk { what, .. } if upstream::is_answer(what))
+        matches!(self, Self::CouldNotAsk { what, .. } if upstream::is_invalid_response(what))
     }
 
     /// When to try again, if the service has a problem.
@@ -258,10 +258,10 @@ pub enum RevokeError {
     /// The token to revoke or to exclude is not valid.
     #[error("only a valid token can be revoked or excluded: {0}")]
     Token(#[from] VerifyError),
-    /// There are too many revocations. None is dropped to make room: raise the cap, or revoke a wider scope.
+    /// The revocation table is full. No revocation is dropped to make room: raise the cap, or revoke a wider scope.
     #[error("the limit of {cap} revocations is reached; raise the cap, or revoke a wider scope")]
     Full {
-        /// The cap.
+        /// The maximum number of revocations.
         cap: usize,
     },
     /// Too many revocations and invalidations are waiting to be committed.
@@ -285,8 +285,9 @@ pub enum RevokeError {
     #[error(
         "a member of the cluster does not support statements of kind {kind} yet: upgrade that member first, or forget it"
     )]
+    /// Another node of the cluster is too old to read this kind of revocation, and would become blind.
     UnknownKind {
-        /// The kind.
+        /// The number of that kind in the wire format.
         kind: u16,
     },
 }
@@ -346,21 +347,21 @@ pub enum CacheError<E> {
     Statement(RevokeError),
 }
 
-/// Why a write to a source has no result.
+/// Why [`Cache::write`](crate::Cache::write), which changes the source of cached values, has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
     /// There was no key, or too many. The write has not run.
     #[error("a write must have 1 to {most} keys")]
     Keys {
-        /// The limit.
+        /// The maximum number of keys.
         most: usize,
     },
     /// The node is shutting down. The write has not run.
     #[error("the node is shutting down; the write has not run")]
     ShutDown,
-    /// The node shut down during the write, which continues as long as the runtime. Its keys were invalidated, and stay
-    /// on hold until the hold expires.
+    /// The node shut down during the write, which continues as long as the runtime does. Its keys were invalidated, and
+    /// are not cached until [`WriteRules::hold`](crate::WriteRules::hold) has passed.
     #[error("the node shut down before the write ended")]
     StillRunning,
     /// The write panicked, or the runtime is shutting down. It may have taken effect; its keys were invalidated.

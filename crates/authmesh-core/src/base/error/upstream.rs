@@ -1,46 +1,47 @@
 //! Distinguishes an issuer's outage from an invalid response, which has to be fixed at the issuer or in the settings.
 //!
-//! The distinction is encoded in the message, because the fields of
+//! The distinction is encoded in the *headline*, the fixed beginning of the message, because the fields of
 //! [`VerifyError::CouldNotAsk`](super::VerifyError::CouldNotAsk) are public and cannot be extended.
 
 use crate::ports::{UpstreamError, UpstreamFault};
 
-const NOT_ASKED: &str = "the issuer could not be queried";
+const ISSUER_UNAVAILABLE: &str = "the issuer could not be queried";
 pub(crate) const KEY_SET_REFUSED: &str = "the issuer responded with an invalid JWKS";
-const NO_KEY_SET: &str = "the issuer's response is not a JWKS";
-const NO_VERDICT: &str = "the issuer's response about the token is invalid";
+const NOT_A_JWKS: &str = "the issuer's response is not a JWKS";
+const INVALID_TOKEN_RESPONSE: &str = "the issuer's response about the token is invalid";
 
 /// The beginning of the message, without the cause.
 pub(super) fn headline(message: &str) -> &'static str {
-    let headlines = [KEY_SET_REFUSED, NO_KEY_SET, NO_VERDICT];
+    let headlines = [KEY_SET_REFUSED, NOT_A_JWKS, INVALID_TOKEN_RESPONSE];
     headlines
         .into_iter()
         .find(|headline| message.starts_with(headline))
-        .unwrap_or(NOT_ASKED)
+        .unwrap_or(ISSUER_UNAVAILABLE)
 }
 
-pub(super) fn is_answer(message: &str) -> bool {
-    headline(message) != NOT_ASKED
+pub(super) fn is_invalid_response(message: &str) -> bool {
+    headline(message) != ISSUER_UNAVAILABLE
 }
 
+/// The message with a headline. A message that has none yet is about an outage.
 pub(crate) fn full_message(message: &str) -> String {
-    match is_answer(message) {
-        false => format!("{NOT_ASKED}: {message}"),
+    match is_invalid_response(message) {
+        false => format!("{ISSUER_UNAVAILABLE}: {message}"),
         true => message.to_owned(),
     }
 }
 
 /// Prefixes the error of a JWKS fetch with a headline, if the issuer responded.
 pub(crate) fn describe_jwks_error(error: UpstreamError) -> UpstreamError {
-    prepend_headline(error, NO_KEY_SET)
+    prepend_headline(error, NOT_A_JWKS)
 }
 
 pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
-    prepend_headline(error, NO_VERDICT)
+    prepend_headline(error, INVALID_TOKEN_RESPONSE)
 }
 
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
-    if error.fault == UpstreamFault::Answer && !is_answer(&error.what) {
+    if error.fault == UpstreamFault::Answer && !is_invalid_response(&error.what) {
         error.what = format!("{headline}: {}", error.what);
     }
     error
@@ -63,8 +64,8 @@ mod tests {
             }
         };
         for (fault, headline, is_known) in [
-            (UpstreamFault::Unreachable, NOT_ASKED, false),
-            (UpstreamFault::Answer, NO_KEY_SET, false),
+            (UpstreamFault::Unreachable, ISSUER_UNAVAILABLE, false),
+            (UpstreamFault::Answer, NOT_A_JWKS, false),
             (UpstreamFault::Answer, KEY_SET_REFUSED, true),
         ] {
             let whole = format!("{headline}: no keys");

@@ -1,11 +1,12 @@
-//! Tracks which calls to the revocation log are currently failing.
+//! Tracks which calls to the revocation log in Redis are currently failing, to explain why the node is blind.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use authmesh_proto::time::Moment;
 
-/// Calls that a node needs to be coherent. The first one that fails is probably the cause of the others.
+/// The operations that a node needs to be coherent. The first one that fails is probably the cause of the others.
+/// `heads` reads the newest entry of each log, `load` a whole revocation table, and `mint` starts a log afresh.
 const ESSENTIAL_CALLS: [&str; 6] = ["heads", "load", "read", "mint", "register", "subscribe"];
 /// A node repeats a failed call within 10 s. If it has not done so after this time, it no longer needs the call.
 pub(super) const MAX_ERROR_AGE: Duration = Duration::from_secs(15);

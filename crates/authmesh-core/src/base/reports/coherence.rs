@@ -1,4 +1,4 @@
-//! Logs when the node turns blind, and when it is coherent again.
+//! Logs when the node turns blind (it cannot prove that it has every revocation), and when it is coherent again.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const MIN_CAUSE_AGE: Duration = Duration::from_secs(2);
 /// The minimum time between the last line and a line about a new cause.
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// This many changes are logged immediately. After that, one per [`REFILL_INTERVAL`].
-const BURST: u32 = 10;
+const MAX_BURST_LINES: u32 = 10;
 const REFILL_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq)]
@@ -44,25 +44,24 @@ pub(crate) struct BlindCause {
 #[derive(Debug)]
 pub(crate) struct CoherenceWatch {
     blind_since: Option<Moment>,
-    /// How long the node was last blind.
-    last_blind_time: Duration,
-    /// Changes that were not logged yet.
-    changes: u64,
+    last_blind_duration: Duration,
+    /// Changes between coherent and blind that were not logged yet.
+    unlogged_changes: u64,
     cause: BlindCause,
     cause_since: Moment,
     /// The last cause that lasted and was not a step of the recovery.
     main_cause: String,
     logged_cause: String,
     logged_at: Moment,
-    budget: Budget,
+    line_budget: Budget,
 }
 
 impl CoherenceWatch {
     pub(crate) const fn new(now: Moment) -> Self {
         Self {
             blind_since: None,
-            last_blind_time: Duration::ZERO,
-            changes: 0,
+            last_blind_duration: Duration::ZERO,
+            unlogged_changes: 0,
             cause: BlindCause {
                 text: String::new(),
                 is_recovery_step: false,
@@ -71,11 +70,12 @@ impl CoherenceWatch {
             main_cause: String::new(),
             logged_cause: String::new(),
             logged_at: now,
-            budget: Budget::new(BURST, REFILL_INTERVAL, now),
+            line_budget: Budget::new(MAX_BURST_LINES, REFILL_INTERVAL, now),
         }
     }
 
-    /// The line to log at `now`. `blind_since`: `None` if the node is coherent.
+    /// The line to log at `now`, if any. `blind_since`: `None` if the node is coherent. `cause` is called only if it is
+    /// not.
     pub(crate) fn poll(
         &mut self,
         now: Moment,
@@ -84,12 +84,12 @@ impl CoherenceWatch {
     ) -> Option<CoherenceLine> {
         match (self.blind_since, blind_since) {
             (None, Some(_)) => {
-                self.changes += 1;
+                self.unlogged_changes += 1;
                 self.main_cause.clear();
             }
             (Some(since), None) => {
-                self.changes += 1;
-                self.last_blind_time = now.since(since);
+                self.unlogged_changes += 1;
+                self.last_blind_duration = now.since(since);
             }
             _ => {}
         }
@@ -97,8 +97,8 @@ impl CoherenceWatch {
         if blind_since.is_some() {
             self.update_cause(now, cause());
         }
-        if self.changes > 0 {
-            return self.budget.draw(now).is_ok().then(|| self.log_changes(now));
+        if self.unlogged_changes > 0 {
+            return self.line_budget.draw(now).is_ok().then(|| self.take_change_line(now));
         }
         let blind_for = now.since(blind_since?);
         let since_last_line = now.since(self.logged_at);
@@ -130,8 +130,8 @@ impl CoherenceWatch {
         self.logged_cause.clone_from(&self.cause.text);
     }
 
-    fn log_changes(&mut self, now: Moment) -> CoherenceLine {
-        let omitted = std::mem::take(&mut self.changes) - 1;
+    fn take_change_line(&mut self, now: Moment) -> CoherenceLine {
+        let omitted = std::mem::take(&mut self.unlogged_changes) - 1;
         self.mark_logged(now);
         match self.blind_since {
             Some(_) => CoherenceLine::Blind {
@@ -139,7 +139,7 @@ impl CoherenceWatch {
                 omitted,
             },
             None => CoherenceLine::Coherent {
-                blind_for: self.last_blind_time,
+                blind_for: self.last_blind_duration,
                 cause: self.main_cause.clone(),
                 omitted,
             },
@@ -270,6 +270,9 @@ mod tests {
             }
         }
         assert_eq!(logged, 600, "every change is logged or counted");
-        assert!((BURST as usize..=BURST as usize + 23).contains(&lines), "{lines}");
+        assert!(
+            (MAX_BURST_LINES as usize..=MAX_BURST_LINES as usize + 23).contains(&lines),
+            "{lines}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Tracks commits that keep failing although Redis responds. The node is coherent then, so nothing else shows it.
+//! Tracks *statements* (revocations and cache invalidations) that cannot be committed to Redis although Redis responds.
+//! The node stays coherent in that case, so nothing else would show the problem.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use authmesh_proto::time::Moment;
 
 use super::calls::MAX_ERROR_AGE;
 
-/// Failures count once they span this time, so that a single timeout does not degrade the node.
+/// Failures count once they span this time, so that a single timeout does not make the node report itself as degraded.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 
 /// Commits that keep failing.

@@ -1,4 +1,4 @@
-//! Reports to operators in the log.
+//! Decides what a node logs for its operators.
 //!
 //! Other modules add events here, and one task per node writes the lines. A change of state is one line with its cause,
 //! frequent events are summed up, and omitted lines are counted.
@@ -31,7 +31,7 @@ pub(crate) use repairs::ChannelEvent;
 pub use sampled::Topic;
 pub use text::without_tokens;
 
-/// Names in the log why a value in L2 is unusable.
+/// A short label for the log that says why a value in L2 is unusable.
 pub(crate) const fn record_error_label(error: &RecordError) -> &'static str {
     match error {
         RecordError::Sealed(error) => error.as_str(),
@@ -46,10 +46,8 @@ pub(crate) struct Reports {
     commits: Mutex<FailingCommits>,
     repairs: Mutex<RepairSummaries>,
     limiter: Mutex<LogLimiter>,
-    /// How many rejected requests are logged per minute and reason.
-    refusals_per_minute: AtomicU32,
-    /// All rejected requests by reason.
-    refused: Mutex<BTreeMap<&'static str, u64>>,
+    logged_refusals_per_minute: AtomicU32,
+    refusals_by_reason: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl Reports {
@@ -58,6 +56,7 @@ impl Reports {
         self.calls.lock().record(now, operation, error);
     }
 
+    /// Records that a revocation or a cache invalidation (a *statement*) could not be written to Redis.
     pub(crate) fn record_commit_failure(&self, now: Moment, statement: StatementName, error: String) {
         self.commits.lock().record_failure(now, statement, error);
     }
@@ -82,21 +81,19 @@ impl Reports {
 
     /// Counts a rejected request, and says whether to log it.
     pub(crate) fn admits_refusal(&self, now: Moment, reason: &'static str) -> bool {
-        *self.refused.lock().entry(reason).or_default() += 1;
-        self.admits(
-            now,
-            Topic::Refusal,
-            reason,
-            self.refusals_per_minute.load(Ordering::Relaxed),
-        )
+        *self.refusals_by_reason.lock().entry(reason).or_default() += 1;
+        let per_minute = self.logged_refusals_per_minute.load(Ordering::Relaxed);
+        self.admits(now, Topic::Refusal, reason, per_minute)
     }
 
+    /// The number of rejected requests for each reason, since the start.
     pub(crate) fn refused(&self) -> BTreeMap<&'static str, u64> {
-        self.refused.lock().clone()
+        self.refusals_by_reason.lock().clone()
     }
 
+    /// Sets how many rejected requests are logged per minute and reason.
     pub(crate) fn log_refusals(&self, per_minute: u32) {
-        self.refusals_per_minute.store(per_minute, Ordering::Relaxed);
+        self.logged_refusals_per_minute.store(per_minute, Ordering::Relaxed);
     }
 
     /// The current error of a call that the node needs to be coherent.
@@ -104,12 +101,10 @@ impl Reports {
         self.calls.lock().first_error(now)
     }
 
-    /// Logs the summaries that are due, or all pending summaries if `is_final`.
-    pub(crate) fn write(&self, now: Moment, is_final: bool) {
-        let (summaries, omitted) = (
-            self.repairs.lock().take_due(now, is_final),
-            self.limiter.lock().take_due(now, is_final),
-        );
+    /// Logs the summaries that are due, or all pending summaries at shutdown.
+    pub(crate) fn write(&self, now: Moment, is_shutdown: bool) {
+        let summaries = self.repairs.lock().take_due(now, is_shutdown);
+        let omitted = self.limiter.lock().take_due(now, is_shutdown);
         summaries.iter().for_each(repairs::Summary::log);
         omitted.iter().for_each(sampled::OmittedLines::log);
     }

@@ -1,4 +1,5 @@
-//! Summarizes the events of the log's 64 channels, because a restart of Redis affects all of them within a second.
+//! Logs problems and repairs of the revocation log in Redis. The log has 64 channels (shards), and a restart of Redis
+//! affects all of them within a second, so their events are summarized in one line.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,21 +11,23 @@ use authmesh_proto::time::Moment;
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// A summary is logged at most this long after its first event.
 const MAX_DELAY: Duration = Duration::from_secs(5);
+/// The shortest time between two summaries of the same [`SummaryKind::Other`].
 const MIN_SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChannelEvent {
-    /// The channel has switched to a new epoch.
+    /// The node has switched to a new *epoch* of the channel's log, which begins when the log was replaced or lost
+    /// writes.
     Adopted,
     /// The log has lost entries that this node had applied.
     LostWrites,
     /// The log was trimmed before this node had read it.
     Trimmed,
-    /// The table contradicts the log.
+    /// The channel's revocation table in Redis contradicts its log.
     Damaged,
-    /// A log entry was rejected.
+    /// A log entry could not be decrypted or parsed.
     Refused,
-    /// The channel has data with a key or a version that this node does not support.
+    /// The channel has data with an encryption key that this node lacks, or a version that it does not support.
     Foreign,
     /// The table has entries that were not written with the cluster's keys.
     Garbage,
@@ -77,11 +80,10 @@ pub(super) struct RepairSummaries(BTreeMap<SummaryKind, PendingSummary>);
 
 #[derive(Debug, Default)]
 struct PendingSummary {
-    /// The time of the first event that is not logged yet.
-    first: Option<Moment>,
-    last: Moment,
-    /// The earliest time of the next summary.
-    not_before: Moment,
+    /// `None`: all events are logged.
+    first_event_at: Option<Moment>,
+    last_event_at: Moment,
+    next_summary_at: Moment,
     /// For each event, a bitmap of the affected channels and the number of occurrences.
     counts: BTreeMap<ChannelEvent, (u64, u64)>,
 }
@@ -95,21 +97,21 @@ pub(super) struct Summary {
 impl RepairSummaries {
     pub(super) fn add(&mut self, now: Moment, event: ChannelEvent, channel: ChannelId) {
         let pending = self.0.entry(event.kind()).or_default();
-        pending.first.get_or_insert(now);
-        pending.last = now;
+        pending.first_event_at.get_or_insert(now);
+        pending.last_event_at = now;
         let (channels, events) = pending.counts.entry(event).or_default();
         *channels |= 1 << channel.index();
         *events += 1;
     }
 
-    pub(super) fn take_due(&mut self, now: Moment, is_final: bool) -> Vec<Summary> {
+    pub(super) fn take_due(&mut self, now: Moment, is_shutdown: bool) -> Vec<Summary> {
         let mut due = Vec::new();
         for (kind, pending) in &mut self.0 {
-            let Some(first) = pending.first else { continue };
-            let is_complete = now.since(pending.last) >= QUIET_PERIOD || now.since(first) >= MAX_DELAY;
-            if is_final || (is_complete && now >= pending.not_before) {
-                pending.first = None;
-                pending.not_before = match kind {
+            let Some(first) = pending.first_event_at else { continue };
+            let is_complete = now.since(pending.last_event_at) >= QUIET_PERIOD || now.since(first) >= MAX_DELAY;
+            if is_shutdown || (is_complete && now >= pending.next_summary_at) {
+                pending.first_event_at = None;
+                pending.next_summary_at = match kind {
                     // Each restart has its own summary.
                     SummaryKind::Repair => now,
                     SummaryKind::Other(_) => now.plus(MIN_SUMMARY_INTERVAL),
@@ -125,7 +127,7 @@ impl RepairSummaries {
 }
 
 impl Summary {
-    fn channels(&self, event: ChannelEvent) -> u32 {
+    fn channel_count(&self, event: ChannelEvent) -> u32 {
         let counts = self.counts.get(&event);
         counts.map_or(0, |(channels, _)| channels.count_ones())
     }
@@ -134,7 +136,7 @@ impl Summary {
         match self.kind {
             SummaryKind::Repair => {
                 let [adopted, lost, trimmed] = [ChannelEvent::Adopted, ChannelEvent::LostWrites, ChannelEvent::Trimmed]
-                    .map(|event| self.channels(event));
+                    .map(|event| self.channel_count(event));
                 if lost > 0 {
                     tracing::warn!(
                         target: "authmesh::reports::repairs",
@@ -184,7 +186,7 @@ mod tests {
         assert_eq!(summaries, [], "more may come");
         summaries.extend(repairs.take_due(at(3_000), false));
         assert_eq!(summaries.len(), 1, "{summaries:?}");
-        let channels = [ChannelEvent::LostWrites, ChannelEvent::Adopted].map(|event| summaries[0].channels(event));
+        let channels = [ChannelEvent::LostWrites, ChannelEvent::Adopted].map(|event| summaries[0].channel_count(event));
         assert_eq!(channels, [64, 64]);
         assert_eq!(repairs.take_due(at(60_000), true), [], "it is logged once");
     }

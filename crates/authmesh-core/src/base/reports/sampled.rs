@@ -7,7 +7,7 @@ use authmesh_proto::time::Moment;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The topic of a line.
+/// What a rate-limited log line is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[doc(hidden)]
 #[non_exhaustive]
@@ -20,7 +20,7 @@ pub enum Topic {
     ClientCredential,
     /// A logout token was rejected.
     Logout,
-    /// A notification was not a log entry.
+    /// A pub/sub message from Redis was not a valid entry of the revocation log.
     Notification,
     /// An ID was revoked in several spellings, such as with and without percent-encoding.
     RevokedId,
@@ -45,6 +45,7 @@ pub(super) struct OmittedLines {
 }
 
 impl LogLimiter {
+    /// Counts a line, and returns whether it may be logged. With a limit of 0, the line is not even counted.
     pub(super) fn admits(&mut self, now: Moment, topic: Topic, reason: &'static str, per_minute: u32) -> bool {
         if per_minute == 0 {
             return false;
@@ -63,11 +64,11 @@ impl LogLimiter {
         }
     }
 
-    /// Closes the minutes that are over, and returns their counts of omitted lines.
-    pub(super) fn take_due(&mut self, now: Moment, is_final: bool) -> Vec<OmittedLines> {
+    /// Closes the minutes that are over, or all at shutdown, and returns their counts of omitted lines.
+    pub(super) fn take_due(&mut self, now: Moment, is_shutdown: bool) -> Vec<OmittedLines> {
         let mut due = Vec::new();
         self.0.retain(|(topic, reason), minute| {
-            let is_over = is_final || now.since(minute.began) >= MINUTE;
+            let is_over = is_shutdown || now.since(minute.began) >= MINUTE;
             if is_over && minute.omitted > 0 {
                 due.push(OmittedLines {
                     topic: *topic,

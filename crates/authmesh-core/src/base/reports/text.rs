@@ -7,15 +7,15 @@ use crate::base::text::id::is_record_value;
 /// The shortest word after `Bearer` that could be a token.
 const MIN_TOKEN_BYTES: usize = 12;
 
-/// Replaces everything that looks like a token: JWTs, values of token records, and words after `Bearer` or `DPoP`.
+/// Replaces everything that looks like a token: JWTs, tokens that authmesh issues, and words after `Bearer` or `DPoP`.
 #[must_use]
 pub fn without_tokens(text: &str) -> Cow<'_, str> {
     let mut redacted = String::new();
-    let (mut copied_until, mut after_scheme) = (0, false);
+    let (mut copied_until, mut follows_auth_scheme) = (0, false);
     for (start, word) in words(text) {
         let token_offset = match word.find("eyJ") {
             Some(at) if word.get(at..).is_some_and(|rest| rest.contains('.')) => Some(at),
-            _ if after_scheme && word.len() >= MIN_TOKEN_BYTES => Some(0),
+            _ if follows_auth_scheme && word.len() >= MIN_TOKEN_BYTES => Some(0),
             _ => word.split(['.', '=', '/']).any(is_record_value).then_some(0),
         };
         if let Some(at) = token_offset {
@@ -23,7 +23,7 @@ pub fn without_tokens(text: &str) -> Cow<'_, str> {
             redacted.push_str("(token)");
             copied_until = start + word.len();
         }
-        after_scheme = word.eq_ignore_ascii_case("bearer") || word.eq_ignore_ascii_case("dpop");
+        follows_auth_scheme = word.eq_ignore_ascii_case("bearer") || word.eq_ignore_ascii_case("dpop");
     }
     if copied_until == 0 {
         return Cow::Borrowed(text);

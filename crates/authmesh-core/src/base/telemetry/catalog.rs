@@ -12,7 +12,7 @@ pub struct Metric {
     pub name: &'static str,
     /// The kind of instrument.
     pub kind: MetricKind,
-    /// The unit in UCUM.
+    /// The unit in UCUM notation: `s` for seconds, `By` for bytes, or the counted thing in braces.
     pub unit: &'static str,
     /// The attributes. Every metric also has `node`, the configured name of the node.
     pub attributes: &'static [MetricAttribute],
@@ -117,12 +117,13 @@ const ISSUER_OR_PATTERN: MetricAttribute = described(
     &[],
     "the configured issuer, or the template's pattern for a learned issuer",
 );
-const FAULTS: MetricAttribute = described(
+const PROVIDER_ERROR_TYPE: MetricAttribute = described(
     "error.type",
     &["unreachable", "timeout", "answer", "configuration"],
     "failures only",
 );
-const PORT_FAULTS: MetricAttribute = described(
+/// For calls to Redis and to other nodes.
+const CLUSTER_ERROR_TYPE: MetricAttribute = described(
     "error.type",
     &["unavailable", "unknown", "refused", "partly", "full", "timeout"],
     "failures only",
@@ -171,11 +172,7 @@ const METRICS: &[Metric] = &[
         .alarm("the 99th percentile exceeds what your callers accept"),
     metric(Counter, "authmesh.requests", "{request}")
         .attributes(&[
-            described(
-                "endpoint",
-                &["verify", "check", "introspect", "revoke", "follow"],
-                "server only",
-            ),
+            described("endpoint", &["verify", "check", "introspect", "revoke", "follow"], "server only"),
             described("status", &[], "the HTTP status code"),
         ])
         .meaning("Requests from proxies and services")
@@ -201,10 +198,7 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.rollout", "{answer}")
         .attributes(&[
             described("route", &[], "the `path` of the route"),
-            enumerated(
-                "result",
-                &["in_share", "direct", "compared", "differed", "would_have_passed"],
-            ),
+            enumerated("result", &["in_share", "direct", "compared", "differed", "would_have_passed"]),
         ])
         .meaning("Verifications on routes with `share` or `shadow`, by how the result was obtained")
         .alarm(
@@ -212,10 +206,7 @@ const METRICS: &[Metric] = &[
              have accepted a token that direct verification rejected",
         ),
     metric(Counter, "authmesh.possession", "{proof}")
-        .attributes(&[enumerated(
-            "result",
-            &["proven", "refused", "replayed", "nonce_demanded", "full"],
-        )])
+        .attributes(&[enumerated("result", &["proven", "refused", "replayed", "nonce_demanded", "full"])])
         .meaning("Proofs of possession for tokens that are bound to a key or certificate")
         .alarm("`replayed` grows: a client reuses proofs, or an attacker replays them. `full` grows: raise the memory limit for proofs"),
     metric(Counter, "authmesh.l1.voided", "{entry}").meaning("L1 cache entries that were found to be invalid on lookup"),
@@ -229,19 +220,9 @@ const METRICS: &[Metric] = &[
         .attributes(&[
             enumerated(
                 "operation",
-                &[
-                    "read",
-                    "lease",
-                    "renew",
-                    "release",
-                    "store",
-                    "insert",
-                    "increment",
-                    "hold",
-                    "unhold",
-                ],
+                &["read", "lease", "renew", "release", "store", "insert", "increment", "hold", "unhold"],
             ),
-            PORT_FAULTS,
+            CLUSTER_ERROR_TYPE,
         ])
         .meaning("Duration of Redis calls for the L2 cache")
         .alarm("the share of calls with `error.type` grows, or the 99th percentile approaches the timeout of 250 ms"),
@@ -249,20 +230,9 @@ const METRICS: &[Metric] = &[
         .attributes(&[
             enumerated(
                 "operation",
-                &[
-                    "subscribe",
-                    "heads",
-                    "read",
-                    "load",
-                    "commit",
-                    "purge",
-                    "reseal",
-                    "mint",
-                    "list",
-                    "forget",
-                ],
+                &["subscribe", "heads", "read", "load", "commit", "purge", "reseal", "mint", "list", "forget"],
             ),
-            PORT_FAULTS,
+            CLUSTER_ERROR_TYPE,
         ])
         .meaning("Duration of Redis calls for the revocation log. `heads` runs once a second, so it shows the health of \
              Redis. `mint` starts a new epoch of a log")
@@ -277,7 +247,7 @@ const METRICS: &[Metric] = &[
              for fetches was reached")
         .alarm("`failed` grows while `ok` does not: see `authmesh.keys.trusted`"),
     metric(Histogram, "authmesh.keys.fetch.duration", "s")
-        .attributes(&[ISSUER_OR_PATTERN, FAULTS])
+        .attributes(&[ISSUER_OR_PATTERN, PROVIDER_ERROR_TYPE])
         .meaning("Duration of one attempt to fetch a JWKS"),
     metric(Counter, "authmesh.keys.changes", "{key}")
         .attributes(&[enumerated("change", &["added", "removed", "refused"])])
@@ -311,7 +281,7 @@ const METRICS: &[Metric] = &[
         .attributes(&[
             described("issuer", &[], "the configured issuer"),
             enumerated("result", &["active", "inactive", "failed"]),
-            FAULTS,
+            PROVIDER_ERROR_TYPE,
         ])
         .meaning("Duration of introspection and userinfo requests")
         .alarm("the 99th percentile approaches the soft timeout, after which stale results are served"),
@@ -416,10 +386,7 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.observer.in_flight", "{difference}")
         .meaning("Temporary differences that disappeared within the time that an update may take to propagate"),
     metric(Counter, "authmesh.inconsistencies", "{difference}")
-        .attributes(&[enumerated(
-            "kind",
-            &["marks", "level2", "table", "peer_marks", "peer_value"],
-        )])
+        .attributes(&[enumerated("kind", &["marks", "level2", "table", "peer_marks", "peer_value"])])
         .meaning("Persistent inconsistencies between the L1 cache, Redis and other nodes")
         .alarm("above 0"),
     metric(Gauge, "authmesh.inconsistency.age", "s")
@@ -428,16 +395,7 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.gossip.datagrams", "{datagram}")
         .attributes(&[enumerated(
             "result",
-            &[
-                "sent",
-                "taken",
-                "unopened",
-                "replayed",
-                "limited",
-                "malformed",
-                "challenged",
-                "dropped",
-            ],
+            &["sent", "taken", "unopened", "replayed", "limited", "malformed", "challenged", "dropped"],
         )])
         .meaning("Gossip datagrams")
         .alarm("`unopened`, `replayed` or `malformed` grows: another application sends to the gossip port, or the nodes \
@@ -449,7 +407,7 @@ const METRICS: &[Metric] = &[
         .attributes(&[enumerated("direction", &["opened", "taken"])])
         .meaning("Gossip TCP connections. `opened`: outgoing. `taken`: incoming"),
     metric(Histogram, "authmesh.gossip.exchange.duration", "s")
-        .attributes(&[enumerated("transport", &["datagram", "stream"]), PORT_FAULTS])
+        .attributes(&[enumerated("transport", &["datagram", "stream"]), CLUSTER_ERROR_TYPE])
         .meaning("Duration of requests to other nodes"),
     metric(Counter, "authmesh.gossip.malformed", "{message}")
         .meaning("Invalid gossip messages from other nodes")

@@ -1,4 +1,4 @@
-//! Latency histograms for operators. Every node has them, even without a meter.
+//! Latency histograms for the node's statistics. Every node has them, even without OpenTelemetry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,16 +34,14 @@ impl Histogram {
 fn bucket_index(duration: Duration) -> usize {
     let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX).max(4);
     let doubling = nanos.ilog2() - 2;
-    // The two bits after the highest one.
+    // The two bits after the highest set bit select one of the four buckets of this doubling.
     let step = (nanos >> doubling) & 3;
     ((doubling * BUCKETS_PER_DOUBLING) as usize + step as usize).min(BUCKETS - 1)
 }
 
 fn bucket_midpoint(bucket: usize) -> Duration {
-    let (doubling, step) = (
-        bucket / BUCKETS_PER_DOUBLING as usize,
-        bucket as u64 % u64::from(BUCKETS_PER_DOUBLING),
-    );
+    let doubling = bucket / BUCKETS_PER_DOUBLING as usize;
+    let step = bucket as u64 % u64::from(BUCKETS_PER_DOUBLING);
     let width = 1 << doubling;
     Duration::from_nanos((4 + step) * width + width / 2)
 }
@@ -56,7 +54,7 @@ fn bucket_midpoint(bucket: usize) -> Duration {
 pub struct Durations(Box<[u64]>);
 
 impl Durations {
-    /// How many answers were timed.
+    /// How many token checks were timed.
     #[must_use]
     pub fn timed(&self) -> u64 {
         self.0.iter().sum()
@@ -79,13 +77,8 @@ impl Durations {
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let old_counts = earlier.0.iter().copied().chain(std::iter::repeat(0));
-        Self(
-            self.0
-                .iter()
-                .zip(old_counts)
-                .map(|(count, old_count)| count.saturating_sub(old_count))
-                .collect(),
-        )
+        let pairs = self.0.iter().zip(old_counts);
+        Self(pairs.map(|(count, old)| count.saturating_sub(old)).collect())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Counters, timings and spans.
 //!
 //! Counters are plain atomics, which OpenTelemetry reads when it collects metrics. Slow operations also have timings
-//! ([`timings`]) and spans ([`spans`]); hits do not.
+//! ([`timings`]) and spans ([`spans`]); cache hits do not.
 
 mod catalog;
 mod latency;
@@ -31,7 +31,7 @@ impl Counter {
     }
 }
 
-/// A counter for hits. Each thread adds to its own shard, to avoid contention.
+/// A counter for cache hits. Each thread adds to its own shard, to avoid contention.
 #[derive(Debug)]
 pub(crate) struct HotCounter(Box<[CounterShard; SHARDS]>);
 
@@ -70,6 +70,8 @@ macro_rules! counter {
     };
 }
 
+/// Declares the atomic `Counters` and their public copy `Counts`, from lines of the form
+/// `field: "metric", "attribute" = "value";`. A field that is marked `(hot)` is a [`HotCounter`].
 macro_rules! counters {
     ($($(#[$doc:meta])* $field:ident $(($kind:tt))?: $metric:literal $(, $label:literal = $value:literal)* ;)*) => {
         #[derive(Debug, Default)]
@@ -113,6 +115,7 @@ macro_rules! counters {
     };
 }
 
+// A *channel* is one of the 64 shards of the revocation log, and its *epoch* changes when the log has lost writes.
 counters! {
     /// Tokens accepted from L1 (the in-process cache).
     hits (hot): "authmesh.verify.answers", "outcome" = "hit", "level" = "l1";

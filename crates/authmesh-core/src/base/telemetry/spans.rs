@@ -1,6 +1,6 @@
-//! Spans of slow operations. Hits have none.
+//! Tracing spans for slow operations. Cache hits have none.
 
-/// Creates a span of level debug. `authmesh::trace=debug` selects all spans without the debug log.
+/// Creates a span of level debug. Spans have their own target, so `authmesh::trace=debug` enables no debug log lines.
 macro_rules! span {
     ($name:literal $($fields:tt)*) => {
         tracing::debug_span!(target: "authmesh::trace", $name $($fields)*)

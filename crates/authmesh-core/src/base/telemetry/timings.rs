@@ -1,9 +1,11 @@
-//! Histograms of slow operations. Without a meter, no clock is read.
+//! Times slow operations for OpenTelemetry histograms. Without an OpenTelemetry meter, no clock is read.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+/// An operation that is timed. `Log` is a call to the revocation log, `Upstream` a call to a provider about a token,
+/// and `Propagation` the wait until all nodes have acknowledged a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timing {
     Verify,
@@ -35,6 +37,7 @@ pub(crate) type Attribute = (&'static str, Option<Cow<'static, str>>);
 
 type Recorder = dyn Fn(Timing, Duration, &[Attribute]) + Send + Sync;
 
+/// Records durations in the meter's histograms.
 pub(crate) struct Timings(Box<Recorder>);
 
 impl Timings {

@@ -1,5 +1,5 @@
-//! IDs of users, sessions and clients, as people paste them and as identity headers encode them.
-//! A *form* is one spelling of a pasted ID, for example without its quotes or percent-decoded. This module cannot tell
+//! Cleans up the IDs of users, sessions and clients that people paste, or copy from percent-encoded HTTP headers. A
+//! *form* is one spelling of such an ID, for example without its quotes or percent-decoded. This module cannot tell
 //! which form tokens use. Revoking an ID that no token has is harmless, so all forms are revoked.
 
 use percent_encoding::percent_decode_str;
@@ -10,7 +10,7 @@ use crate::jose::base64url;
 
 const BULLETS: [char; 14] = ['-', '*', '+', '•', '‣', '◦', '▪', '·', '–', '—', '○', '●', '■', '►'];
 /// The minimum length, after the prefix, of a token that authmesh issues itself, such as an API key.
-const RECORD_DIGITS: usize = 55;
+const MIN_OWN_TOKEN_SUFFIX: usize = 55;
 
 /// The distinct forms of an ID that can be revoked: as given, percent-decoded, cleaned, and both. The last one is most
 /// likely what the caller meant.
@@ -69,11 +69,11 @@ fn is_jwt(token: &str) -> bool {
     matches!(token.split('.').count(), 3 | 5) && header.is_some_and(has_algorithm)
 }
 
-/// Whether `word` looks like an API key, a link token or a refresh token from the token records.
+/// Whether `word` looks like a token that authmesh issues itself: an API key, a link token or a refresh token.
 pub(crate) fn is_record_value(word: &str) -> bool {
-    word.rsplit_once('_').is_some_and(|(prefix, digits)| {
+    word.rsplit_once('_').is_some_and(|(prefix, suffix)| {
         let has_kind = ["_key", "_link", "_refresh"].iter().any(|kind| prefix.ends_with(kind));
-        has_kind && digits.len() >= RECORD_DIGITS && digits.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        has_kind && suffix.len() >= MIN_OWN_TOKEN_SUFFIX && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric())
     })
 }
 
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_whole_tokens_are_tokens() {
-        let key = format!("acme_key_{}", "7".repeat(RECORD_DIGITS));
+        let key = format!("acme_key_{}", "7".repeat(MIN_OWN_TOKEN_SUFFIX));
         let jwt = "eyJhbGciOiJFUzI1NiJ9.e30.c2ln";
         for token in [jwt, &format!("\"Bearer {jwt}\""), &format!("{jwt}.a.b"), &key] {
             assert!(is_token(token), "{token}");

@@ -1,4 +1,4 @@
-//! Text as people save and paste it.
+//! Cleans up text that people have saved or pasted.
 //!
 //! All files, variables, bodies and standard input that authmesh reads go through this module. It removes what does not
 //! belong to a value, such as byte-order marks, quotation marks, line breaks and `Bearer`, and explains obvious
@@ -32,11 +32,11 @@ pub struct NotText {
 /// [`NotText`].
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),
-        [0xfe, 0xff, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)?),
+        [0xff, 0xfe, rest @ ..] => Cow::Owned(decode_utf16(rest, u16::from_le_bytes)?),
+        [0xfe, 0xff, rest @ ..] => Cow::Owned(decode_utf16(rest, u16::from_be_bytes)?),
         // UTF-16 without a byte-order mark: every other byte is zero.
-        [1..=u8::MAX, 0, ..] => Cow::Owned(utf16(bytes, u16::from_le_bytes)?),
-        [0, 1..=u8::MAX, ..] => Cow::Owned(utf16(bytes, u16::from_be_bytes)?),
+        [1..=u8::MAX, 0, ..] => Cow::Owned(decode_utf16(bytes, u16::from_le_bytes)?),
+        [0, 1..=u8::MAX, ..] => Cow::Owned(decode_utf16(bytes, u16::from_be_bytes)?),
         _ => Cow::Borrowed(str::from_utf8(bytes).map_err(|error| {
             let before = bytes.iter().take(error.valid_up_to());
             NotText {
@@ -55,25 +55,22 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-fn utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
+    let error_after = |valid_text: &str| NotText {
+        line: 1 + valid_text.matches('\n').count(),
+    };
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(pairs.iter().map(|pair| to_code_unit(*pair))) {
         match character {
             Ok(character) if character != '\0' => text.push(character),
-            _ => {
-                return Err(NotText { line: lines(&text) });
-            }
+            _ => return Err(error_after(&text)),
         }
     }
     match rest {
         [] => Ok(text),
-        _ => Err(NotText { line: lines(&text) }),
+        _ => Err(error_after(&text)),
     }
-}
-
-fn lines(text: &str) -> usize {
-    1 + text.matches('\n').count()
 }
 
 /// The password in a file: its only line that is not blank, with its spaces and quotation marks. `None`: there is no
@@ -103,7 +100,7 @@ fn unquoted(text: &str) -> Option<&str> {
     })
 }
 
-/// The entries of a list in a variable: separated by commas, or in brackets like in TOML, JSON and YAML.
+/// The entries of a list in an environment variable: separated by commas, or in brackets as in TOML, JSON and YAML.
 #[must_use]
 pub fn list(text: &str) -> Vec<String> {
     #[derive(Deserialize)]
@@ -142,24 +139,20 @@ pub fn unfit(text: &str) -> Option<String> {
         return Some(format!(
             "has an invisible character ({}) as its {}: type it again instead of pasting it",
             describe_char(character),
-            ordinal(at + 1)
+            describe_position(at + 1)
         ));
     }
-    if let Some(placeholder) = placeholder(text) {
+    if let Some((.., placeholder)) = find_placeholder(text) {
         return Some(format!("still has a placeholder ({placeholder}): fill it in"));
     }
     (text.len() > 1 && unquoted(text).is_some())
         .then(|| "has quotation marks inside of its quotes: remove the inner ones".to_owned())
 }
 
-/// Whether the whole value is a placeholder. A part of a secret can look like one by chance.
+/// Whether the whole value is a placeholder, such as `${TOKEN}`. A part of a secret can look like one by chance.
 #[must_use]
 pub fn is_placeholder(text: &str) -> bool {
     find_placeholder(text).is_some_and(|(from, to, _)| (from, to) == (0, text.len()))
-}
-
-fn placeholder(text: &str) -> Option<&'static str> {
-    find_placeholder(text).map(|(.., form)| form)
 }
 
 /// Where the first placeholder begins and ends, and how messages show its syntax.
@@ -219,7 +212,7 @@ fn describe_char(c: char) -> String {
     format!("U+{:04X}{name}", u32::from(c))
 }
 
-fn ordinal(number: usize) -> String {
+fn describe_position(number: usize) -> String {
     let suffix = match (number % 10, number % 100) {
         (1, rest) if rest != 11 => "st",
         (2, rest) if rest != 12 => "nd",
@@ -236,8 +229,8 @@ pub fn is_pointer(text: &str) -> bool {
     text.starts_with('/') && valid_escapes
 }
 
-/// A claim, or an element of a list, as text: numbers and booleans as they look in JSON. `None`: it is anything else.
-/// Routes, headers and revocations must agree on this.
+/// A claim, or an element of a list, as a string. Numbers and booleans are written as in JSON. `None` for null, an
+/// array or an object. Route rules, identity headers and revocations all use this function, so that they agree.
 #[must_use]
 pub fn claim_text(value: &Value) -> Option<Cow<'_, str>> {
     match value {

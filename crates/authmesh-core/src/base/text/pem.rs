@@ -21,6 +21,7 @@ pub fn private_key(bytes: &[u8]) -> Result<String, String> {
     normalize_blocks(bytes, "PRIVATE KEY", "private key", "pkey")
 }
 
+/// Requires a block with this `label`. `description` and `command`, a subcommand of `openssl`, are for error messages.
 fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str) -> Result<String, String> {
     // The beginning of a certificate in DER: a sequence with a length of two bytes.
     if bytes.starts_with(&[0x30, 0x82]) {
@@ -30,7 +31,7 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
     }
     let text = match decode(bytes) {
         Ok(text) => text,
-        // Only the blocks count. Names around them can have any encoding.
+        // Only the blocks count. The text around them can have any encoding.
         Err(error) => match String::from_utf8_lossy(bytes) {
             text if text.contains("-----BEGIN ") => text,
             _ => return Err(error.to_string()),
@@ -52,7 +53,7 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
         labels.push(label);
         out.push_str(&format!("-----BEGIN {label}-----\n"));
         if body.contains(':') {
-            // The headers of an old encrypted key need their lines.
+            // A legacy encrypted key has headers such as `Proc-Type:`, whose line breaks must stay.
             let lines = body.lines().map(str::trim).filter(|line| !line.is_empty());
             out.extend(lines.map(|line| format!("{line}\n")));
         } else {
@@ -67,12 +68,10 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
         out.push_str(&end);
         out.push('\n');
     }
-    // There are several kinds of private keys. Only OpenSSL reads a "TRUSTED CERTIFICATE".
+    // A key's label may have a prefix, such as "RSA". A "TRUSTED CERTIFICATE" does not count: only OpenSSL reads it.
     let is_key = label != CERTIFICATE;
-    if labels
-        .iter()
-        .any(|block_label| *block_label == label || (is_key && block_label.ends_with(label)))
-    {
+    let is_wanted = |block_label: &&str| *block_label == label || (is_key && block_label.ends_with(label));
+    if labels.iter().any(is_wanted) {
         return Ok(out);
     }
     let hint = match labels.first() {

@@ -2,7 +2,7 @@
 //!
 //! This works on the message, because the HTTP and database clients do not expose the error's type.
 
-/// How rustls begins a message, and the words for it. The rest of such a message is `Debug` output.
+/// How a rustls message begins, and what replaces that beginning. The rest of such a message is `Debug` output.
 const PREFIXES: [(&str, &str); 7] = [
     ("invalid peer certificate: ", "the certificate is invalid: "),
     ("received fatal alert: ", "the server sent the alert: "),
@@ -13,7 +13,7 @@ const PREFIXES: [(&str, &str); 7] = [
     ("peer misbehaved: ", "the server violated the TLS protocol: "),
 ];
 
-/// Certificate errors that need more than their name.
+/// The names of certificate errors that are not self-explanatory, each with its explanation.
 const CERTIFICATE_PROBLEMS: [(&str, &str); 4] = [
     ("UnknownIssuer", "the certificate is signed by an unknown authority"),
     (

@@ -9,7 +9,7 @@ use super::{bare, is_invisible, is_placeholder};
 /// What programs print in place of a missing token.
 const NULL_WORDS: [&str; 4] = ["null", "undefined", "None", "nil"];
 
-const PLACEHOLDER: &str = "contains a placeholder instead of a token: fill it in";
+const PLACEHOLDER_ERROR: &str = "contains a placeholder instead of a token: fill it in";
 
 /// Names that can precede a token, followed by a colon or an equals sign.
 const TOKEN_LABELS: [&str; 4] = ["authorization", "access_token", "id_token", "token"];
@@ -26,7 +26,7 @@ const SCHEMES: [&str; 2] = ["bearer", "dpop"];
 /// the input.
 pub fn token(text: &str) -> Result<String, String> {
     if is_placeholder(bare(text)) {
-        return Err(PLACEHOLDER.to_owned());
+        return Err(PLACEHOLDER_ERROR.to_owned());
     }
     let mut candidates = find_candidates(text)?;
     if let Some(whole) = join_pieces(&mut candidates) {
@@ -51,10 +51,8 @@ pub fn token(text: &str) -> Result<String, String> {
 /// Joins the pieces of a JWT whose signature was wrapped at a length that is also valid for a smaller key.
 fn join_pieces(candidates: &mut [Candidate]) -> Option<String> {
     let [first, rest @ ..] = candidates else { return None };
-    let jwt = first
-        .jwt
-        .as_mut()
-        .filter(|jwt| jwt.dots.len() == 2 && !rest.is_empty())?;
+    let has_pieces = !rest.is_empty();
+    let jwt = first.jwt.as_mut().filter(|jwt| jwt.dots.len() == 2 && has_pieces)?;
     let pieces = rest.iter().map(|piece| piece.text.as_str());
     let whole: String = std::iter::once(first.text.as_str()).chain(pieces).collect();
     let signature_length = whole.len() - jwt.dots.last()? - 1;
@@ -82,12 +80,14 @@ pub fn tokens(text: &str) -> Result<Vec<String>, (usize, String)> {
     Ok(tokens)
 }
 
+/// A word that may be a token. A JWT that was wrapped is joined from several words, its *pieces*.
 struct Candidate {
     /// The line where the candidate begins, from 1.
     line: usize,
     /// Whether the candidate is from a JSON list, and therefore complete.
     is_from_json_list: bool,
     text: String,
+    /// `Some` if the text begins like a JWT.
     jwt: Option<JwtShape>,
 }
 
@@ -107,11 +107,13 @@ impl Candidate {
         if let Some(jwt) = &mut self.jwt {
             // Wrapped lines of quoted-printable mail end with an equals sign.
             self.text.truncate(self.text.trim_end_matches('=').len());
-            jwt.pieces += 1;
-            jwt.last_len = text.len();
-            jwt.first_len = if jwt.pieces == 1 { jwt.last_len } else { jwt.first_len };
-            jwt.dots
-                .extend(text.match_indices('.').map(|(at, _)| self.text.len() + at));
+            jwt.piece_count += 1;
+            jwt.last_piece_len = text.len();
+            if jwt.piece_count == 1 {
+                jwt.first_piece_len = text.len();
+            }
+            let offset = self.text.len();
+            jwt.dots.extend(text.match_indices('.').map(|(at, _)| offset + at));
         }
         self.text.push_str(text);
     }
@@ -138,7 +140,7 @@ impl Candidate {
             ));
         }
         if is_placeholder(text) {
-            return Err(PLACEHOLDER.to_owned());
+            return Err(PLACEHOLDER_ERROR.to_owned());
         }
         if text.ends_with("...") || text.ends_with('…') {
             return Err("contains a truncated token (\"...\"): copy the whole token".to_owned());
@@ -153,21 +155,22 @@ impl Candidate {
     }
 }
 
+/// What is needed to tell whether a wrapped JWT is complete.
 #[derive(Default)]
 struct JwtShape {
+    /// The byte offsets of the dots in the candidate's text.
     dots: Vec<usize>,
-    pieces: usize,
-    /// The lengths of the first and of the last piece.
-    first_len: usize,
-    last_len: usize,
-    signature_lengths: Option<&'static [usize]>,
+    piece_count: usize,
+    first_piece_len: usize,
+    last_piece_len: usize,
+    cached_signature_lengths: Option<&'static [usize]>,
 }
 
 impl JwtShape {
     /// The possible lengths of the signature in base64url (RFC 7518 section 3.1, RFC 8037). Empty if unknown.
     fn signature_lengths(&mut self, text: &str) -> &'static [usize] {
         let header = self.dots.first().and_then(|dot| text.get(..*dot)).unwrap_or_default();
-        self.signature_lengths.get_or_insert_with(|| {
+        self.cached_signature_lengths.get_or_insert_with(|| {
             let header = URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
             let header: Value = serde_json::from_slice(&header).unwrap_or_default();
             match header["alg"].as_str().unwrap_or_default() {
@@ -189,7 +192,8 @@ impl JwtShape {
     fn has_whole_signature(&mut self, text: &str, length: usize) -> bool {
         let lengths = self.signature_lengths(text);
         let may_be_longer = lengths.last().is_some_and(|longest| length < *longest);
-        lengths.contains(&length) && (!may_be_longer || self.pieces == 1 || self.last_len < self.first_len)
+        lengths.contains(&length)
+            && (!may_be_longer || self.piece_count == 1 || self.last_piece_len < self.first_piece_len)
     }
 
     fn is_unsigned(&mut self, text: &str) -> bool {
@@ -211,18 +215,16 @@ fn find_candidates(text: &str) -> Result<Vec<Candidate>, String> {
         return read_json(json);
     }
     let mut candidates: Vec<Candidate> = Vec::new();
-    let mut pieces = String::new();
+    let mut visible_line = String::new();
     for (at, line) in text.split('\n').enumerate() {
-        pieces.clear();
-        pieces.extend(line.chars().filter(|c| !is_invisible(*c)));
-        for piece in strip_labels(&pieces).split(char::is_whitespace).map(trimmed) {
+        visible_line.clear();
+        visible_line.extend(line.chars().filter(|c| !is_invisible(*c)));
+        for piece in strip_labels(&visible_line).split(char::is_whitespace).map(trim_word) {
             if piece.is_empty() {
                 continue;
             }
-            let wrapped_token = candidates
-                .last_mut()
-                .and_then(|last| last.continues_with(piece).then_some(last));
-            match wrapped_token {
+            let last = candidates.last_mut();
+            match last.and_then(|last| last.continues_with(piece).then_some(last)) {
                 Some(last) => last.push(piece),
                 None => candidates.push(Candidate::new(at + 1, false, piece)),
             }
@@ -260,10 +262,8 @@ fn strip_labels(line: &str) -> &str {
     let line = line.trim_start_matches(|c: char| c == '>' || is_padding(c));
     let mut rest = line.strip_prefix("-H ").unwrap_or(line).trim_matches(is_padding);
     loop {
-        let word = rest
-            .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
-            .unwrap_or(rest.len());
-        let (word, after) = rest.split_at(word);
+        let word_end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let (word, after) = rest.split_at(word_end.unwrap_or(rest.len()));
         let matches_word = |label: &&str| word.eq_ignore_ascii_case(label);
         let value = after.trim_start_matches(is_padding);
         rest = match value.strip_prefix([':', '=']) {
@@ -275,7 +275,7 @@ fn strip_labels(line: &str) -> &str {
 }
 
 /// A word without the characters that cannot be at the ends of a token.
-fn trimmed(piece: &str) -> &str {
+fn trim_word(piece: &str) -> &str {
     let piece = bare(piece).trim_matches(|c: char| c.is_control() || "\"'`“”‘’,;%".contains(c));
     let piece = piece.strip_suffix("\\n").unwrap_or(piece);
     piece.trim_end_matches('\\')

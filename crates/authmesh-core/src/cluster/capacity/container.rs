@@ -10,54 +10,54 @@ const UNLIMITED: u64 = 1 << 50;
 /// A control group with a limit.
 #[derive(Debug)]
 pub(super) struct Container {
+    /// In bytes.
     pub(super) limit: u64,
     folder: PathBuf,
-    /// The name of the file with the memory usage, and the key of the reclaimable part in `memory.stat`.
-    names: (&'static str, &'static str),
+    usage_file: &'static str,
+    /// The key of the reclaimable page cache in `memory.stat`.
+    reclaimable_key: &'static str,
 }
 
 impl Container {
     pub(super) fn detect() -> Option<Self> {
-        Self::find(
-            &read_to_string("/proc/self/cgroup").unwrap_or_default(),
-            Path::new("/sys/fs/cgroup"),
-        )
+        let proc_cgroup = read_to_string("/proc/self/cgroup").unwrap_or_default();
+        Self::find(&proc_cgroup, Path::new("/sys/fs/cgroup"))
     }
 
-    /// Finds the smallest limit of the process's cgroup and its ancestors. `proc_cgroup` is `/proc/self/cgroup`.
+    /// Finds the smallest limit of the process's cgroup and its ancestors, given the text of `/proc/self/cgroup`.
     fn find(proc_cgroup: &str, root: &Path) -> Option<Self> {
-        let version_2 = ("", "memory.max", ("memory.current", "inactive_file"));
-        let version_1 = (
-            "memory",
-            "memory.limit_in_bytes",
-            ("memory.usage_in_bytes", "total_inactive_file"),
-        );
-        let limits = [version_2, version_1]
-            .into_iter()
-            .flat_map(|(controller, file, names)| {
-                let folders = groups(proc_cgroup, root, controller).into_iter();
-                folders.filter_map(move |folder| {
-                    let limit = read_number(&folder.join(file))?;
-                    (limit < UNLIMITED).then_some(Self { limit, folder, names })
+        let in_tree = |controller: &str, limit_file: &'static str, usage_file, reclaimable_key| {
+            let folders = cgroup_folders(proc_cgroup, root, controller).into_iter();
+            folders.filter_map(move |folder| {
+                let limit = read_number(&folder.join(limit_file)).filter(|limit| *limit < UNLIMITED)?;
+                Some(Self {
+                    limit,
+                    folder,
+                    usage_file,
+                    reclaimable_key,
                 })
-            });
-        limits.min_by_key(|container| container.limit)
+            })
+        };
+        let v2 = in_tree("", "memory.max", "memory.current", "inactive_file");
+        let (limit_file, usage_file) = ("memory.limit_in_bytes", "memory.usage_in_bytes");
+        let v1 = in_tree("memory", limit_file, usage_file, "total_inactive_file");
+        v2.chain(v1).min_by_key(|container| container.limit)
     }
 
-    /// The used memory, without files that the kernel can drop.
+    /// The bytes in use, without cached files that the kernel can drop.
     pub(super) fn used(&self) -> Option<u64> {
-        let used = read_number(&self.folder.join(self.names.0))?;
+        let used = read_number(&self.folder.join(self.usage_file))?;
         let stat = read_to_string(self.folder.join("memory.stat")).ok()?;
         let inactive = stat.lines().find_map(|line| {
             let (name, bytes) = line.split_once(' ')?;
-            (name == self.names.1).then(|| bytes.parse().ok())?
+            (name == self.reclaimable_key).then(|| bytes.parse().ok())?
         });
         Some(used.saturating_sub(inactive.unwrap_or(0)))
     }
 }
 
 /// The folders of the process's cgroup and its ancestors. `controller` is empty for cgroup v2, which has one tree.
-fn groups(proc_cgroup: &str, root: &Path, controller: &str) -> Vec<PathBuf> {
+fn cgroup_folders(proc_cgroup: &str, root: &Path, controller: &str) -> Vec<PathBuf> {
     let group = proc_cgroup.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
         controllers.split(',').any(|name| name == controller).then_some(path)

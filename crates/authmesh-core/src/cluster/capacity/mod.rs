@@ -1,4 +1,5 @@
-//! [`CacheMemory::Auto`]: the caches use a share of their container's memory, and give it back while that is nearly full.
+//! Sizes the L1 caches. With [`CacheMemory::Auto`], they use a share of their container's memory, and shrink while the
+//! container is nearly full.
 
 mod container;
 
@@ -26,6 +27,7 @@ pub enum CacheMemory {
 }
 
 impl CacheMemory {
+    /// Creates the memory budget that the caches share.
     pub(crate) fn pool(self) -> Arc<Pool> {
         Pool::new(match self {
             Self::Auto => auto_size(Container::detect().map(|container| container.limit)),
@@ -75,7 +77,7 @@ pub(crate) async fn keep_fitting(pool: Arc<Pool>, node: Arc<Node>) {
 }
 
 /// The next cache size, given that the caches hold `cached` of `size` bytes and the container uses `used` of `limit`
-/// bytes. The gap between the two thresholds prevents oscillation.
+/// bytes. The gap between 90 % and 75 % prevents oscillation.
 fn next_size(size: u64, max_size: u64, cached: u64, used: u64, limit: u64) -> u64 {
     if used > limit / 100 * 90 {
         return (cached / 2).clamp(MIN_CACHE_BYTES.min(size), size);

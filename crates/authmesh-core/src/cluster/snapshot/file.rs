@@ -1,7 +1,6 @@
-//! The snapshot file. It is read in parts and replaced atomically. Between replacements, new revocations are appended
-//! as further snapshots in the same format.
+//! Reads and writes the file with a node's revocations (*marks*), in the format of [`authmesh_proto::snapshot`]. The
+//! file is replaced atomically. Between replacements, new revocations are appended as further snapshots.
 
-use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -11,19 +10,12 @@ use authmesh_proto::snapshot::{self, HEADER, MARKS, MAX_PART, Part, SnapshotErro
 use authmesh_proto::statement::Mark;
 use authmesh_proto::wire::WireError;
 
-use crate::base::atomic_file::replace_file;
+use crate::base::atomic_file::{replace_file, with_suffix};
 
 /// Limits the reading of a damaged file. A real snapshot has far fewer parts.
 const MAX_PARTS: u64 = 65_536;
 
-pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = OsString::from(path);
-    name.push(suffix);
-    PathBuf::from(name)
-}
-
-/// Replaces the file atomically: the new one is on the disk before it replaces the old one. Returns the number of
-/// revocations.
+/// Replaces the file atomically, and returns the number of revocations. `random` fills a buffer with random bytes.
 pub(super) fn write(
     path: &Path,
     sealer: &Sealer,
@@ -47,14 +39,14 @@ fn write_snapshot(
     groups: impl Iterator<Item = Vec<Mark>>,
 ) -> io::Result<usize> {
     let mut out = BufWriter::new(file);
-    let (mut id, mut number, mut count) = ([0; 16], 0, 0);
+    let (mut id, mut part_number, mut count) = ([0; 16], 0, 0);
     random(&mut id);
     out.write_all(&snapshot::header(&id))?;
     let mut write_part = |part: Part, out: &mut BufWriter<&File>| {
         let mut nonce = [0; authmesh_proto::crypto::NONCE_BYTES];
         random(&mut nonce);
-        out.write_all(&part.seal(sealer, &id, number, nonce))?;
-        number += 1;
+        out.write_all(&part.seal(sealer, &id, part_number, nonce))?;
+        part_number += 1;
         io::Result::Ok(())
     };
     for mut marks in groups {
@@ -132,7 +124,7 @@ fn read_snapshot(file: &mut impl Read, sealer: &Sealer, on_marks: &mut impl FnMu
     Err(SnapshotError::TrailingBytes.into())
 }
 
-/// Renames a rejected file to a free name, and returns its new path.
+/// Renames an unreadable file to a free name that includes `now` (Unix seconds), and returns its new path.
 pub(super) fn set_aside(path: &Path, now: u64) -> io::Result<PathBuf> {
     for n in 0..1000 {
         let new_path = with_suffix(path, &format!(".refused-{now}-{n}"));

@@ -1,12 +1,12 @@
-//! The snapshot: a node's revocations on its own disk, for its next start.
+//! The snapshot: a node's revocations (*marks*) on its own disk, for its next start.
 //!
 //! The revocations are in effect from the start, but the node stays blind until it has loaded the cluster's, since
 //! newer ones may exist. It recommits those that the cluster lacks, which restores them if Redis was emptied while no
 //! node ran. See `docs/decisions/0011-revocation-snapshots-on-disk.md`.
 //!
-//! If all nodes stop at the same time and Redis is emptied, the revocations of the last second are lost, or of up to 30
-//! s if there are very many. An attacker who can write to the disk can restore an older file; then only Redis has the
-//! newer revocations.
+//! If all nodes stop at the same time and Redis is emptied, the revocations of the last second are lost. With a very
+//! large table, which is written less often, those of the last 30 s can be lost. An attacker who can write to the disk
+//! can restore an older file; then only Redis has the newer revocations.
 //!
 //! One process owns the file. During a rolling restart on one volume, the new node reads the file at once, and again
 //! after the old node has exited.
@@ -32,7 +32,8 @@ use writer::SnapshotWriter;
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot(Arc<Path>);
 
-/// A key ring and cluster name that the node may have used before. Revocations have different names under them.
+/// A key ring and cluster name that the node may have used before, with the keys to decrypt what it wrote then. Such
+/// revocations cannot be applied, because their hashed user IDs differ. They only serve to explain the problem.
 #[derive(Debug)]
 pub(crate) struct FormerIdentity {
     pub(crate) ring_file: PathBuf,
@@ -59,14 +60,15 @@ impl Snapshot {
     ) -> Result<(SnapshotState, SnapshotWriter), BuildError> {
         let (file, task_node) = (self.clone(), Arc::clone(node));
         // Lock before reading, so that the new owner reads the former owner's final state.
-        let task =
-            tokio::task::spawn_blocking(move || (Owner::try_acquire(&file.0), file.load_now(&task_node, &identities)));
+        let task = tokio::task::spawn_blocking(move || {
+            (Owner::try_acquire(&file.0), file.load_blocking(&task_node, &identities))
+        });
         let to_build_error = |error| BuildError::new("snapshot", format!("{}: {error}", self.0.display()));
         let (owner, state) = task.await.map_err(to_build_error)?;
         let is_readable = state.is_readable();
         match &owner {
-            Owner::Us(_) => node.on_disk.store(is_readable, Ordering::Relaxed),
-            Owner::Another => tracing::warn!(
+            Owner::ThisNode(_) => node.on_disk.store(is_readable, Ordering::Relaxed),
+            Owner::OtherNode => tracing::warn!(
                 target: "authmesh::snapshot", path = %self.0.display(),
                 "another process is writing this revocation snapshot, so this node only reads it until that process \
                  exits: give every node its own file"
@@ -77,12 +79,13 @@ impl Snapshot {
             ),
         }
         if !node.ports.has_log {
+            // Without Redis, a revocation is durable only on the disk, so its receipt waits for the write.
             node.write_queue.enable();
         }
         Ok((state, SnapshotWriter::new(self, owner, is_readable)))
     }
 
-    fn load_now(&self, node: &Node, former: &[FormerIdentity]) -> SnapshotState {
+    fn load_blocking(&self, node: &Node, former: &[FormerIdentity]) -> SnapshotState {
         let mut count = 0;
         let sealer = Arc::clone(&node.codec.sealer());
         let result = file::read(&self.0, &sealer, |marks| {
@@ -102,8 +105,8 @@ impl Snapshot {
                 SnapshotState::Complete { is_empty: count == 0 }
             }
             Err(error) => {
-                let foreign_state = former.iter().find_map(|former| self.read_as(former));
-                foreign_state.unwrap_or_else(|| SnapshotState::Unreadable(self.explain(&error)))
+                let foreign_state = former.iter().find_map(|former| self.read_with_former_identity(former));
+                foreign_state.unwrap_or_else(|| SnapshotState::Unreadable(self.explain_read_error(&error)))
             }
         };
         if let SnapshotState::Unreadable(cause) | SnapshotState::Foreign(cause) = &state {
@@ -113,8 +116,8 @@ impl Snapshot {
         state
     }
 
-    /// `None`: the file was not written under this identity.
-    fn read_as(&self, identity: &FormerIdentity) -> Option<SnapshotState> {
+    /// Checks whether the file was written under a former identity, without applying anything. `None`: it was not.
+    fn read_with_former_identity(&self, identity: &FormerIdentity) -> Option<SnapshotState> {
         let mut count = 0;
         let result = file::read(&self.0, &identity.sealer, |marks| {
             count += marks.iter().filter(|mark| mark.kind.is_about_tokens()).count();
@@ -131,13 +134,11 @@ impl Snapshot {
         )))
     }
 
-    fn explain(&self, error: &ReadError) -> String {
+    fn explain_read_error(&self, error: &ReadError) -> String {
         let cause = match error {
-            ReadError::Format(SnapshotError::Sealed(OpenError::UnknownKey(key))) => {
-                format!(
-                    "it is encrypted with the key {key}, which is not in the key ring. Restore the previous key ring"
-                )
-            }
+            ReadError::Format(SnapshotError::Sealed(OpenError::UnknownKey(key))) => format!(
+                "it is encrypted with the key {key}, which is not in the key ring. Restore the previous key ring"
+            ),
             ReadError::Format(SnapshotError::Sealed(OpenError::Forged)) => {
                 "it is damaged, or was written under another cluster.name. Restore the name or the file".to_owned()
             }

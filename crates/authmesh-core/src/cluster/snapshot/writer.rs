@@ -1,4 +1,5 @@
-//! The task that writes the node's revocations to its snapshot file whenever they change.
+//! The task that writes the node's revocations (*marks*) to its snapshot file. It rewrites the whole file periodically
+//! if they have changed. Without Redis, callers wait for the disk, so their revocations are appended immediately.
 
 use std::io;
 use std::path::Path;
@@ -24,16 +25,17 @@ const PAUSE_FACTOR: u32 = 100;
 pub(crate) struct SnapshotWriter {
     snapshot: Snapshot,
     owner: Owner,
-    /// An unreadable file is renamed instead of overwritten.
+    /// Whether the existing file could be read. If not, it is renamed instead of overwritten.
     is_readable: bool,
     /// `None` before the first rewrite, and after a failure.
     last_rewrite: Option<LastRewrite>,
-    next_rewrite: Instant,
+    next_rewrite_at: Instant,
 }
 
 struct LastRewrite {
+    /// The change counter of the revocation table.
     revision: u64,
-    /// When the key ring changes, the file is written again.
+    /// The keys that encrypted the file. When the key ring changes, the file is written again.
     sealer: Arc<Sealer>,
 }
 
@@ -44,11 +46,11 @@ impl SnapshotWriter {
             owner,
             is_readable,
             last_rewrite: None,
-            next_rewrite: Instant::now(),
+            next_rewrite_at: Instant::now(),
         }
     }
 
-    /// Runs until after the shutdown has begun.
+    /// Runs until the node shuts down, and then writes the file a last time.
     pub(crate) async fn run(mut self, node: Arc<Node>) {
         let mut next_poll = Instant::now() + POLL_INTERVAL;
         loop {
@@ -57,19 +59,19 @@ impl SnapshotWriter {
                 () = tokio::time::sleep_until(next_poll) => false,
                 () = node.write_queue.added() => false,
             };
-            if matches!(self.owner, Owner::Another) {
+            if matches!(self.owner, Owner::OtherNode) {
                 self.take_over(&node).await;
             }
             // Do not write while the cluster's revocations are missing: the next start would take the file for
             // complete.
-            let may_write = !matches!(self.owner, Owner::Another) && !node.awaits_cluster();
+            let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
             let mut batch = node.write_queue.take();
             if may_write && !batch.marks.is_empty() {
-                self.save(&node, std::mem::take(&mut batch.marks)).await;
+                self.append_or_rewrite(&node, std::mem::take(&mut batch.marks)).await;
             }
             node.write_queue.finish(&batch);
             let now = Instant::now();
-            if may_write && (is_shutting_down || now >= next_poll.max(self.next_rewrite)) {
+            if may_write && (is_shutting_down || now >= next_poll.max(self.next_rewrite_at)) {
                 self.rewrite_if_changed(&node).await;
             }
             if is_shutting_down {
@@ -85,7 +87,7 @@ impl SnapshotWriter {
     async fn take_over(&mut self, node: &Arc<Node>) {
         let (snapshot, task_node) = (self.snapshot.clone(), Arc::clone(node));
         let attempt = tokio::task::spawn_blocking(move || match Owner::try_acquire(&snapshot.0) {
-            owner @ Owner::Us(_) => Some((owner, snapshot.load_now(&task_node, &[]))),
+            owner @ Owner::ThisNode(_) => Some((owner, snapshot.load_blocking(&task_node, &[]))),
             _ => None,
         });
         if let Ok(Some((owner, state))) = attempt.await {
@@ -96,9 +98,9 @@ impl SnapshotWriter {
     }
 
     /// Writes revocations for which callers wait. An append takes the same time however large the table is.
-    async fn save(&mut self, node: &Arc<Node>, marks: Vec<Mark>) {
+    async fn append_or_rewrite(&mut self, node: &Arc<Node>, marks: Vec<Mark>) {
         if self.last_rewrite.is_some() {
-            let append = self.blocking(node, |path, node| {
+            let append = self.run_blocking(node, |path, node| {
                 let sealer = Arc::clone(&node.codec.sealer());
                 file::append(path, &sealer, |bytes| node.ports.entropy.fill(bytes), marks)
             });
@@ -106,7 +108,7 @@ impl SnapshotWriter {
                 return;
             }
             self.last_rewrite = None;
-        } else if Instant::now() < self.next_rewrite {
+        } else if Instant::now() < self.next_rewrite_at {
             // The last rewrite failed, and the node already reports that it would lose its revocations.
             return;
         }
@@ -126,7 +128,7 @@ impl SnapshotWriter {
             return;
         }
         let (sealer, is_readable) = (Arc::clone(&rewrite.sealer), self.is_readable);
-        let result = self.blocking(node, move |path, node| {
+        let result = self.run_blocking(node, move |path, node| {
             if !is_readable && path.try_exists()? {
                 let aside = file::set_aside(path, node.now().wall)?;
                 tracing::warn!(
@@ -143,18 +145,18 @@ impl SnapshotWriter {
             Ok(marks) => {
                 tracing::debug!(target: "authmesh::snapshot", marks, "wrote the revocation snapshot");
                 (self.last_rewrite, self.is_readable) = (Some(rewrite), true);
-                self.next_rewrite = Instant::now() + began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
+                self.next_rewrite_at = Instant::now() + began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
             }
             Err(error) => {
                 node.counters.snapshot_failures.add();
                 tracing::error!(target: "authmesh::snapshot", %error, path = %self.snapshot.0.display(), "the revocation snapshot could not be written");
                 self.last_rewrite = None;
-                self.next_rewrite = Instant::now() + MAX_PAUSE;
+                self.next_rewrite_at = Instant::now() + MAX_PAUSE;
             }
         }
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         node: &Arc<Node>,
         work: impl FnOnce(&Path, &Node) -> io::Result<T> + Send + 'static,
