@@ -1,4 +1,4 @@
-//! Clocks and random sources.
+//! Implementations of [`Clock`] and [`Entropy`]: the operating system's, and a clock for tests.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl ManualClock {
         now.wall = now.wall.saturating_add(by.as_secs());
     }
 
-    /// Sets the wall clock, but not the monotonic clock.
+    /// Sets the wall clock, in seconds since the Unix epoch. The monotonic clock does not change.
     pub fn jump_to(&self, wall: u64) {
         self.0.lock().wall = wall;
     }

@@ -1,4 +1,8 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
+//!
+//! A *mark* is a revocation. A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2
+//! while a writer changes its source. An L2 value is valid only while its epoch (`incarnation`) and generation equal
+//! those of the log's *head*, the state after the last entry. A log gets a new epoch when writes were lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,10 +25,9 @@ const fn is_log_only(entry: &LogEntry) -> bool {
 }
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
-    let (incarnation, generation) = head.place();
     Stored {
-        incarnation,
-        generation,
+        incarnation: head.incarnation,
+        generation: head.generation,
         content,
     }
     .encode()
@@ -34,10 +37,13 @@ const fn millis(at: Moment) -> u64 {
     at.as_nanos() / 1_000_000
 }
 
+/// What a simulated failover restores when it drops a log entry.
 #[derive(Clone)]
 enum Undo {
     Nothing,
+    /// The revocation that the entry replaced; `None` if it added a new one.
     Mark(MarkId, Option<StoredMark>),
+    /// The L2 value that the entry deleted, with its expiry.
     Value(EntryName, Vec<u8>, Moment),
 }
 
@@ -45,8 +51,9 @@ enum Undo {
 pub(super) struct Channel {
     log: VecDeque<LogEntry>,
     marks: BTreeMap<MarkId, StoredMark>,
-    /// The effect of each log entry, so that a failover can undo it.
+    /// One element for each entry of `log`.
     undo: VecDeque<Undo>,
+    /// The digests of all revocations in `marks`, combined. Nodes compare it with their own to detect losses.
     root: Digest,
     pub(super) values: Values,
     /// Whether the channel belongs to a node without a cluster. There is no failover to simulate, and the node already
@@ -66,10 +73,10 @@ impl Channel {
         self.log.back().map(|entry| entry.head)
     }
 
-    /// Applies the effect of a commit. Revocations from hours before `expired_before` have expired.
-    pub(super) fn take_effect(&mut self, effect: Effect, expired_before: u64) {
+    /// Applies the effect of a commit. Revocations whose expiry hour is before `expired_before` may be removed.
+    pub(super) fn apply_effect(&mut self, effect: Effect, expired_before: u64) {
         let undo = match effect {
-            // A hold survives its writer's key invalidations.
+            // A key invalidation does not remove a hold.
             Effect::Drop(name) if self.holders(&name).is_some() => Undo::Nothing,
             Effect::Drop(name) => match self.values.remove(&name) {
                 Some((value, until)) if !self.is_single_node => Undo::Value(name, value, until),
@@ -86,6 +93,7 @@ impl Channel {
         self.undo.push_back(undo);
     }
 
+    /// Adds a revocation, unless the table has the same one with an equal or higher rank.
     fn merge(&mut self, mark: StoredMark) -> Undo {
         let id = (mark.hour, mark.field);
         let previous = self.marks.get(&id).cloned();
@@ -100,6 +108,7 @@ impl Channel {
         Undo::Mark(id, previous)
     }
 
+    /// Appends an entry. `first_epoch` is used only if the log is empty. `cap` is the log's maximum length.
     pub(super) fn append(
         &mut self,
         channel: ChannelId,
@@ -196,6 +205,7 @@ impl Channel {
         }
     }
 
+    /// The revocations, without the buckets whose digests match those that the caller has (`known`).
     pub(super) fn table(&self, known: Option<&Digests>) -> MarkTable {
         if self.is_single_node {
             return self.single_node_table(known);
@@ -223,6 +233,7 @@ impl Channel {
         }
     }
 
+    /// Removes each element that is still unchanged.
     pub(super) fn purge(&mut self, elements: &[StoredMark]) {
         for element in elements {
             let id = (element.hour, element.field);
@@ -243,10 +254,11 @@ impl Channel {
         }
     }
 
-    pub(super) fn plant(&mut self, element: StoredMark) {
+    pub(super) fn insert_unchecked(&mut self, element: StoredMark) {
         self.marks.insert((element.hour, element.field), element);
     }
 
+    /// Removes the expired revocations in the bucket of `hour`.
     fn remove_expired(&mut self, hour: u64, expired_before: u64) {
         // The table is ordered by hour, so this does not scan the whole channel.
         let expired_ids = self.marks.range(..(expired_before, [0; 33])).map(|(id, _)| *id);
@@ -277,21 +289,22 @@ impl Channel {
         stored.is_some_and(|stored| stored.content == Content::Lease(nonce))
     }
 
-    pub(super) fn lease(
+    /// `invalid_value` is a value that the caller has read and rejected. The lease may replace it.
+    pub(super) fn take_lease(
         &mut self,
         name: EntryName,
         nonce: Nonce,
-        stale: Option<&Vec<u8>>,
+        invalid_value: Option<&Vec<u8>>,
         now: Moment,
         ttl: Duration,
     ) -> LeaseOutcome {
         let Some(head) = self.head() else {
             return LeaseOutcome::Unborn;
         };
-        let is_stale = stale.is_some() && self.value(&name, now) == stale;
+        let is_replaceable = invalid_value.is_some() && self.value(&name, now) == invalid_value;
         match self.current_value(&name, now).map(|stored| stored.content) {
             Some(Content::Hold(_)) => return LeaseOutcome::OnHold,
-            Some(Content::Record { .. }) if !is_stale => return LeaseOutcome::Present,
+            Some(Content::Record { .. }) if !is_replaceable => return LeaseOutcome::Present,
             Some(Content::Lease(holder)) if holder != nonce => return LeaseOutcome::Held(holder),
             Some(_) | None => {}
         }
@@ -300,10 +313,10 @@ impl Channel {
         LeaseOutcome::Taken(head.incarnation, head.generation)
     }
 
-    pub(super) fn renew(&mut self, name: &EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> bool {
+    pub(super) fn renew_lease(&mut self, name: &EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> bool {
         let has_lease = self.has_fill_lease(name, nonce, now);
         if has_lease {
-            self.values.keep_until(name, now.plus(ttl));
+            self.values.set_expiry(name, now.plus(ttl));
         }
         has_lease
     }
@@ -322,7 +335,7 @@ impl Channel {
         }
     }
 
-    pub(super) fn hold(&mut self, name: EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> HoldOutcome {
+    pub(super) fn take_hold(&mut self, name: EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> HoldOutcome {
         if self.head().is_none() {
             return HoldOutcome::Unborn;
         }
@@ -342,7 +355,7 @@ impl Channel {
         outcome
     }
 
-    pub(super) fn unhold(&mut self, name: EntryName, nonce: Nonce, now: Moment) {
+    pub(super) fn release_hold(&mut self, name: EntryName, nonce: Nonce, now: Moment) {
         if let Some(mut holders) = self.holders(&name) {
             holders.retain(|holder| holder.nonce != nonce && millis(now) < holder.until);
             self.put_holders(name, holders);
@@ -360,22 +373,22 @@ impl Channel {
             .insert(name, (encode_value(head, Content::Hold(holders)), until));
     }
 
-    /// Returns `None` if the channel has no log.
+    /// Returns whether the value was stored, or `None` if the channel has no log.
     pub(super) fn insert_if_absent(
         &mut self,
         name: EntryName,
         value: Vec<u8>,
-        stale: Option<&Vec<u8>>,
+        invalid_value: Option<&Vec<u8>>,
         now: Moment,
         ttl: Duration,
     ) -> Option<bool> {
         self.head()?;
-        let is_stale = stale.is_some() && self.value(&name, now) == stale;
+        let is_replaceable = invalid_value.is_some() && self.value(&name, now) == invalid_value;
         let content = self.current_value(&name, now).map(|stored| stored.content);
         let may_insert = match content {
             // A hold is never overwritten.
             Some(Content::Hold(_)) => false,
-            Some(Content::Record { .. }) => is_stale,
+            Some(Content::Record { .. }) => is_replaceable,
             _ => true,
         };
         if may_insert {

@@ -1,4 +1,4 @@
-//! A key source with a fixed document.
+//! A key source with a fixed JWKS document.
 
 use std::fmt;
 
@@ -14,6 +14,7 @@ pub struct FixedKeys(Mutex<FixedKeysState>);
 impl std::panic::RefUnwindSafe for FixedKeys {}
 
 struct FixedKeysState {
+    /// `None` while the source is down.
     document: Option<Vec<u8>>,
     fetches: u64,
 }

@@ -1,4 +1,4 @@
-//! Gossip between the nodes of one process.
+//! In-memory gossip between the nodes of one process. An `Origin` is the ID of one run of a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,16 +18,16 @@ use crate::ports::{
     MAX_SMALL, PortError,
 };
 
-/// Further events are dropped, like datagrams. A node that would miss a membership change is disconnected instead, and
-/// reconnects.
+/// When a node's queue is full, its events are dropped, like datagrams. A node that would miss a membership change is
+/// disconnected instead, and reconnects.
 const EVENT_QUEUE_LEN: usize = 1024;
 const SMALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A network in memory. Clones share it; [`Hub::node`] makes the adapter of one node.
 ///
-/// All nodes are connected, except by [`Hub::cut`], and messages arrive immediately. Nodes with another key or cluster
-/// cannot communicate.
+/// All nodes are connected, except by [`Hub::cut`], and messages arrive immediately. Nodes with different key rings
+/// or cluster names cannot communicate.
 #[derive(Clone, Default)]
 pub struct Hub(Arc<Mutex<HubState>>);
 
@@ -38,8 +38,9 @@ impl std::panic::UnwindSafe for Hub {}
 #[derive(Default)]
 struct HubState {
     nodes: BTreeMap<SocketAddr, Node>,
-    cut: BTreeSet<(SocketAddr, SocketAddr)>,
-    address_count: u32,
+    /// The pairs of sender and receiver that are disconnected.
+    cut_links: BTreeSet<(SocketAddr, SocketAddr)>,
+    assigned_addresses: u32,
     /// The seeds of all nodes. With `None`, nodes report no seeds.
     seeds: Option<Vec<SocketAddr>>,
 }
@@ -47,6 +48,7 @@ struct HubState {
 struct Node {
     info: GossipNode,
     events: mpsc::Sender<GossipEvent>,
+    /// The members that were reported to this node as up.
     peers: BTreeMap<Origin, SocketAddr>,
     has_left: bool,
 }
@@ -62,8 +64,8 @@ impl Hub {
     #[must_use]
     pub fn node(&self) -> HubGossip {
         let mut state = self.state();
-        state.address_count += 1;
-        let [_, a, b, c] = state.address_count.to_be_bytes();
+        state.assigned_addresses += 1;
+        let [_, a, b, c] = state.assigned_addresses.to_be_bytes();
         HubGossip {
             hub: self.clone(),
             address: SocketAddr::from(([10, a, b, c], 7946)),
@@ -78,13 +80,13 @@ impl Hub {
         self.state().seeds = Some(addresses);
     }
 
-    /// Disconnects two nodes, or connects them again. They notice it immediately.
+    /// Disconnects two nodes, or reconnects them if `cut` is false. They notice the change immediately.
     pub fn cut(&self, a: SocketAddr, b: SocketAddr, cut: bool) {
         let mut state = self.state();
         for pair in [(a, b), (b, a)] {
             match cut {
-                true => state.cut.insert(pair),
-                false => state.cut.remove(&pair),
+                true => state.cut_links.insert(pair),
+                false => state.cut_links.remove(&pair),
             };
         }
         state.sync_membership();
@@ -109,7 +111,7 @@ impl HubState {
         from != to
             && !sender.has_left
             && !receiver.has_left
-            && !self.cut.contains(&(from, to))
+            && !self.cut_links.contains(&(from, to))
             && receiver.info.seal.open(&sender.info.seal.seal(b"hello")).is_ok()
     }
 
@@ -179,7 +181,7 @@ impl HubGossip {
     fn join(&self, me: GossipNode) -> GossipStream {
         let (events, receiver) = mpsc::channel(EVENT_QUEUE_LEN);
         let mut state = self.hub.state();
-        // The others must notice that a former node at this address is gone.
+        // The other nodes must notice that a former node at this address is gone.
         if state.nodes.remove(&self.address).is_some() {
             state.sync_membership();
         }
@@ -194,16 +196,16 @@ impl HubGossip {
         Box::pin(ReceiverStream::new(receiver))
     }
 
-    async fn request_from(
+    async fn send_request(
         &self,
         to: &GossipPeer,
         request: Vec<u8>,
-        limit: usize,
+        max_bytes: usize,
         time_limit: Duration,
     ) -> Result<Vec<u8>, PortError> {
-        if request.len() > limit {
+        if request.len() > max_bytes {
             let problem = format!(
-                "a request may have at most {limit} bytes, but this one has {}",
+                "a request may have at most {max_bytes} bytes, but this one has {}",
                 request.len()
             );
             return Err(PortError::Refused(problem));
@@ -218,7 +220,8 @@ impl HubGossip {
                 .filter(|node| node.info.origin == to.origin);
             let sender = state.nodes.get(&self.address);
             let (Some(target), Some(sender), true) = (target, sender, state.can_reach(self.address, to.address)) else {
-                return Err(match limit {
+                // A stream notices that it cannot connect, but a datagram is simply lost.
+                return Err(match max_bytes {
                     MAX_LARGE => PortError::Unavailable("the member is unavailable".into()),
                     _ => timed_out(),
                 });
@@ -227,7 +230,7 @@ impl HubGossip {
             let asked = Asked {
                 from: peer(&sender.info, self.address),
                 request,
-                limit,
+                limit: max_bytes,
                 answer,
             };
             target
@@ -236,8 +239,8 @@ impl HubGossip {
                 .map_err(|_| timed_out())?;
         }
         match timeout(time_limit, response).await {
-            Ok(Ok(answer)) if answer.len() <= limit => {
-                // They may have been disconnected meanwhile.
+            Ok(Ok(answer)) if answer.len() <= max_bytes => {
+                // The two nodes may have been disconnected meanwhile.
                 let is_connected = self.hub.state().can_reach(to.address, self.address);
                 is_connected.then_some(answer).ok_or_else(timed_out)
             }
@@ -261,7 +264,7 @@ impl Gossip for HubGossip {
 
     fn broadcast(&self, item: Vec<u8>) {
         let mut state = self.hub.state();
-        // A node without a receiver is gone.
+        // A node that has dropped its event stream is gone.
         if state.nodes.values().any(|node| node.events.is_closed()) {
             state.sync_membership();
         }
@@ -283,17 +286,17 @@ impl Gossip for HubGossip {
 
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
         let to = to.clone();
-        Box::pin(async move { self.request_from(&to, request, MAX_SMALL, SMALL_REQUEST_TIMEOUT).await })
+        Box::pin(async move { self.send_request(&to, request, MAX_SMALL, SMALL_REQUEST_TIMEOUT).await })
     }
 
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
         self.counters.streams.fetch_add(1, Ordering::Relaxed);
         let to = to.clone();
-        Box::pin(async move { self.request_from(&to, request, MAX_LARGE, LARGE_REQUEST_TIMEOUT).await })
+        Box::pin(async move { self.send_request(&to, request, MAX_LARGE, LARGE_REQUEST_TIMEOUT).await })
     }
 
     fn suggest(&self, _: Vec<GossipPeer>) {
-        // All nodes are connected.
+        // A hub needs no discovery, because every node already knows all others.
     }
 
     fn leave(&self) -> BoxFuture<'_, ()> {

@@ -1,4 +1,4 @@
-//! A key store in memory.
+//! An in-memory store of issuers' public signing keys, by issuer and `kid`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::ports::{BoxFuture, KeyStore, PortError};
 /// Generous: an issuer has only a few keys.
 const MAX_KEYS: usize = 65_536;
 
-/// A [`KeyStore`] for the programs of one process. It holds at most 65,536 keys.
+/// A [`KeyStore`] for readers in the same process. It holds at most 65,536 keys.
 #[derive(Default)]
 pub struct MemoryKeys(Mutex<BTreeMap<(String, String), StoredKey>>);
 

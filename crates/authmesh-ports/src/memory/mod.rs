@@ -1,8 +1,8 @@
 //! In-memory adapters of every port.
 //!
 //! [`Cluster`] replaces Redis for the nodes of one process: it has the log, notifications, L2 and registrations of
-//! members. It stores the same encrypted bytes, and can simulate the failures of Redis. [`Hub`] is the network between
-//! the nodes.
+//! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
+//! network between the nodes. [`ports`](crate::ports#terms) defines the terms, such as statement, mark and hold.
 
 mod channel;
 mod fixed;
@@ -38,7 +38,7 @@ pub use fixed::FixedKeys;
 pub use hub::{Hub, HubGossip};
 pub use keys::MemoryKeys;
 
-/// A subscriber that falls further behind loses notifications.
+/// A subscriber that falls behind by more notifications than this loses the oldest ones.
 const NOTIFICATION_QUEUE_LEN: usize = 4096;
 
 const MAX_MEMBER_ID_BYTES: usize = 32;
@@ -74,25 +74,26 @@ pub struct Cluster(Arc<Inner>);
 
 struct Inner {
     limits: Limits,
-    /// How many bytes the L2 values may use.
-    value_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// Returns how many bytes the L2 values may currently use.
+    max_value_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     clock: Arc<dyn Clock>,
     state: Mutex<ClusterState>,
-    /// Log notifications, which have no recipient, and notices, which have one.
+    /// Messages with their recipient: `None` for a log notification, `Some` for a notice to one member.
     notifications: broadcast::Sender<(Option<Origin>, Vec<u8>)>,
-    /// Changes when a lease may have ended, to wake those that wait for it.
-    leases: watch::Sender<u64>,
+    /// Incremented when a fill lease may have ended, to wake the callers of [`Store::gone`].
+    lease_changes: watch::Sender<u64>,
 }
 
 struct ClusterState {
     is_up: bool,
     accepts_commits: bool,
     channels: Vec<Channel>,
+    /// The encrypted registrations, by member ID.
     members: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Each member's statistics, with their expiry.
     figures: BTreeMap<Vec<u8>, (Vec<u8>, Moment)>,
     /// The time part of the last stream ID. It rises by one for each log entry.
-    millis: u64,
+    last_id_millis: u64,
 }
 
 impl Cluster {
@@ -123,12 +124,12 @@ impl Cluster {
     fn build(
         limits: Limits,
         clock: Arc<dyn Clock>,
-        value_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+        max_value_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
         is_single_node: bool,
     ) -> Self {
         Self(Arc::new(Inner {
             limits,
-            value_bytes,
+            max_value_bytes,
             clock,
             state: Mutex::new(ClusterState {
                 is_up: true,
@@ -136,21 +137,21 @@ impl Cluster {
                 channels: (0..CHANNELS).map(|_| Channel::new(is_single_node)).collect(),
                 members: BTreeMap::new(),
                 figures: BTreeMap::new(),
-                millis: 0,
+                last_id_millis: 0,
             }),
             notifications: broadcast::Sender::new(NOTIFICATION_QUEUE_LEN),
-            leases: watch::Sender::new(0),
+            lease_changes: watch::Sender::new(0),
         }))
     }
 
-    /// Starts or ends an outage. During it all calls fail with [`PortError::Unavailable`], and there are no
-    /// notifications. The data is kept.
+    /// Starts an outage if `up` is false, and ends it otherwise. During an outage, all calls fail with
+    /// [`PortError::Unavailable`], and there are no notifications. The data is kept.
     pub fn set_up(&self, up: bool) {
         self.state().is_up = up;
     }
 
-    /// Sets whether it accepts commits. If not, it is like a primary without its replicas or with a full disk: it can
-    /// be read, but does not prove that nodes are up to date.
+    /// Sets whether the cluster accepts commits. If not, it is like a primary without its replicas or with a full disk:
+    /// it can be read, but does not prove that nodes are up to date.
     pub fn set_takes_commits(&self, takes: bool) {
         self.state().accepts_commits = takes;
     }
@@ -177,7 +178,7 @@ impl Cluster {
         self.state().channels[channel.index()].trim(keep.max(1));
     }
 
-    /// Overwrites the bytes under a name, like an attacker with access to Redis.
+    /// Overwrites the L2 value under a name, like an attacker with access to Redis.
     pub fn tamper(&self, name: EntryName, bytes: Vec<u8>) {
         let until = self.now().plus(Duration::from_secs(3600));
         self.state().channel_mut(&name).values.insert(name, (bytes, until));
@@ -185,7 +186,7 @@ impl Cluster {
 
     /// Inserts an element into a channel's revocation table, like an attacker with access to Redis.
     pub fn plant(&self, channel: ChannelId, element: StoredMark) {
-        self.state().channels[channel.index()].plant(element);
+        self.state().channels[channel.index()].insert_unchecked(element);
     }
 
     /// Removes elements from a channel's revocation table, like an attacker with access to Redis.
@@ -219,6 +220,7 @@ impl Cluster {
         self.0.state.lock()
     }
 
+    /// Locks the state, or fails during an outage.
     fn available(&self) -> Result<MutexGuard<'_, ClusterState>, PortError> {
         let state = self.state();
         if state.is_up {
@@ -249,6 +251,7 @@ impl Cluster {
         let _ = self.0.notifications.send((None, entry.encode()));
     }
 
+    /// Subscribes to log notifications, and to the notices for the member `me`.
     fn listen(&self, me: Option<Origin>) -> Result<BusStream, PortError> {
         let guard = self.available()?;
         let messages = BroadcastStream::new(self.0.notifications.subscribe());
@@ -262,10 +265,10 @@ impl Cluster {
     }
 
     fn wake_lease_waiters(&self) {
-        self.0.leases.send_modify(|n| *n += 1);
+        self.0.lease_changes.send_modify(|n| *n += 1);
     }
 
-    fn do_commit(&self, commit: Commit) -> Result<Committed, PortError> {
+    fn apply_commit(&self, commit: Commit) -> Result<Committed, PortError> {
         if commit.statement.is_empty() || commit.statement.len() > MAX_PAYLOAD {
             let length = commit.statement.len();
             let problem = format!("a statement must have 1 to {MAX_PAYLOAD} bytes, but this one has {length}");
@@ -275,7 +278,7 @@ impl Cluster {
         let id = state.next_id();
         let channel = &mut state.channels[commit.channel.index()];
         let hour = self.0.clock.now().wall.min(commit.now) / 3600;
-        channel.take_effect(commit.effect, hour.saturating_sub(1));
+        channel.apply_effect(commit.effect, hour.saturating_sub(1));
         let (nonce, cap) = (commit.nonce, self.0.limits.log_entries);
         let payload = Payload::Statement(commit.statement);
         let entry = channel.append(commit.channel, Position { id, nonce }, commit.birth, payload, cap);
@@ -285,8 +288,8 @@ impl Cluster {
         Ok(Committed { entry, replicas: 0 })
     }
 
-    fn make_room(&self, state: &mut ClusterState) {
-        let (max_count, max_bytes) = (self.0.limits.values, (self.0.value_bytes)());
+    fn evict_to_limits(&self, state: &mut ClusterState) {
+        let (max_count, max_bytes) = (self.0.limits.values, (self.0.max_value_bytes)());
         let bytes =
             |state: &ClusterState| -> u64 { state.channels.iter().map(|channel| channel.values.cached_bytes()).sum() };
         let count = |state: &ClusterState| -> usize { state.channels.iter().map(|channel| channel.values.len()).sum() };
@@ -302,9 +305,9 @@ impl Cluster {
 
 impl ClusterState {
     fn next_id(&mut self) -> authmesh_proto::ident::StreamId {
-        self.millis += 1;
+        self.last_id_millis += 1;
         authmesh_proto::ident::StreamId {
-            millis: self.millis,
+            millis: self.last_id_millis,
             sequence: 0,
         }
     }
@@ -342,7 +345,7 @@ impl Log for Cluster {
     }
 
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
-        ready(self.do_commit(commit))
+        ready(self.apply_commit(commit))
     }
 
     fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>> {
@@ -439,8 +442,10 @@ impl Store for Cluster {
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>> {
         let now = self.now();
         ready(self.available().map(|mut state| {
-            self.make_room(&mut state);
-            state.channel_mut(&name).lease(name, nonce, over.as_ref(), now, ttl)
+            self.evict_to_limits(&mut state);
+            state
+                .channel_mut(&name)
+                .take_lease(name, nonce, over.as_ref(), now, ttl)
         }))
     }
 
@@ -448,7 +453,7 @@ impl Store for Cluster {
         let now = self.now();
         ready(
             self.available()
-                .map(|mut state| state.channel_mut(&name).renew(&name, nonce, now, ttl)),
+                .map(|mut state| state.channel_mut(&name).renew_lease(&name, nonce, now, ttl)),
         )
     }
 
@@ -475,8 +480,8 @@ impl Store for Cluster {
     fn hold(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> BoxFuture<'_, Result<HoldOutcome, PortError>> {
         let now = self.now();
         let outcome = self.available().map(|mut state| {
-            self.make_room(&mut state);
-            state.channel_mut(&name).hold(name, nonce, now, ttl)
+            self.evict_to_limits(&mut state);
+            state.channel_mut(&name).take_hold(name, nonce, now, ttl)
         });
         self.wake_lease_waiters();
         ready(outcome)
@@ -486,7 +491,7 @@ impl Store for Cluster {
         let now = self.now();
         ready(
             self.available()
-                .map(|mut state| state.channel_mut(&name).unhold(name, nonce, now)),
+                .map(|mut state| state.channel_mut(&name).release_hold(name, nonce, now)),
         )
     }
 
@@ -504,7 +509,7 @@ impl Store for Cluster {
 
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
-            let mut lease_changes = self.0.leases.subscribe();
+            let mut lease_changes = self.0.lease_changes.subscribe();
             loop {
                 let remaining = {
                     let now = self.now();
@@ -532,7 +537,7 @@ impl Store for Cluster {
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         let now = self.now();
         let stored = self.available().and_then(|mut state| {
-            self.make_room(&mut state);
+            self.evict_to_limits(&mut state);
             let stored = state
                 .channel_mut(&name)
                 .insert_if_absent(name, value, over.as_ref(), now, ttl);
@@ -545,7 +550,7 @@ impl Store for Cluster {
     fn increment(&self, name: EntryName, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         let now = self.now();
         ready(self.available().map(|mut state| {
-            self.make_room(&mut state);
+            self.evict_to_limits(&mut state);
             state.channel_mut(&name).values.increment(name, by, now, ttl)
         }))
     }

@@ -1,4 +1,4 @@
-//! The expiring data of a channel (values, leases, holds and counters), and its eviction order.
+//! The L2 data of one channel in memory (values, counters and locks), with its expiry and eviction.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -10,21 +10,22 @@ use authmesh_proto::time::Moment;
 /// The approximate cost of an entry in the map and in the eviction order.
 const ENTRY_OVERHEAD_BYTES: u64 = 192;
 
+/// The encoded bytes, and when they expire.
 type Value = (Vec<u8>, Moment);
 
-/// In eviction order.
+/// The kinds of entries. The first kind is evicted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     /// A cached value, which can be loaded again.
     Cached,
     Counter,
-    /// A lease or a hold. Evicting one could let a stale value be stored.
-    Guard,
+    /// A fill lease (the single-flight lock), or a writer's hold. Evicting one could let a stale value be stored.
+    Lock,
 }
 
 fn kind((value, _): &Value) -> Kind {
     if Stored::is_guard(value) {
-        Kind::Guard
+        Kind::Lock
     } else {
         Kind::Cached
     }
@@ -33,15 +34,17 @@ fn kind((value, _): &Value) -> Kind {
 fn cached_size(value: &Value) -> u64 {
     match kind(value) {
         Kind::Cached => value.0.len() as u64 + ENTRY_OVERHEAD_BYTES,
-        Kind::Counter | Kind::Guard => 0,
+        Kind::Counter | Kind::Lock => 0,
     }
 }
 
 #[derive(Default)]
 pub(super) struct Values {
     values: HashMap<EntryName, Value>,
+    /// Each count, and when it expires.
     counters: HashMap<EntryName, (i64, Moment)>,
     eviction_order: BTreeSet<(Kind, Moment, EntryName)>,
+    /// The approximate size of all [`Kind::Cached`] entries.
     cached_bytes: u64,
 }
 
@@ -64,7 +67,7 @@ impl Values {
         Some(removed)
     }
 
-    pub(super) fn keep_until(&mut self, name: &EntryName, expires_at: Moment) {
+    pub(super) fn set_expiry(&mut self, name: &EntryName, expires_at: Moment) {
         if let Some((value, _)) = self.remove(name) {
             self.insert(*name, (value, expires_at));
         }
@@ -95,7 +98,7 @@ impl Values {
     }
 
     pub(super) fn expire(&mut self, now: Moment) {
-        for kind in [Kind::Cached, Kind::Counter, Kind::Guard] {
+        for kind in [Kind::Cached, Kind::Counter, Kind::Lock] {
             while let Some(first) = self.first(kind).filter(|(_, expires_at, _)| *expires_at <= now) {
                 self.remove_entry(first);
             }
@@ -116,13 +119,14 @@ impl Values {
     /// Removes and returns all cached values, so that the caller can drop them without holding the lock.
     pub(super) fn take_cached(&mut self) -> HashMap<EntryName, Value> {
         let values = std::mem::take(&mut self.values);
-        let (cached, guards) = values.into_iter().partition(|(_, value)| kind(value) == Kind::Cached);
-        self.values = guards;
+        let (cached, locks) = values.into_iter().partition(|(_, value)| kind(value) == Kind::Cached);
+        self.values = locks;
         self.eviction_order.retain(|(kind, ..)| *kind != Kind::Cached);
         self.cached_bytes = 0;
         cached
     }
 
+    /// The entry of this kind that expires first.
     fn first(&self, kind: Kind) -> Option<(Kind, Moment, EntryName)> {
         let from = (kind, Moment::from_nanos(0), EntryName([0; 32]));
         let first = self.eviction_order.range(from..).next().copied();

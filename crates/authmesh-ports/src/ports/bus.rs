@@ -1,4 +1,5 @@
-//! The bus: log notifications, each of which carries a new log entry, and notices between members.
+//! The bus (pub/sub). A *log notification* carries a new entry of the revocation log to all nodes. A *notice*, such
+//! as the acknowledgement of a revocation, goes to one member, identified by the ID of its run (its [`Origin`]).
 
 use std::fmt;
 use std::pin::Pin;
@@ -7,16 +8,16 @@ use tokio_stream::Stream;
 
 use super::{BoxFuture, Origin, PortError};
 
-/// A stream of log notifications. It ends when the adapter gives up; the driver then subscribes again.
+/// A stream of log notifications. It ends when the adapter gives up; the node then subscribes again.
 pub type BusStream = Pin<Box<dyn Stream<Item = BusEvent> + Send>>;
 
 /// Delivers the log notifications of all channels.
 ///
-/// Delivery is best effort: notifications may be lost, duplicated and reordered. The follower detects this; the bus
+/// Delivery is best effort: notifications may be lost, duplicated and reordered. The node detects this; the bus
 /// only has to report when it *knows* that something may be missing.
 pub trait Bus: fmt::Debug + Send + Sync {
     /// Subscribes to all 64 channels. The subscription is active when the future resolves: the stream delivers every
-    /// statement that is committed afterwards.
+    /// log entry that is committed afterwards.
     ///
     /// # Errors
     /// When subscribing failed. No subscription exists in that case.

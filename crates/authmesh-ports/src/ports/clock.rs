@@ -16,7 +16,7 @@ pub trait Clock: fmt::Debug + Send + Sync {
         self.now()
     }
 
-    /// Only the monotonic clock, for callers that do not need the wall clock.
+    /// Only the monotonic clock (the time since boot), for callers that do not need the wall clock.
     fn boot(&self) -> Moment {
         self.now().boot
     }

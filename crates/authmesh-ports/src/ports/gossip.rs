@@ -24,7 +24,7 @@ pub const MAX_SMALL: usize = 1200;
 /// The maximum size of a [`Gossip::pull`] request or response, in bytes.
 pub const MAX_LARGE: usize = 1 << 20;
 
-/// A stream of gossip events. It ends when the adapter gives up; the driver then opens it again.
+/// A stream of gossip events. It ends when the adapter gives up; the node then opens it again.
 pub type GossipStream = Pin<Box<dyn Stream<Item = GossipEvent> + Send>>;
 
 /// Talks to the other members of the cluster.
@@ -51,8 +51,8 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// [`PortError::Unknown`] when no response arrived, [`PortError::Refused`] when the request is too long.
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>>;
 
-    /// Like [`Gossip::ask`], but over a stream. Request and response have at most [`MAX_LARGE`] bytes, and the timeout
-    /// is 5 s.
+    /// Like [`Gossip::ask`], but over a TCP stream. Request and response have at most [`MAX_LARGE`] bytes, and the
+    /// timeout is 5 s.
     ///
     /// # Errors
     /// As [`Gossip::ask`]; [`PortError::Unavailable`] when connecting failed.
@@ -93,7 +93,8 @@ pub struct GossipNode {
 
 /// Encrypts and decrypts datagrams and stream frames with the cluster's key ring, which may be rotated at any time.
 pub trait DatagramSeal: fmt::Debug + Send + Sync {
-    /// Encrypts `plain`. The envelope is [`ENVELOPE_OVERHEAD`](authmesh_proto::crypto::ENVELOPE_OVERHEAD) bytes longer.
+    /// Encrypts `plain`. The result, an *envelope*, is
+    /// [`ENVELOPE_OVERHEAD`](authmesh_proto::crypto::ENVELOPE_OVERHEAD) bytes longer.
     fn seal(&self, plain: &[u8]) -> Vec<u8>;
 
     /// Decrypts an envelope.
@@ -130,11 +131,12 @@ pub enum GossipEvent {
     Item(Vec<u8>),
     /// A request from a member.
     Asked(Asked),
-    /// This node was so slow that it may have wrongly suspected other members, and has extended its timeouts.
+    /// This node ran late by this much, so it may have wrongly suspected other members. It has extended its timeouts.
     Slow(Duration),
 }
 
-/// A request from a member. Dropping it without a response looks like packet loss to the sender.
+/// A request from a member, through [`Gossip::ask`] or [`Gossip::pull`]. Dropping it without a response looks like
+/// packet loss to the sender.
 #[derive(Debug)]
 pub struct Asked {
     /// The sender. Its datagrams have proven that it has the key ring and is currently at its address.

@@ -7,8 +7,8 @@ use super::{BoxFuture, PortError};
 
 /// Holds the public signing keys of issuers for programs that verify tokens themselves.
 ///
-/// Nodes never verify tokens with keys from the store, so a change of it cannot make a node accept a token. Programs that
-/// read it must trust everyone who can write to it.
+/// Nodes never verify tokens with keys from the store, so changing the store cannot make a node accept a token.
+/// Programs that read the store must trust everyone who can write to it.
 ///
 /// Cancel safety: a dropped `put` or `remove` may have taken effect.
 pub trait KeyStore: fmt::Debug + Send + Sync {
@@ -21,7 +21,7 @@ pub trait KeyStore: fmt::Debug + Send + Sync {
     /// Stores a key for this lifetime, replacing the previous one.
     ///
     /// # Errors
-    /// [`PortError`], whose variant says whether it may have happened.
+    /// [`PortError`], whose variant says whether the key may have been stored.
     fn put<'a>(
         &'a self,
         issuer: &'a str,

@@ -7,12 +7,12 @@ use super::BoxFuture;
 
 /// Fetches the JSON Web Key Set (RFC 7517 section 5) of **one** issuer.
 ///
-/// A source only fetches. The key state machine decides when to fetch, how long to trust the result, and who waits for
+/// A source only fetches. The node decides when to fetch, how long to trust the result, and who waits for
 /// it.
 ///
 /// Cancel safety: dropping the future abandons the request and changes nothing.
 pub trait KeySource: fmt::Debug + Send + Sync {
-    /// Fetches the JWKS once. Does not retry, because the key state machine counts attempts.
+    /// Fetches the JWKS once. Does not retry, because the node counts attempts.
     ///
     /// # Errors
     /// [`UpstreamError`] when no usable response arrived; nothing has changed in that case.
@@ -35,9 +35,9 @@ pub struct Fetched {
     pub body: FetchedBody,
     /// Entity tag of the document, to be sent back in [`KeyFetch::etag`].
     pub etag: Option<String>,
-    /// `max-age` of `Cache-Control`, as the upstream sent it. The key machine clamps it.
+    /// `max-age` of `Cache-Control`, as the provider sent it. The node clamps it.
     pub max_age: Option<Duration>,
-    /// The upstream's `Date` header in seconds since the Unix epoch (UTC): the issuer's own clock.
+    /// The provider's `Date` header in seconds since the Unix epoch (UTC): the issuer's own clock.
     pub date: Option<u64>,
 }
 
@@ -70,7 +70,7 @@ impl fmt::Debug for FetchedBody {
     }
 }
 
-/// The kind of failure of an upstream call.
+/// The kind of failure of a call to the upstream (the identity provider).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum UpstreamFault {

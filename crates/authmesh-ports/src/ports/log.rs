@@ -1,4 +1,8 @@
 //! The revocation log, which orders statements for all nodes, and the revocation table beside it.
+//!
+//! A *statement* is the wire message of a revocation or a cache invalidation. A *mark* is a revocation in the table,
+//! which is split into *buckets* by expiry hour. The *head* is the state of a log after its last entry. A log gets a
+//! new random *epoch* when Redis has lost writes. A *bare* (log-only) entry has no effect on the table.
 
 use std::fmt;
 
@@ -115,12 +119,12 @@ pub trait Log: fmt::Debug + Send + Sync {
     }
 }
 
-/// One commit.
+/// The arguments of [`Log::commit`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Commit {
     /// The channel, which also holds everything in [`Commit::effect`].
     pub channel: ChannelId,
-    /// Random, new for each attempt.
+    /// A random number that identifies the log entry. Each attempt needs a new one.
     pub nonce: Nonce,
     /// A random epoch, used if this is the log's first entry.
     pub birth: Epoch,
@@ -128,9 +132,9 @@ pub struct Commit {
     pub now: Unix,
     /// What happens before the entry is appended.
     pub effect: Effect,
-    /// The sealed statement, at most [`MAX_PAYLOAD`](authmesh_proto::log::MAX_PAYLOAD) bytes.
+    /// The encrypted statement, at most [`MAX_PAYLOAD`](authmesh_proto::log::MAX_PAYLOAD) bytes.
     pub statement: Vec<u8>,
-    /// An earlier attempt returned [`PortError::Partly`], so no second log-only entry is appended.
+    /// Whether an earlier attempt returned [`PortError::Partly`]. If so, no second log-only entry is appended.
     pub bare_done: bool,
 }
 
@@ -170,7 +174,7 @@ pub struct MarkTable {
     pub head: Option<Head>,
     /// Every revocation of the channel, except those in the buckets of [`MarkTable::same`].
     pub marks: Vec<StoredMark>,
-    /// The buckets whose digests are those that the caller knew.
+    /// The buckets that were omitted, because their digests match those that the caller passed.
     pub same: Buckets,
     /// Recent log-only entries that carry a statement. Their revocations may not be in the table and its digest yet.
     pub bare: Vec<LogEntry>,

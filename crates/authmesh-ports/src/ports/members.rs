@@ -1,4 +1,4 @@
-//! Registration of the cluster's members.
+//! Registration of the cluster's members, and their statistics (*figures*). *Sealed* bytes are encrypted.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub trait Members: fmt::Debug + Send + Sync {
     /// clock time since the Unix epoch, with which all members can compare their own clocks.
     ///
     /// # Errors
-    /// When it could not be written. A longer ID is [`PortError::Refused`].
+    /// When the record could not be written. An ID of more than 32 bytes is [`PortError::Refused`].
     fn announce(&self, id: Vec<u8>, sealed: Vec<u8>) -> BoxFuture<'_, Result<Duration, PortError>>;
 
     /// Like [`Members::announce`], but also returns whether the member already had a record. The default returns
@@ -39,14 +39,14 @@ pub trait Members: fmt::Debug + Send + Sync {
     /// Removes the record of a member that has left gracefully, or that an operator has removed.
     ///
     /// # Errors
-    /// When it could not be removed.
+    /// When the record could not be removed.
     fn forget(&self, id: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>>;
 
     /// Writes a member's statistics, replacing the previous ones. They expire after one to two minutes. The default
     /// discards them.
     ///
     /// # Errors
-    /// When it could not be written. More than [`MAX_FIGURES`] bytes, or a longer ID, are [`PortError::Refused`].
+    /// When the write failed. More than [`MAX_FIGURES`] bytes, or too long an ID, are [`PortError::Refused`].
     fn publish_figures(&self, _id: Vec<u8>, _sealed: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async { Ok(()) })
     }
@@ -54,7 +54,7 @@ pub trait Members: fmt::Debug + Send + Sync {
     /// The statistics of all members, ordered by ID. Default: none.
     ///
     /// # Errors
-    /// When it could not be read.
+    /// When the statistics could not be read.
     fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
@@ -95,6 +95,6 @@ pub struct Registry {
 pub struct MemberEntry {
     /// The member's ID.
     pub id: Vec<u8>,
-    /// The sealed record.
+    /// The encrypted registration or statistics.
     pub sealed: Vec<u8>,
 }

@@ -12,10 +12,22 @@
 //! | [`Store`] | the L2 entries of a channel | the same |
 //! | [`Members`] | one hash | the same |
 //! | [`Gossip`] | - (UDP and TCP: `authmesh-gossip`) | [`memory::Hub`](crate::memory::Hub) |
-//! | [`KeySource`] | - (HTTP: `authmesh-oidc`) | a closure or a fixed document: [`crate::memory::FixedKeys`] |
+//! | [`KeySource`] | - (HTTP: `authmesh-oidc`) | a fixed document: [`crate::memory::FixedKeys`] |
 //! | [`KeyStore`] | one string for each key | [`memory::MemoryKeys`](crate::memory::MemoryKeys) |
 //! | [`TokenSource`] | - (HTTP: `authmesh-oidc`) | - |
 //! | [`Clock`], [`Entropy`] | - | [`crate::clock`] |
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | statement | the wire message of a revocation or a cache invalidation |
+//! | mark | a revocation, as a table stores it |
+//! | sealed | encrypted and authenticated with the key ring |
+//! | origin | the ID of one run of a node |
+//! | epoch | the random ID of a log's history. It changes when Redis has lost writes |
+//! | fill lease | the single-flight lock of an L2 entry |
+//! | hold | a lock that keeps an entry out of L2 while a writer changes its source |
 
 mod bus;
 mod clock;
@@ -65,9 +77,9 @@ pub enum PortError {
     /// The peer rejected the request. Nothing was changed.
     #[error("refused: {0}")]
     Refused(String),
-    /// A revocation is in the log, as a log-only entry, but not in the table, because its slot is migrating. Every
-    /// follower has it, and a node that loads the table finds it in [`MarkTable::bare`]. Commit again, with
-    /// [`Commit::bare_done`].
+    /// A revocation is in the log, as a log-only entry, but not in the table, because its Redis Cluster slot is
+    /// migrating. Every node that reads the log has it, and a node that loads the table finds it in
+    /// [`MarkTable::bare`]. Commit again, with [`Commit::bare_done`].
     #[error("only in the log: {0}")]
     Partly(String),
     /// The peer is out of space. Nothing was changed.

@@ -9,19 +9,22 @@ use authmesh_proto::log::Head;
 
 use super::{BoxFuture, PortError};
 
-/// Holds opaque values under keyed names, guarded by fill leases.
+/// Stores opaque values by *name*, a keyed hash of the cache key.
+///
+/// A *fill lease* is the single-flight lock of a name: only its owner, identified by a random nonce, may store the
+/// value. A *hold* keeps a name empty while a writer changes the value's source.
 ///
 /// A value is an encoded [`Stored`](authmesh_proto::record::Stored). The store reads only its unencrypted part, the
-/// epoch and generation, which distinguish an outdated value from a live one. Committing a key invalidation (`Drop`)
-/// deletes a value or lease without going through this port, which makes a late [`Store::store`] fail. It does not
-/// delete a hold.
+/// epoch and generation: a value is outdated unless both equal those of its channel's log. Committing a key
+/// invalidation (`Drop`) deletes a value or lease without going through this port, which makes a late [`Store::store`]
+/// fail. It does not delete a hold.
 ///
 /// Cancel safety: dropping a future leaves at most a lease, which expires.
 pub trait Store: fmt::Debug + Send + Sync {
     /// The value under a name, and the head of its channel, read in one round trip from the primary.
     ///
     /// # Errors
-    /// When it could not be read.
+    /// When the call failed.
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>>;
 
     /// Takes the fill lease of a name for `ttl`. Succeeds if the name has no value, an outdated value, a lease with the
@@ -133,8 +136,8 @@ pub trait Store: fmt::Debug + Send + Sync {
 /// What [`Store::read`] found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreRead {
-    /// The head of the channel's log.
+    /// The state of the channel's log after its last entry; `None` if the channel has no log yet.
     pub head: Option<Head>,
-    /// The raw bytes under the name, not validated.
+    /// The raw bytes under the name, not validated; `None` on a miss.
     pub value: Option<Vec<u8>>,
 }

@@ -33,7 +33,7 @@ pub trait TokenSource: fmt::Debug + Send + Sync {
     }
 
     /// What an operator should check if the provider reports valid tokens as inactive. Must not contain secrets.
-    /// Default: `None`, for a source that no mistake in its setup can affect in this way.
+    /// Default: `None`, which suits a source whose configuration cannot cause that problem.
     fn inactive_advice(&self) -> Option<String> {
         None
     }
