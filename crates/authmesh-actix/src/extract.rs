@@ -1,4 +1,4 @@
-//! The extractors that give a handler its caller. A node is *blind* while it may be missing revocations.
+//! The extractors that give a handler the authenticated caller. A node is *blind* while it may be missing revocations.
 
 use std::fmt;
 use std::future::Future;
@@ -40,7 +40,7 @@ impl AuthError {
         }
     }
 
-    /// For a request whose head cannot be converted.
+    /// For a request that [`Head::convert`] rejected, so that no middleware can build the response.
     fn without_head(rejection: Rejection) -> Self {
         Self {
             response: Box::new(rejection.clone().into_response().map(Bytes::from)),
@@ -57,11 +57,11 @@ impl AuthError {
 
 impl ResponseError for AuthError {
     fn status_code(&self) -> StatusCode {
-        respond::response(&self.response).status()
+        respond::to_actix(&self.response).status()
     }
 
     fn error_response(&self) -> HttpResponse {
-        respond::response(&self.response)
+        respond::to_actix(&self.response)
     }
 }
 
@@ -76,11 +76,12 @@ fn reject(request: &HttpRequest, rejection: Rejection) -> AuthError {
     }
 }
 
-/// The caller of a request; `None` if it has no token.
-async fn find<C>(request: &HttpRequest, max_age: Option<Duration>) -> Result<Option<Auth<C>>, AuthError>
+/// The caller of a request; `None` if the request has no token. `max_age` limits the age of a cached verdict.
+async fn find_auth<C>(request: &HttpRequest, max_age: Option<Duration>) -> Result<Option<Auth<C>>, AuthError>
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
+    // The middleware has left the caller in the request's extensions, so usually no header needs to be read.
     let scope = request.extensions().get::<RequestScope>().cloned();
     if let (None, Some(scope)) = (max_age, scope)
         && let Some(cached_auth) = authmesh_tower::Auth::known(&scope)
@@ -96,7 +97,7 @@ where
     }
 }
 
-/// As [`find`], but requires a token that passes `check`.
+/// As [`find_auth`], but requires a token that passes `check`.
 fn require_auth<C, T>(
     request: &HttpRequest,
     max_age: Option<Duration>,
@@ -108,7 +109,7 @@ where
 {
     let request = request.clone();
     Box::pin(async move {
-        let result = match find(&request, max_age).await? {
+        let result = match find_auth(&request, max_age).await? {
             Some(auth) => check(auth),
             None => Err(Rejection::no_credential()),
         };
@@ -179,7 +180,7 @@ where
 
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let request = request.clone();
-        Box::pin(async move { find(&request, None).await.map(Self) })
+        Box::pin(async move { find_auth(&request, None).await.map(Self) })
     }
 }
 

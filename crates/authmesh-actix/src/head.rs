@@ -5,6 +5,7 @@ use authmesh_tower::head::RequestHead;
 use authmesh_tower::{CertificateThumbprint, Guard, Rejection, RequestScope};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Uri};
 
+/// A request without its body.
 #[derive(Debug)]
 pub(crate) struct Head {
     method: Method,

@@ -70,7 +70,8 @@ pub use protection::{Protection, ProtectionService};
 
 /// Creates the middleware: `mesh.protect()`.
 pub trait Protect {
-    /// A guard to configure: `Protection::new(mesh.guard().policy(policy)?)`.
+    /// A guard, which decides about each request, for further configuration:
+    /// `Protection::new(mesh.guard().policy(policy)?)`.
     fn guard(&self) -> Guard;
 
     /// A middleware that admits only requests with a valid token in the `Authorization` header.

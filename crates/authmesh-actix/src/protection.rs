@@ -19,7 +19,7 @@ use crate::respond;
 /// Admits only requests with a valid token: `App::new().wrap(mesh.protect())`, also on scopes and resources.
 ///
 /// Cheap to clone. A cached token needs no allocation for the middleware's future. Nested middlewares verify a token
-/// once, and it must meet the policies of all of them.
+/// once, and the token must meet the policies of all of them.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Protection(Guard);
@@ -92,10 +92,11 @@ where
         };
         match self.guard.try_admit(&head.as_ref()) {
             Some(Ok(admission)) => {
-                let finish = insert_scope(&request, admission);
-                ProtectionFuture::admitted(self.inner.call(request), finish)
+                let changes = store_caller(&request, admission);
+                ProtectionFuture::admitted(self.inner.call(request), changes)
             }
             Some(Err(rejection)) => ProtectionFuture::rejected(&self.guard, request, &rejection),
+            // The token is not cached, so the decision has to wait for a verification.
             None => {
                 let (guard, inner) = (self.guard.clone(), Rc::clone(&self.inner));
                 ProtectionFuture {
@@ -103,9 +104,9 @@ where
                         response: Box::pin(async move {
                             match guard.admit(&head.as_ref()).await {
                                 Ok(admission) => {
-                                    let finish = insert_scope(&request, admission);
+                                    let changes = store_caller(&request, admission);
                                     let mut response = inner.call(request).await?;
-                                    respond::finish(finish, response.headers_mut());
+                                    respond::apply_changes(changes, response.headers_mut());
                                     Ok(response.map_into_left_body())
                                 }
                                 Err(rejection) => Ok(reject(&guard, request, &rejection)),
@@ -118,7 +119,8 @@ where
     }
 }
 
-fn insert_scope(request: &ServiceRequest, admission: Admission) -> Finish {
+/// Stores the caller in the request's extensions for the extractors. Returns the changes to make to the response.
+fn store_caller(request: &ServiceRequest, admission: Admission) -> Finish {
     if admission.is_new {
         request.extensions_mut().insert(admission.scope);
     }
@@ -131,7 +133,7 @@ fn reject<B>(guard: &Guard, request: ServiceRequest, rejection: &Rejection) -> S
         Ok(head) => guard.respond(rejection, &head.as_ref()),
         Err(rejection) => rejection.into_response().map(bytes::Bytes::from),
     };
-    request.into_response(respond::response(&response).map_into_right_body())
+    request.into_response(respond::to_actix(&response).map_into_right_body())
 }
 
 type ResponseFuture<B> = Pin<Box<dyn Future<Output = Result<ServiceResponse<EitherBody<B>>, Error>>>>;
@@ -152,17 +154,17 @@ pin_project! {
     enum State<F, B> {
         /// Verifies the token, then calls the inner service.
         Verifying { response: ResponseFuture<B> },
-        Admitted { #[pin] future: F, finish: Option<Finish> },
+        Admitted { #[pin] future: F, changes: Option<Finish> },
         Rejected { response: Option<ServiceResponse<EitherBody<B>>> },
     }
 }
 
 impl<F, B> ProtectionFuture<F, B> {
-    const fn admitted(future: F, finish: Finish) -> Self {
+    const fn admitted(future: F, changes: Finish) -> Self {
         Self {
             state: State::Admitted {
                 future,
-                finish: Some(finish),
+                changes: Some(changes),
             },
         }
     }
@@ -192,10 +194,10 @@ where
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match self.project().state.project() {
             StateProj::Verifying { response } => response.as_mut().poll(context),
-            StateProj::Admitted { future, finish } => {
+            StateProj::Admitted { future, changes } => {
                 let mut response = poll_ready!(future.poll(context))?;
-                if let Some(finish) = finish.take() {
-                    respond::finish(finish, response.headers_mut());
+                if let Some(changes) = changes.take() {
+                    respond::apply_changes(changes, response.headers_mut());
                 }
                 Poll::Ready(Ok(response.map_into_left_body()))
             }

@@ -1,4 +1,4 @@
-//! Converts responses from the types of `http` 1.
+//! Converts responses from the types of `http` 1 to those of actix-web, which uses `http` 0.2.
 
 use actix_web::HttpResponse;
 use actix_web::body::BoxBody;
@@ -7,7 +7,7 @@ use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, SEC_WEBSOCKET_
 use authmesh_tower::guard::Finish;
 use bytes::Bytes;
 
-pub(crate) fn response(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> {
+pub(crate) fn to_actix(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> {
     let status = StatusCode::from_u16(source.status().as_u16()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = HttpResponse::with_body(status, BoxBody::new(source.body().clone()));
     for (name, value) in source.headers() {
@@ -19,25 +19,25 @@ pub(crate) fn response(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> 
 }
 
 /// Applies the guard's changes to the response of an admitted request.
-pub(crate) fn finish(finish: Finish, headers: &mut HeaderMap) {
-    if finish.is_nothing() {
+pub(crate) fn apply_changes(changes: Finish, headers: &mut HeaderMap) {
+    if changes.is_nothing() {
         return;
     }
     let mut new_headers = http::HeaderMap::new();
-    // Copy the WebSocket protocol that the handler chose, so that `finish` can remove it if it is the token.
+    // Copy the WebSocket protocol that the handler chose, so that `write` can remove it if it is the token.
     for protocol in headers.get_all(SEC_WEBSOCKET_PROTOCOL) {
         if let Ok(protocol) = http::HeaderValue::from_bytes(protocol.as_bytes()) {
             new_headers.append(http::header::SEC_WEBSOCKET_PROTOCOL, protocol);
         }
     }
-    finish.write(&mut new_headers);
+    changes.write(&mut new_headers);
     headers.remove(SEC_WEBSOCKET_PROTOCOL);
     let mut last_name: Option<http::HeaderName> = None;
     for (name, value) in &new_headers {
         let Some((actix_name, value)) = convert_header(name, value) else {
             continue;
         };
-        // The first value of a name replaces existing ones.
+        // The first value of each header replaces the handler's values, and further ones are appended.
         if last_name.as_ref() == Some(name) {
             headers.append(actix_name, value);
         } else {

@@ -97,7 +97,7 @@ mod off;
 #[doc(inline)]
 pub use authmesh_core::*;
 
-// Modules, not other names for the crates. To those who forget the prelude, the compiler would propose
+// These are modules and not crate aliases. With aliases, the compiler would tell a user who forgets the prelude to
 // `use authmesh::authmesh_tower::Protect`, which does not exist.
 
 /// Middleware and extractors for actix-web 4.
@@ -109,7 +109,7 @@ pub mod actix {
     pub use authmesh_actix::*;
 }
 
-/// One cluster through gossip between the instances.
+/// Clustering through SWIM gossip between the nodes.
 ///
 /// Overview: [`authmesh_gossip`].
 #[cfg(feature = "gossip")]
@@ -127,7 +127,7 @@ pub mod oidc {
     pub use authmesh_oidc::*;
 }
 
-/// One cluster through Redis.
+/// Clustering through Redis: revocation log, pub/sub and the L2 cache.
 ///
 /// Overview: [`authmesh_redis`].
 #[cfg(feature = "redis")]
@@ -136,7 +136,7 @@ pub mod redis {
     pub use authmesh_redis::*;
 }
 
-/// For in-memory nodes, a mock issuer, a controllable clock and fault injection for your tests.
+/// In-memory nodes, a mock issuer, a controllable clock and fault injection for your tests.
 ///
 /// Overview: [`authmesh_testkit`].
 #[cfg(feature = "testkit")]
@@ -171,7 +171,7 @@ pub use authmesh_tower::axum;
 ///
 /// | method | feature |
 /// | --- | --- |
-/// | `Builder::oidc`, `provider` and their likes | `oidc` |
+/// | `Builder::oidc`, `provider` and similar methods | `oidc` |
 /// | `Builder::redis` | `redis` |
 /// | `Builder::swim` | `gossip` |
 /// | `Builder::tokens` | `tokens` |

@@ -1,17 +1,21 @@
-//! The methods of features that are off. None can be called: instead of "no method named `redis`", the compiler names the
-//! feature.
-#![allow(missing_docs, reason = "hidden: the messages explain them")]
+//! Placeholders for the methods of Cargo features that are off. A call does not compile, and the error names the
+//! missing feature instead of saying "no method named `redis`".
+#![allow(
+    missing_docs,
+    reason = "these items are hidden, and their compiler errors explain them"
+)]
 
-/// Declares a trait with the methods that a feature would add to a type. They demand what no type has.
+/// Declares `$trait` with the methods that a feature would add to `$type`. Each method requires the trait `$bound`,
+/// which no type implements, so a call fails to compile with `$message`. Each `$any` is a type parameter.
 #[allow(unused_macros, reason = "every feature may be on")]
 macro_rules! off {
-    ($trait:ident, $demand:ident, $type:ty, $message:literal, $($method:ident($($argument:ident: $any:ident),*))+) => {
+    ($trait:ident, $bound:ident, $type:ty, $message:literal, $($method:ident($($argument:ident: $any:ident),*))+) => {
         pub trait $trait: Sized {
             $(
                 #[must_use]
                 fn $method<$($any),*>(self, $($argument: $any),*) -> Self
                 where
-                    Self: $demand,
+                    Self: $bound,
                 {
                     $(drop($argument);)*
                     self
@@ -26,7 +30,7 @@ macro_rules! off {
             label = "needs a feature that is off",
             note = "add it to the `features` of authmesh in Cargo.toml"
         )]
-        pub trait $demand {}
+        pub trait $bound {}
     };
 }
 
