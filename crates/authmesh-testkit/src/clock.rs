@@ -10,11 +10,11 @@ use tokio::time::Instant;
 /// Simulates a machine that has been running for a while.
 const INITIAL_UPTIME: Duration = Duration::from_secs(5000);
 
-/// A clock that follows the runtime's, and can be changed.
+/// A clock that follows tokio's clock, and that the test can move.
 ///
 /// With `tokio::time::pause` (`#[tokio::test(start_paused = true)]`), time passes only while the test waits, and
 /// waiting takes no real time: [`TestClock::advance`] by an hour returns immediately, after all timers of all nodes
-/// have fired in order. Without it, the clock runs in real time.
+/// have fired in order. Without `pause`, the clock runs in real time.
 ///
 /// Code that reads the operating system's clock does not see this one.
 #[derive(Debug)]
@@ -25,10 +25,10 @@ impl std::panic::RefUnwindSafe for TestClock {}
 
 #[derive(Debug)]
 struct ClockState {
-    origin: Instant,
-    /// The wall clock time when it was last set, and the time since the origin at that moment.
+    created_at: Instant,
+    /// The time that the wall clock was last set to, and the value of `elapsed` at that moment.
     wall: (Unix, Duration),
-    /// The time that both clocks have skipped.
+    /// The total of all calls of [`TestClock::skip`].
     skipped: Duration,
 }
 
@@ -44,7 +44,7 @@ impl TestClock {
     #[must_use]
     pub fn at(wall: Unix) -> Self {
         Self(Mutex::new(ClockState {
-            origin: Instant::now(),
+            created_at: Instant::now(),
             wall: (wall, Duration::ZERO),
             skipped: Duration::ZERO,
         }))
@@ -81,7 +81,7 @@ impl Default for TestClock {
 
 impl ClockState {
     fn elapsed(&self) -> Duration {
-        self.origin.elapsed() + self.skipped
+        self.created_at.elapsed() + self.skipped
     }
 }
 

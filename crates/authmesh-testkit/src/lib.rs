@@ -43,7 +43,7 @@
 //! | [`TestMesh`] | nodes that share a cluster in memory; stop, crash, restart, partition, heal |
 //! | [`TestIssuer`] | tokens in one line, key rotation, outages, opaque tokens |
 //! | [`TestClock`] | time that the test controls |
-//! | [`Faulty`], [`Faults`] | delays, failures, losses, hangs and changed responses for any port |
+//! | [`Faulty`], [`Faults`] | delays, failures, losses, hangs and changed responses for Redis, gossip and providers |
 //! | [`forge`] | forged tokens |
 //! | [`eventually`], [`soon`] | waiting with a deadline |
 //!

@@ -20,11 +20,21 @@ macro_rules! ops {
             /// All operations.
             pub const ALL: &'static [Self] = &[$($(Self::$op,)*)*];
 
-            /// The port that it belongs to.
+            /// The port that the operation belongs to.
             #[must_use]
             pub const fn port(self) -> Port {
                 match self {
                     $($(Self::$op => Port::$port,)*)*
+                }
+            }
+        }
+
+        impl Call {
+            /// The name of the call.
+            #[must_use]
+            pub const fn op(&self) -> Op {
+                match self {
+                    $($(Self::$op { .. } => Op::$op,)*)*
                 }
             }
         }
@@ -33,7 +43,7 @@ macro_rules! ops {
 
 ops! {
     Log {
-        /// Writes a statement to Redis: [`Log::commit`](authmesh::ports::Log::commit).
+        /// Writes a revocation or an invalidation to Redis: [`Log::commit`](authmesh::ports::Log::commit).
         Commit,
         /// Reads the last entry of every log: [`Log::heads`](authmesh::ports::Log::heads).
         Heads,
@@ -41,7 +51,7 @@ ops! {
         ReadLog,
         /// Reads a revocation table: [`Log::load`](authmesh::ports::Log::load).
         Load,
-        /// Starts a new epoch of a log: [`Log::mint`](authmesh::ports::Log::mint).
+        /// Starts a new epoch of a log, after Redis has lost writes: [`Log::mint`](authmesh::ports::Log::mint).
         Mint,
         /// Removes invalid elements from a revocation table: [`Log::purge`](authmesh::ports::Log::purge).
         Purge,
@@ -135,14 +145,15 @@ pub enum Port {
 }
 
 /// A call of a port's method, or an event that the port delivers, with its data.
+/// The [`Op`] of the same name links to the method, which describes the fields.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 #[allow(
     missing_docs,
-    reason = "the fields are the arguments of the port's method of that name"
+    reason = "the ports document the fields, as arguments of their methods"
 )]
 pub enum Call {
-    /// Writes a statement to Redis.
+    /// Writes a revocation or an invalidation to Redis.
     Commit(Commit),
     /// Reads the last entry of every log.
     Heads,
@@ -155,12 +166,15 @@ pub enum Call {
     /// Reads a revocation table.
     Load {
         channel: ChannelId,
+        /// The digests of the revocations that the caller already has.
         known: Option<Box<Digests>>,
     },
     /// Starts a new epoch of a log.
     Mint {
         channel: ChannelId,
+        /// The epoch that the log must still have; `None` if there must be no log.
         expected: Option<Epoch>,
+        /// The new epoch.
         incarnation: Epoch,
         nonce: Nonce,
     },
@@ -186,6 +200,7 @@ pub enum Call {
     Lease {
         name: EntryName,
         nonce: Nonce,
+        /// An invalid value that may be overwritten.
         over: Option<Vec<u8>>,
         ttl: Duration,
     },
@@ -218,6 +233,7 @@ pub enum Call {
     InsertIfAbsent {
         name: EntryName,
         value: Vec<u8>,
+        /// An invalid value that may be overwritten.
         over: Option<Vec<u8>>,
         ttl: Duration,
     },
@@ -252,46 +268,6 @@ pub enum Call {
 }
 
 impl Call {
-    /// The name of the call.
-    #[must_use]
-    pub const fn op(&self) -> Op {
-        match self {
-            Self::Commit(_) => Op::Commit,
-            Self::Heads => Op::Heads,
-            Self::ReadLog { .. } => Op::ReadLog,
-            Self::Load { .. } => Op::Load,
-            Self::Mint { .. } => Op::Mint,
-            Self::Purge { .. } => Op::Purge,
-            Self::Reseal { .. } => Op::Reseal,
-            Self::Subscribe => Op::Subscribe,
-            Self::Bell(_) => Op::Bell,
-            Self::Tell { .. } => Op::Tell,
-            Self::ReadValue { .. } => Op::ReadValue,
-            Self::Lease { .. } => Op::Lease,
-            Self::Renew { .. } => Op::Renew,
-            Self::StoreValue { .. } => Op::StoreValue,
-            Self::Hold { .. } => Op::Hold,
-            Self::Unhold { .. } => Op::Unhold,
-            Self::Release { .. } => Op::Release,
-            Self::Gone { .. } => Op::Gone,
-            Self::InsertIfAbsent { .. } => Op::InsertIfAbsent,
-            Self::Increment { .. } => Op::Increment,
-            Self::Announce { .. } => Op::Announce,
-            Self::IsRegistered { .. } => Op::IsRegistered,
-            Self::Forget { .. } => Op::Forget,
-            Self::List => Op::List,
-            Self::Open => Op::Open,
-            Self::Broadcast(_) => Op::Broadcast,
-            Self::Ask { .. } => Op::Ask,
-            Self::Pull { .. } => Op::Pull,
-            Self::Suggest(_) => Op::Suggest,
-            Self::Leave => Op::Leave,
-            Self::Hear(_) => Op::Hear,
-            Self::Fetch(_) => Op::Fetch,
-            Self::AskToken(_) => Op::AskToken,
-        }
-    }
-
     /// All byte strings that the call sends to the store or to other members: names, encrypted values and statements.
     /// Excludes requests to identity providers.
     #[must_use]

@@ -61,7 +61,7 @@ pub use rule::{Action, Fault, Select};
 pub use when::When;
 
 use reply::Outcome;
-use rule::{Rule, Rules};
+use rule::Rule;
 
 use crate::wait::soon;
 
@@ -105,17 +105,21 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Faulty<T> {
     }
 }
 
-/// The faults of a [`Faulty`]. Clones share them. A fault applies until it is lifted, or to a given number of calls.
+/// The faults of a [`Faulty`]. Clones share them. A fault applies until it is *lifted* (ended), or to a given number
+/// of calls.
 #[derive(Clone)]
 pub struct Faults(Arc<FaultsInner>);
 
 struct FaultsInner {
-    rules: Mutex<Rules>,
+    /// The active rules, in the order in which they were created.
+    rules: Mutex<Vec<Arc<Rule>>>,
     rules_created: AtomicU64,
     counts: watch::Sender<Counts>,
+    /// `None` until [`Faults::record`] is called.
     recorded: Mutex<Option<Vec<Call>>>,
 }
 
+/// The number of calls, indexed by [`Op`].
 #[derive(Clone, Copy)]
 struct Counts {
     started: [u64; Op::ALL.len()],
@@ -228,13 +232,14 @@ impl Faults {
 
     fn add(&self, mut rule: Rule) -> Fault {
         let mut rules = self.0.rules.lock();
-        rules.retain(|rule| !rule.is_over());
+        rules.retain(|rule| !rule.is_finished());
         rule.number = 1 + self.0.rules_created.fetch_add(1, Ordering::Relaxed);
         let rule = Arc::new(rule);
         rules.push(Arc::clone(&rule));
         Fault(rule)
     }
 
+    /// Counts and records a call, and collects the actions of the rules that match it.
     fn plan(&self, call: Call) -> Plan {
         let op = call.op();
         self.0.counts.send_modify(|counts| counts.started[op as usize] += 1);
@@ -248,7 +253,7 @@ impl Faults {
             actions: Vec::new(),
             last_rule: 0,
         };
-        plan.extend(self);
+        plan.add_new_rules(self);
         plan
     }
 
@@ -256,6 +261,7 @@ impl Faults {
         self.0.counts.send_modify(|counts| counts.ended[op as usize] += 1);
     }
 
+    /// Handles a call that has a response. Each call of `forward` passes it to the wrapped adapter once.
     async fn request<'f, T, E>(
         &self,
         call: Call,
@@ -289,8 +295,7 @@ impl Faults {
                 Action::Delay(time) => tokio::time::sleep(time).await,
                 Action::Hang => {
                     rule.wait_until_lifted().await;
-                    // Faults that were created in the meantime apply as well.
-                    plan.extend(self);
+                    plan.add_new_rules(self);
                 }
                 Action::Fail(failure) => return Err(failure.into()),
                 Action::Lose => return Err(Failure::lost().into()),
@@ -312,7 +317,7 @@ impl Faults {
     }
 
     /// Handles an outgoing message, which has no response. Each call of `send` sends it once.
-    fn message(&self, call: Call, send: impl Fn() + Send + 'static) {
+    fn send_message(&self, call: Call, send: impl Fn() + Send + 'static) {
         let op = call.op();
         let actions = self.plan(call).actions;
         let (faults, deliveries) = (self.clone(), delivery_count(&actions));
@@ -327,7 +332,7 @@ impl Faults {
             return;
         }
         tokio::spawn(async move {
-            wait_for(&actions).await;
+            apply_delays(&actions).await;
             deliver();
         });
     }
@@ -342,11 +347,12 @@ struct Plan {
 }
 
 impl Plan {
-    fn extend(&mut self, faults: &Faults) {
+    /// Adds the actions of the rules that were created after `last_rule`.
+    fn add_new_rules(&mut self, faults: &Faults) {
         // Clone the rules to release the lock, because a rule's closure may use the faults.
         let rules = faults.0.rules.lock().clone();
         for rule in rules.iter().filter(|rule| rule.number > self.last_rule) {
-            let Some(action) = rule.take(&self.call) else {
+            let Some(action) = rule.match_call(&self.call) else {
                 continue;
             };
             let ends_call = action.ends_call();
@@ -361,6 +367,7 @@ impl Plan {
     }
 }
 
+/// How often a message with these actions arrives.
 fn delivery_count(actions: &[(Arc<Rule>, Action)]) -> usize {
     let mut count = 1;
     for (_, action) in actions {
@@ -373,7 +380,7 @@ fn delivery_count(actions: &[(Arc<Rule>, Action)]) -> usize {
     count
 }
 
-async fn wait_for(actions: &[(Arc<Rule>, Action)]) {
+async fn apply_delays(actions: &[(Arc<Rule>, Action)]) {
     for (rule, action) in actions {
         match action {
             Action::Delay(time) => tokio::time::sleep(*time).await,

@@ -14,7 +14,7 @@ use authmesh::proto::log::Head;
 pub enum Reply<'a> {
     /// The result of a commit.
     Committed(&'a mut Result<Committed, PortError>),
-    /// The heads of the logs.
+    /// The newest position and the epoch of each channel's log.
     Heads(&'a mut Result<Vec<Option<Head>>, PortError>),
     /// A part of a log.
     Slice(&'a mut Result<LogSlice, PortError>),
@@ -94,7 +94,7 @@ impl Outcome for Result<GossipStream, PortError> {
     }
 }
 
-/// The error of a call. It is converted if the port uses the other error type.
+/// The error that a fault injects. Either variant works with every port: it is converted to the port's error type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failure {
@@ -110,7 +110,7 @@ impl Failure {
         Self::Port(PortError::Unavailable("a fault that the test injected".into()))
     }
 
-    /// The request was sent, but there was no response.
+    /// The request may have been executed, but there was no response.
     pub(crate) fn lost() -> Self {
         Self::Port(PortError::Unknown(
             "lost, because of a fault that the test injected".into(),

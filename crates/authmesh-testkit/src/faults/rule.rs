@@ -1,4 +1,4 @@
-//! A fault: which calls it applies to, how often, and what it does.
+//! A fault: which calls it applies to, how often, and what it does. [`Fault`] is the public handle of a [`Rule`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,32 +11,29 @@ use super::call::{Call, Op, Port};
 use super::reply::{Failure, Reply};
 use crate::wait::soon;
 
-/// The active rules, in the order in which they were created.
-pub(super) type Rules = Vec<Arc<Rule>>;
-
 pub(super) type Decide = Box<dyn Fn(&Call) -> Action + Send + Sync>;
 
 /// What happens to a call or message. The table in [`crate::faults`] has the details.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Action {
-    /// Forwards it unchanged.
+    /// Forwards the call unchanged.
     Forward,
-    /// Delays it.
+    /// Delays the call.
     Delay(Duration),
     /// Returns an error.
     Fail(Failure),
-    /// Loses it.
+    /// Drops the call.
     Lose,
-    /// Executes it, but loses the response.
+    /// Executes the call, but loses the response.
     LoseAnswer,
-    /// Holds it until the fault is lifted.
+    /// Blocks the call until the fault is lifted.
     Hang,
-    /// Executes it, but holds the response until the fault is lifted.
+    /// Executes the call, but holds the response until the fault is lifted.
     HangAnswer,
-    /// Delivers it twice.
+    /// Executes the call twice, or delivers the message twice.
     Double,
-    /// Delivers it after the next one.
+    /// Delivers the message after the next one.
     Swap,
     /// Changes the response.
     Alter(Alteration),
@@ -165,6 +162,7 @@ pub(super) struct Rule {
     /// Its position in the order of creation, from 1.
     pub(super) number: u64,
     select: Select,
+    /// The rule applies to every nth matching call.
     every: u64,
     decide: Decide,
     state: Mutex<RuleCounters>,
@@ -177,6 +175,7 @@ struct RuleCounters {
     /// The number of matching calls, without the skipped ones.
     matches: u64,
     to_skip: u64,
+    /// How many more times the rule may take effect.
     remaining_hits: u64,
 }
 
@@ -208,7 +207,7 @@ impl Rule {
     }
 
     /// The action for a call, if the rule applies. Counts the call.
-    pub(super) fn take(&self, call: &Call) -> Option<Action> {
+    pub(super) fn match_call(&self, call: &Call) -> Option<Action> {
         if *self.is_lifted.borrow() || !(self.select.0)(call) {
             return None;
         }
@@ -234,7 +233,7 @@ impl Rule {
         self.is_lifted.send_replace(true);
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         *self.is_lifted.borrow() || self.state.lock().remaining_hits == 0
     }
 
@@ -245,6 +244,7 @@ impl Rule {
     }
 }
 
+/// Counts a hanging call until it continues or is cancelled.
 struct HangGuard<'a>(&'a Rule);
 
 impl Drop for HangGuard<'_> {

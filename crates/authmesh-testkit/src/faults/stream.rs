@@ -6,22 +6,24 @@ use std::task::{Context, Poll};
 
 use tokio_stream::{Stream, StreamExt as _};
 
-use super::{Action, Call, Faults, delivery_count, wait_for};
+use super::{Action, Call, Faults, apply_delays, delivery_count};
 
 /// How to convert, copy and replace the messages of a stream.
 pub(super) struct MessageKind<E> {
-    pub(super) call: fn(&E) -> Call,
+    pub(super) to_call: fn(&E) -> Call,
     /// A copy of the message; `None` if it cannot be copied.
     pub(super) copy: fn(&E) -> Option<E>,
     /// The message that replaces one that fails, if any.
-    pub(super) broken: fn() -> Option<E>,
+    pub(super) replacement: fn() -> Option<E>,
 }
 
-/// Returns the injector again, with the messages to deliver; `None` at the end of the stream.
+/// Applies the faults to the next message. The future owns the injector, and returns it with the messages to deliver:
+/// `None` at the end of the stream.
 type Step<E> = Pin<Box<dyn Future<Output = (FaultInjector<E>, Option<Vec<E>>)> + Send>>;
 
 pub(super) struct FaultyStream<E> {
     ready: VecDeque<E>,
+    /// `None` once the inner stream has ended.
     next: Option<Step<E>>,
 }
 
@@ -54,15 +56,15 @@ impl<E: Send + 'static> FaultInjector<E> {
             let last = self.deferred.take().map(|message| vec![message]);
             return (self, last);
         };
-        let call = (self.kind.call)(&message);
+        let call = (self.kind.to_call)(&message);
         let op = call.op();
         let actions = self.faults.plan(call).actions;
-        wait_for(&actions).await;
+        apply_delays(&actions).await;
         let mut out = Vec::new();
         match delivery_count(&actions) {
             0 => {
                 let has_failure = actions.iter().any(|(_, action)| matches!(action, Action::Fail(_)));
-                out.extend(has_failure.then(self.kind.broken).flatten());
+                out.extend(has_failure.then(self.kind.replacement).flatten());
             }
             count => {
                 let copies: Vec<E> = (1..count).filter_map(|_| (self.kind.copy)(&message)).collect();

@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::Faults;
 use super::call::Call;
 use super::reply::{Failure, Reply};
-use super::rule::{Action, Decide, Fault, Rule, Select};
+use super::rule::{Action, Fault, Rule, Select};
 
-/// Builds a fault: for which calls, and how often. Default: for all matching calls, until it is lifted.
+/// Builds a fault: for which calls, and how often. Default: for all matching calls, until [`Fault::lift`].
 #[must_use = "the fault is created by choosing an action"]
 pub struct When<'a> {
     faults: &'a Faults,
     select: Select,
-    after: u64,
+    to_skip: u64,
     every: u64,
     times: u64,
 }
@@ -29,7 +29,7 @@ impl<'a> When<'a> {
         Self {
             faults,
             select,
-            after: 0,
+            to_skip: 0,
             every: 1,
             times: u64::MAX,
         }
@@ -48,7 +48,7 @@ impl<'a> When<'a> {
 
     /// Skips this many matching calls first.
     pub fn after(mut self, calls: u64) -> Self {
-        self.after = calls;
+        self.to_skip = calls;
         self
     }
 
@@ -115,15 +115,11 @@ impl<'a> When<'a> {
 
     /// Lets a closure choose the action for each call.
     pub fn decide(self, decide: impl Fn(&Call) -> Action + Send + Sync + 'static) -> Fault {
-        self.register(Box::new(decide))
+        let rule = Rule::new(self.select, self.to_skip, self.every, self.times, Box::new(decide));
+        self.faults.add(rule)
     }
 
     fn with_action(self, action: Action) -> Fault {
-        self.register(Box::new(move |_| action.clone()))
-    }
-
-    fn register(self, decide: Decide) -> Fault {
-        let rule = Rule::new(self.select, self.after, self.every, self.times, decide);
-        self.faults.add(rule)
+        self.decide(move |_| action.clone())
     }
 }

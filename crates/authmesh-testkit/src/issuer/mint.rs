@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh::proto::time::Unix;
 use serde_json::{Value, json};
 
-use super::{TestIssuer, overlay};
+use super::{TestIssuer, merge_json};
 
 /// Builds a token, see [`TestIssuer::mint`]. The defaults are those of [`TestIssuer::token`].
 #[must_use = "call `sign` or `opaque` to get the token"]
@@ -95,13 +95,13 @@ impl<'a> Mint<'a> {
     /// # Panics
     /// If `claims` is not a JSON object.
     pub fn claims(mut self, claims: Value) -> Self {
-        overlay(&mut self.claims, claims);
+        merge_json(&mut self.claims, claims);
         self
     }
 
     /// Sets a member of the header, such as `alg`, `typ` or `kid`; `null` removes it.
     pub fn header(mut self, name: &str, value: impl Into<Value>) -> Self {
-        // Keeps `null`, which removes the default when the header is built.
+        // A `null` is stored too: it removes the default member when the token is signed.
         self.header[name] = value.into();
         self
     }

@@ -1,4 +1,4 @@
-//! An issuer that the test controls.
+//! A mock identity provider (an *issuer*) that the test controls.
 
 mod mint;
 mod opaque;
@@ -14,8 +14,6 @@ use authmesh::jose::pair::KeyPair;
 use authmesh::ports::{Clock, KeySource, TokenSource};
 use authmesh::proto::time::Unix;
 use authmesh::{Builder, KeyPolicy, Rules};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
@@ -56,6 +54,7 @@ struct Inner {
 struct Keys {
     /// The key pairs with their IDs. The newest key signs.
     pairs: Vec<(String, KeyPair)>,
+    /// How many keys were ever generated, to give each a new `kid`.
     generated_count: usize,
 }
 
@@ -148,7 +147,7 @@ impl TestIssuer {
         Self::builder().url(url).clock(clock).build()
     }
 
-    /// Another issuer with the same clock.
+    /// A second issuer, `https://other.test`, with the same clock.
     #[must_use]
     pub fn other(&self) -> Self {
         Self::named("https://other.test", self.clock())
@@ -194,7 +193,7 @@ impl TestIssuer {
         Rules::for_audiences([&*self.0.audience])
     }
 
-    /// Adds it to a node, with [`TestIssuer::rules`] and [`TestIssuer::eager_keys`].
+    /// Adds the issuer to a node's builder, with [`TestIssuer::rules`] and [`TestIssuer::eager_keys`].
     pub fn add_to(&self, builder: Builder) -> Builder {
         builder.issuer_with(self.url(), self.source(), Self::eager_keys(), self.rules())
     }
@@ -231,7 +230,7 @@ impl TestIssuer {
         let now = self.now();
         let mut claims =
             json!({"iss": self.0.url, "aud": self.0.audience, "sub": "alice", "iat": now, "exp": now + 600});
-        overlay(&mut claims, overrides);
+        merge_json(&mut claims, overrides);
         claims
     }
 
@@ -240,9 +239,9 @@ impl TestIssuer {
     #[must_use]
     pub fn sign(&self, header: Value, claims: impl Borrow<Value>) -> String {
         let keys = self.keys();
-        let (kid, pair) = keys.pairs.last().expect("there is always one");
+        let (kid, pair) = keys.pairs.last().expect("an issuer always has a key");
         let mut full_header = json!({"alg": pair.algorithm().name(), "typ": "JWT", "kid": kid});
-        overlay(&mut full_header, header);
+        merge_json(&mut full_header, header);
         pair.jws(&full_header, claims.borrow().to_string().as_bytes())
             .expect("a signature")
     }
@@ -367,7 +366,7 @@ impl TestIssuer {
 }
 
 /// Sets the members of an object; `null` removes one.
-fn overlay(target: &mut Value, overrides: Value) {
+fn merge_json(target: &mut Value, overrides: Value) {
     let (Some(target), Value::Object(overrides)) = (target.as_object_mut(), overrides) else {
         panic!("claims and headers are JSON objects");
     };
@@ -378,8 +377,4 @@ fn overlay(target: &mut Value, overrides: Value) {
             target.insert(name, value);
         }
     }
-}
-
-fn encode(bytes: impl AsRef<[u8]>) -> String {
-    URL_SAFE_NO_PAD.encode(bytes)
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use authmesh::clock::SystemEntropy;
 use authmesh::ports::{ActiveToken, BoxFuture, Clock, Entropy as _, TokenSource, TokenState, UpstreamError};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use serde_json::Value;
-
-use super::encode;
 
 /// The opaque tokens of a [`TestIssuer`](super::TestIssuer). Responds like an introspection endpoint (RFC 7662).
 pub struct OpaqueTokens {
@@ -21,6 +21,7 @@ pub struct OpaqueTokens {
 
 #[derive(Default)]
 struct OpaqueState {
+    /// The claims of each token.
     tokens: HashMap<String, Value>,
     max_age: Option<Duration>,
 }
@@ -37,7 +38,7 @@ impl OpaqueTokens {
     pub(super) fn issue(&self, claims: Value) -> String {
         let mut random = [0; 24];
         SystemEntropy.fill(&mut random);
-        let token = encode(random);
+        let token = URL_SAFE_NO_PAD.encode(random);
         self.state.lock().tokens.insert(token.clone(), claims);
         token
     }
@@ -47,7 +48,7 @@ impl OpaqueTokens {
         self.state.lock().tokens.remove(token);
     }
 
-    /// How long a response may be used (`Cache-Control: max-age`). Default: not specified.
+    /// Sets how long a response may be cached (`Cache-Control: max-age`). Default: not specified.
     pub fn max_age(&self, max_age: Option<Duration>) {
         self.state.lock().max_age = max_age;
     }

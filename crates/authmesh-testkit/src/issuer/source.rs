@@ -15,11 +15,12 @@ impl std::panic::RefUnwindSafe for Published {}
 
 struct PublishedState {
     document: Vec<u8>,
+    /// Increases with each new document. The entity tag is made from it.
     version: u64,
     has_etags: bool,
     max_age: Option<Duration>,
     date: Option<Unix>,
-    bypassed_caches: bool,
+    last_fetch_bypassed_caches: bool,
 }
 
 impl Published {
@@ -32,7 +33,7 @@ impl Published {
             has_etags: false,
             max_age: None,
             date: None,
-            bypassed_caches: false,
+            last_fetch_bypassed_caches: false,
         }))
     }
 
@@ -43,25 +44,25 @@ impl Published {
         state.version += 1;
     }
 
-    /// Whether documents have entity tags (`ETag`). Default: no.
+    /// Sets whether documents have entity tags (`ETag`). Default: no.
     pub fn tags(&self, enabled: bool) {
         self.0.lock().has_etags = enabled;
     }
 
-    /// `max-age` of `Cache-Control`. Default: none.
+    /// Sets `max-age` of `Cache-Control`. Default: none.
     pub fn max_age(&self, max_age: Option<Duration>) {
         self.0.lock().max_age = max_age;
     }
 
-    /// The issuer's own time (`Date`), in seconds since the Unix epoch. Default: none.
+    /// Sets the issuer's own time (`Date`), in seconds since the Unix epoch. Default: none.
     pub fn date(&self, date: Option<Unix>) {
         self.0.lock().date = date;
     }
 
-    /// Whether the last fetch requested to bypass caches.
+    /// Whether the last fetch asked to bypass HTTP caches (`Cache-Control: no-cache`).
     #[must_use]
     pub fn went_past_caches(&self) -> bool {
-        self.0.lock().bypassed_caches
+        self.0.lock().last_fetch_bypassed_caches
     }
 }
 
@@ -74,7 +75,7 @@ impl fmt::Debug for Published {
 impl KeySource for Published {
     fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
         let mut state = self.0.lock();
-        state.bypassed_caches = request.no_cache;
+        state.last_fetch_bypassed_caches = request.no_cache;
         let etag = state.has_etags.then(|| format!("\"v{}\"", state.version));
         let body = if etag.is_some() && etag == request.etag {
             FetchedBody::NotModified

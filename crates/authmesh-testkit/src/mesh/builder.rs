@@ -9,7 +9,7 @@ use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::gossip::GossipConfig;
 use authmesh::{AuthMesh, Builder, KeyRing};
 
-use super::{TestMesh, TestNode, as_port, start};
+use super::{TestMesh, TestNode, as_dyn_clock, start_node};
 use crate::clock::TestClock;
 use crate::faults::Faulty;
 use crate::issuer::TestIssuer;
@@ -23,7 +23,7 @@ pub fn key_ring() -> KeyRing {
     }
 }
 
-/// Short intervals for reading the revocation log, so that tests finish quickly. The lease is that of production.
+/// Short intervals for reading the revocation log, so that tests finish quickly. The lease keeps its default.
 #[must_use]
 pub fn quick() -> FollowerConfig {
     FollowerConfig {
@@ -35,8 +35,6 @@ pub fn quick() -> FollowerConfig {
         ..FollowerConfig::default()
     }
 }
-
-type CustomizeFn = Arc<dyn Fn(usize, Builder) -> Builder + Send + Sync>;
 
 /// Settings of a [`TestMesh`].
 #[must_use = "call `start` to run the nodes"]
@@ -50,6 +48,7 @@ pub struct MeshBuilder {
     customize: Option<Customizer>,
 }
 
+/// What a running mesh keeps of its builder, so that it can restart nodes.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) issuer: TestIssuer,
@@ -59,7 +58,7 @@ pub(super) struct Settings {
     customize: Option<Customizer>,
 }
 
-struct Customizer(CustomizeFn);
+struct Customizer(Arc<dyn Fn(usize, Builder) -> Builder + Send + Sync>);
 
 impl fmt::Debug for Customizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,8 +84,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Whether the nodes share a cluster in memory, which replaces Redis. Default: yes. Without it and gossip, nodes
-    /// are isolated.
+    /// Whether the nodes share a cluster in memory, which replaces Redis. Default: yes. With neither Redis nor gossip,
+    /// nodes are isolated.
     pub fn redis(mut self, redis: bool) -> Self {
         self.redis = redis;
         self
@@ -111,8 +110,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Changes the builder of each node before every start, for instance to set a policy, a second issuer or real
-    /// periods. The closure gets the index of the node and its builder.
+    /// Changes the builder of each node before every start, for instance to set a policy, a second issuer or the
+    /// default intervals. The closure gets the index of the node and its builder.
     pub fn customize(mut self, customize: impl Fn(usize, Builder) -> Builder + Send + Sync + 'static) -> Self {
         self.customize = Some(Customizer(Arc::new(customize)));
         self
@@ -124,8 +123,8 @@ impl MeshBuilder {
     /// If a node does not start, or after [`DEADLINE`](crate::DEADLINE).
     pub async fn start(self) -> TestMesh {
         let clock = self.clock.unwrap_or_default();
-        let issuer = self.issuer.unwrap_or_else(|| TestIssuer::at(as_port(&clock)));
-        let cluster = Cluster::with(Limits::default(), as_port(&clock));
+        let issuer = self.issuer.unwrap_or_else(|| TestIssuer::at(as_dyn_clock(&clock)));
+        let cluster = Cluster::with(Limits::default(), as_dyn_clock(&clock));
         let hub = Hub::new();
         let settings = Settings {
             issuer,
@@ -138,7 +137,7 @@ impl MeshBuilder {
         for index in 0..self.nodes {
             let gossip = self.gossip.then(|| Faulty::new(Arc::new(hub.node())));
             let mut node = TestNode::new(Faulty::new(Arc::new(cluster.clone())), gossip);
-            let mesh = start(settings.node_builder(index, &node), index).await;
+            let mesh = start_node(settings.node_builder(index, &node), index).await;
             node.set_running(mesh);
             nodes.push(node);
         }
@@ -158,7 +157,7 @@ impl Settings {
         let mut builder = AuthMesh::builder()
             .name(format!("node-{index}"))
             .key_ring(key_ring())
-            .clock(as_port(&self.clock))
+            .clock(as_dyn_clock(&self.clock))
             .follower(quick());
         builder = self.issuer.add_to(builder);
         if self.redis {

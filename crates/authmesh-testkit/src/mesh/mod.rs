@@ -88,13 +88,13 @@ impl TestMesh {
     }
 
     /// The cluster that replaces Redis: it can be unavailable, be emptied, and lose data ([`Cluster`]). Not used if the
-    /// mesh was built without it.
+    /// mesh was built without Redis.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// A node with its ports.
+    /// A node with its connections to Redis and gossip, for injecting faults.
     ///
     /// # Panics
     /// If the node does not exist.
@@ -224,11 +224,9 @@ impl TestMesh {
     /// # Panics
     /// If the node does not exist or does not start.
     pub async fn restart(&mut self, node: usize) {
-        if self.nodes[node].is_running() {
-            self.nodes[node].stop().await;
-        }
+        self.nodes[node].stop().await;
         let builder = self.settings.node_builder(node, &self.nodes[node]);
-        self.nodes[node].set_running(start(builder, node).await);
+        self.nodes[node].set_running(start_node(builder, node).await);
     }
 
     /// Stops all nodes.
@@ -239,13 +237,13 @@ impl TestMesh {
     }
 }
 
-async fn start(builder: authmesh::Builder, node: usize) -> AuthMesh {
+async fn start_node(builder: authmesh::Builder, node: usize) -> AuthMesh {
     match builder.start().await {
         Ok(mesh) => mesh,
         Err(error) => panic!("node {node} does not start: {error}"),
     }
 }
 
-fn as_port(clock: &Arc<TestClock>) -> Arc<dyn authmesh::ports::Clock> {
+fn as_dyn_clock(clock: &Arc<TestClock>) -> Arc<dyn authmesh::ports::Clock> {
     Arc::clone(clock) as _
 }

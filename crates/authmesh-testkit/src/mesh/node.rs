@@ -16,8 +16,9 @@ pub struct TestNode {
     is_running: bool,
     redis: Arc<Faulty<Cluster>>,
     gossip: Option<Arc<Faulty<HubGossip>>>,
+    /// The faults that cut the node off from Redis, until `heal`.
     redis_cuts: Mutex<Vec<Fault>>,
-    /// The faults that silence it after a crash.
+    /// The faults that cut the node off after a crash, until it restarts.
     crash_faults: Vec<Fault>,
 }
 
@@ -48,13 +49,13 @@ impl TestNode {
         self.is_running
     }
 
-    /// Its connection to Redis (the cluster): log, bus, store and members.
+    /// Its connection to the in-memory replacement for Redis.
     #[must_use]
     pub fn redis(&self) -> &Arc<Faulty<Cluster>> {
         &self.redis
     }
 
-    /// The faults of its calls to Redis (the cluster).
+    /// The faults of its calls to Redis.
     #[must_use]
     pub fn redis_faults(&self) -> &Faults {
         self.redis.faults()
@@ -69,7 +70,7 @@ impl TestNode {
     /// The faults of its gossip.
     ///
     /// # Panics
-    /// If the mesh has none.
+    /// If the mesh has no gossip.
     #[must_use]
     pub fn gossip_faults(&self) -> &Faults {
         match &self.gossip {
@@ -101,13 +102,11 @@ impl TestNode {
     }
 
     pub(super) fn cut_from_redis(&self) {
-        let mut redis_cuts = self.redis_cuts.lock();
-        redis_cuts.push(self.redis.faults().cut());
+        self.redis_cuts.lock().push(self.redis.faults().cut());
     }
 
     pub(super) fn heal(&self) {
-        let mut redis_cuts = self.redis_cuts.lock();
-        for cut in redis_cuts.drain(..) {
+        for cut in self.redis_cuts.lock().drain(..) {
             cut.lift();
         }
     }

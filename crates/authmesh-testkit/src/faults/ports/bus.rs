@@ -32,9 +32,9 @@ impl<T: Bus + ?Sized> Faulty<T> {
     ) -> Result<BusStream, PortError> {
         let notifications = self.faults.request(Call::Subscribe, forward).await?;
         let kind = MessageKind {
-            call: |notification: &BusEvent| Call::Bell(notification.clone()),
+            to_call: |notification: &BusEvent| Call::Bell(notification.clone()),
             copy: |notification| Some(notification.clone()),
-            broken: || Some(BusEvent::Broken),
+            replacement: || Some(BusEvent::Broken),
         };
         Ok(Box::pin(FaultyStream::new(notifications, self.faults.clone(), kind)))
     }

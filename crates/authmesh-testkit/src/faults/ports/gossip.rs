@@ -1,4 +1,4 @@
-//! Injects faults into the `Gossip` port.
+//! Injects faults into the `Gossip` port. `forward` passes a call to the wrapped adapter, and may run more than once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
             let forward = || self.inner.open(me.clone());
             let events = self.faults.request(Call::Open, forward).await?;
             let kind = MessageKind {
-                call: |event: &GossipEvent| Call::Hear(Heard::from_event(event)),
+                to_call: |event: &GossipEvent| Call::Hear(Heard::from_event(event)),
                 copy: Heard::copy,
-                broken: || None,
+                replacement: || None,
             };
             Ok(Box::pin(FaultyStream::new(events, self.faults.clone(), kind)) as GossipStream)
         })
@@ -27,7 +27,7 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
 
     fn broadcast(&self, item: Vec<u8>) {
         let (inner, call) = (Arc::clone(&self.inner), Call::Broadcast(item.clone()));
-        self.faults.message(call, move || inner.broadcast(item.clone()));
+        self.faults.send_message(call, move || inner.broadcast(item.clone()));
     }
 
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
@@ -52,7 +52,7 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
 
     fn suggest(&self, peers: Vec<GossipPeer>) {
         let (inner, call) = (Arc::clone(&self.inner), Call::Suggest(peers.clone()));
-        self.faults.message(call, move || inner.suggest(peers.clone()));
+        self.faults.send_message(call, move || inner.suggest(peers.clone()));
     }
 
     fn leave(&self) -> BoxFuture<'_, ()> {

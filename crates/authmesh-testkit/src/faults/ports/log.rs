@@ -50,7 +50,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
                 channel,
                 known: known_digests.map(Box::new),
             };
-            // Faults see only the table, so the flag bypasses them.
+            // Faults treat this call as `load`, whose result is only the table, so the flag is returned separately.
             let is_proven = AtomicBool::new(true);
             let forward = || -> BoxFuture<'_, Result<MarkTable, PortError>> {
                 Box::pin(async {

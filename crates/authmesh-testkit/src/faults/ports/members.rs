@@ -25,7 +25,7 @@ impl<T: Members + ?Sized> Members for Faulty<T> {
                 id: id.clone(),
                 sealed: sealed.clone(),
             };
-            // Faults see only the time, so the flag bypasses them.
+            // Faults treat this call as `announce`, whose result is only the time, so the flag is returned separately.
             let was_registered = AtomicBool::new(true);
             let forward = || -> BoxFuture<'_, Result<Duration, PortError>> {
                 Box::pin(async {
@@ -65,7 +65,7 @@ impl<T: Members + ?Sized> Members for Faulty<T> {
 
     fn list_current(&self) -> BoxFuture<'_, Result<Registry, PortError>> {
         Box::pin(async move {
-            // Faults see only the records, so `server` bypasses them.
+            // Faults treat this call as `list`, whose result is only the records, so `server` is returned separately.
             let server_slot = Mutex::new(Vec::new());
             let forward = || -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
                 Box::pin(async {

@@ -28,7 +28,7 @@ impl<T: TokenSource + ?Sized> TokenSource for Faulty<T> {
 
     fn recheck<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Option<TokenState>, UpstreamError>> {
         Box::pin(async move {
-            // Faults see a recheck as an ordinary call, whose reply is always a state.
+            // Faults treat a recheck as `ask`, which cannot return `None`, so a flag records that result.
             let is_declined = &AtomicBool::new(false);
             let recheck = move || -> BoxFuture<'_, _> {
                 Box::pin(async move {
