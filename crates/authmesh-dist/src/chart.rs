@@ -9,8 +9,8 @@ use crate::{Error, Result, read, read_text};
 
 const CHART_DIR: &str = "helm/authmesh";
 
-/// Packs the chart as `helm package` does, with the image's digest. If `image` is `None`, users must set the
-/// repository.
+/// Packs the chart as `helm package` does, with the image's digest. `image` is the image's name in a registry.
+/// Without it, users must set `image.repository`.
 pub(crate) fn package(source: &Source, image: Option<&str>, digest: &str) -> Result<Vec<u8>> {
     let folder = source.root.join(CHART_DIR);
     let ignore_rules = read_text(&folder.join(".helmignore"))?;
@@ -34,13 +34,13 @@ pub(crate) fn package(source: &Source, image: Option<&str>, digest: &str) -> Res
             "  artifacthub.io/images: |\n    - name: authmesh\n      image: {image}@{digest}\n"
         ));
     }
-    tree.file("authmesh/Chart.yaml", (chart + &annotations).as_bytes());
+    tree.add_file("authmesh/Chart.yaml", (chart + &annotations).as_bytes());
     let values = with_image(&read_text(&folder.join("values.yaml"))?, image, digest)?;
-    tree.file("authmesh/values.yaml", values.as_bytes());
-    tree.tar_gz(source.epoch)
+    tree.add_file("authmesh/values.yaml", values.as_bytes());
+    tree.tar_gz(source.timestamp)
 }
 
-/// Adds a folder, except for what `.helmignore` lists: files, folders with a trailing slash, and `*.EXTENSION`.
+/// Adds a folder under `name`, except for what `.helmignore` lists: `FILE`, `FOLDER/` or `*.EXTENSION`.
 fn add_folder(folder: &Path, name: &str, ignore_rules: &str, tree: &mut Tree) -> Result<()> {
     let read_error = |error| Error(format!("could not read {}: {error}", folder.display()));
     for entry in fs::read_dir(folder).map_err(read_error)? {
@@ -58,20 +58,16 @@ fn add_folder(folder: &Path, name: &str, ignore_rules: &str, tree: &mut Tree) ->
         if path.is_dir() {
             add_folder(&path, &name, ignore_rules, tree)?;
         } else {
-            tree.file(&name, &read(&path)?);
+            tree.add_file(&name, &read(&path)?);
         }
     }
     Ok(())
 }
 
-fn image_section(values: &str) -> impl Iterator<Item = &str> {
-    let section = values.lines().skip_while(|line| *line != "image:").skip(1);
-    section.take_while(|line| line.starts_with(' '))
-}
-
-/// Sets the digest and, if there is one, the name of the image, and leaves everything else as it is.
+/// The text of `values.yaml` with the image's digest and, if there is one, its name.
 fn with_image(values: &str, image: Option<&str>, digest: &str) -> Result<String> {
-    let section: Vec<&str> = image_section(values).collect();
+    let section = values.lines().skip_while(|line| *line != "image:").skip(1);
+    let section: Vec<&str> = section.take_while(|line| line.starts_with(' ')).collect();
     let section = section.join("\n");
     let mut new_section = section.clone();
     let settings = [("repository", image), ("digest", Some(digest))];

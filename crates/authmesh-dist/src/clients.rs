@@ -52,14 +52,14 @@ struct PythonManifest {
 /// Adds both packages to the release.
 pub(crate) fn add(source: &Source, artifacts: &mut Artifacts) -> Result<()> {
     let folder = source.root.join(CLIENTS_DIR);
-    let (name, tarball) = npm_tarball(&folder.join("node"), source.epoch)?;
+    let (name, tarball) = npm_tarball(&folder.join("node"), source.timestamp)?;
     artifacts.add(&name, &tarball)?;
     let (name, wheel) = wheel(&folder.join("python"))?;
     artifacts.add(&name, &wheel)
 }
 
 /// The file name and the content of the npm tarball.
-fn npm_tarball(folder: &Path, epoch: u64) -> Result<(String, Vec<u8>)> {
+fn npm_tarball(folder: &Path, timestamp: u64) -> Result<(String, Vec<u8>)> {
     let manifest: NpmManifest = serde_json::from_str(&read_text(&folder.join("package.json"))?)
         .map_err(|error| Error(format!("could not parse package.json: {error}")))?;
     let mut files = Files::new();
@@ -69,9 +69,10 @@ fn npm_tarball(folder: &Path, epoch: u64) -> Result<(String, Vec<u8>)> {
     }
     let mut tree = Tree::default();
     for (name, content) in &files {
-        tree.file(name, content);
+        tree.add_file(name, content);
     }
-    Ok((format!("authmesh-{}-node.tgz", manifest.version), tree.tar_gz(epoch)?))
+    let file_name = format!("authmesh-{}-node.tgz", manifest.version);
+    Ok((file_name, tree.tar_gz(timestamp)?))
 }
 
 /// The file name and the content of the wheel, as the binary distribution format of Python specifies them.
@@ -79,23 +80,23 @@ fn wheel(folder: &Path) -> Result<(String, Vec<u8>)> {
     let PyProject { project } = toml::from_str(&read_text(&folder.join("pyproject.toml"))?)
         .map_err(|error| Error(format!("could not parse pyproject.toml: {error}")))?;
     let release = format!("{}-{}", project.name, project.version);
-    let info = format!("{release}.dist-info");
+    let info_dir = format!("{release}.dist-info");
     let mut files = Files::new();
     collect(&folder.join(&project.name), &project.name, &mut files)?;
     for name in &project.license_files {
-        collect(&folder.join(name), &format!("{info}/licenses/{name}"), &mut files)?;
+        collect(&folder.join(name), &format!("{info_dir}/licenses/{name}"), &mut files)?;
     }
     let readme = read_text(&folder.join(&project.readme))?;
-    files.insert(format!("{info}/METADATA"), metadata(&project, &readme).into_bytes());
-    let format = format!("Wheel-Version: 1.0\nGenerator: authmesh-dist\nRoot-Is-Purelib: true\nTag: {WHEEL_TAG}\n");
-    files.insert(format!("{info}/WHEEL"), format.into_bytes());
+    files.insert(format!("{info_dir}/METADATA"), metadata(&project, &readme).into_bytes());
+    let wheel_info = format!("Wheel-Version: 1.0\nGenerator: authmesh-dist\nRoot-Is-Purelib: true\nTag: {WHEEL_TAG}\n");
+    files.insert(format!("{info_dir}/WHEEL"), wheel_info.into_bytes());
     let mut record = String::new();
     for (name, content) in &files {
         let hash = URL_SAFE_NO_PAD.encode(Sha256::digest(content));
         record.push_str(&format!("{name},sha256={hash},{}\n", content.len()));
     }
-    record.push_str(&format!("{info}/RECORD,,\n"));
-    files.insert(format!("{info}/RECORD"), record.into_bytes());
+    record.push_str(&format!("{info_dir}/RECORD,,\n"));
+    files.insert(format!("{info_dir}/RECORD"), record.into_bytes());
     let archive = zip(&files).map_err(|_| Error("the wheel is too large for a ZIP archive".into()))?;
     Ok((format!("{release}-{WHEEL_TAG}.whl"), archive))
 }
@@ -122,7 +123,7 @@ fn metadata(project: &PythonManifest, readme: &str) -> String {
     format!("{header}\n{readme}")
 }
 
-/// Reads a file, or all files below a folder except for hidden files and Python's bytecode.
+/// Adds a file to `files` under `name`, or all files below a folder except for hidden files and Python's bytecode.
 fn collect(path: &Path, name: &str, files: &mut Files) -> Result<()> {
     if !path.is_dir() {
         files.insert(name.to_owned(), read(path)?);
@@ -141,10 +142,10 @@ fn collect(path: &Path, name: &str, files: &mut Files) -> Result<()> {
 
 /// A ZIP archive without compression (PKWARE's APPNOTE.TXT, section 4.3). Every file has the date 1980-01-01.
 fn zip(files: &Files) -> std::result::Result<Vec<u8>, std::num::TryFromIntError> {
-    const VERSION: u16 = 20;
+    const ZIP_VERSION: u16 = 20;
     const MADE_ON_UNIX: u16 = 3 << 8;
     const UTF8_NAMES: u16 = 1 << 11;
-    const DATE: u16 = (1 << 5) | 1;
+    const DOS_DATE: u16 = (1 << 5) | 1;
     const REGULAR_FILE: u32 = 0o100_644 << 16;
     let (mut archive, mut directory) = (Vec::<u8>::new(), Vec::<u8>::new());
     for (name, content) in files {
@@ -153,7 +154,7 @@ fn zip(files: &Files) -> std::result::Result<Vec<u8>, std::num::TryFromIntError>
         let (size, offset) = (u32::try_from(content.len())?, u32::try_from(archive.len())?);
         // Both headers have these fields. The zeros are the compression method, the time and the extra field's length.
         let fields = [
-            [VERSION, UTF8_NAMES, 0, 0, DATE].map(u16::to_le_bytes).concat(),
+            [ZIP_VERSION, UTF8_NAMES, 0, 0, DOS_DATE].map(u16::to_le_bytes).concat(),
             [crc.sum(), size, size].map(u32::to_le_bytes).concat(),
             [u16::try_from(name.len())?, 0].map(u16::to_le_bytes).concat(),
         ]
@@ -164,7 +165,7 @@ fn zip(files: &Files) -> std::result::Result<Vec<u8>, std::num::TryFromIntError>
         archive.extend(content);
 
         directory.extend(b"PK\x01\x02");
-        directory.extend((MADE_ON_UNIX | VERSION).to_le_bytes());
+        directory.extend((MADE_ON_UNIX | ZIP_VERSION).to_le_bytes());
         directory.extend(&fields);
         // The comment's length, the disk and the internal attributes.
         directory.extend([0_u8; 6]);

@@ -1,4 +1,4 @@
-//! The Debian package: an `ar_archive` archive of two compressed tar archives (deb(5)).
+//! The Debian package: an `ar` archive of two compressed tar archives (deb(5)).
 
 use crate::documents::Documents;
 use crate::program::Program;
@@ -11,32 +11,32 @@ const CONFIG_PATH: &str = "etc/authmesh/authmesh.toml";
 pub(crate) fn package(source: &Source, program: &Program, documents: &Documents) -> Result<Vec<u8>> {
     let files = installed_files(source, program, documents)?;
     let mut control = Tree::default();
-    let description = control_file(source, program, files.total_bytes().div_ceil(1024));
-    control.file("control", description.as_bytes());
-    control.file("conffiles", format!("/{CONFIG_PATH}\n").as_bytes());
-    control.program("postinst", include_bytes!("../debian/postinst"));
-    control.program("prerm", include_bytes!("../debian/prerm"));
-    control.program("postrm", include_bytes!("../debian/postrm"));
+    let metadata = control_file(source, program, files.total_bytes().div_ceil(1024));
+    control.add_file("control", metadata.as_bytes());
+    control.add_file("conffiles", format!("/{CONFIG_PATH}\n").as_bytes());
+    control.add_executable("postinst", include_bytes!("../debian/postinst"));
+    control.add_executable("prerm", include_bytes!("../debian/prerm"));
+    control.add_executable("postrm", include_bytes!("../debian/postrm"));
     Ok(ar_archive(
-        source.epoch,
+        source.timestamp,
         &[
             ("debian-binary", b"2.0\n"),
-            ("control.tar.gz", &control.tar_gz(source.epoch)?),
-            ("data.tar.gz", &files.tar_gz(source.epoch)?),
+            ("control.tar.gz", &control.tar_gz(source.timestamp)?),
+            ("data.tar.gz", &files.tar_gz(source.timestamp)?),
         ],
     ))
 }
 
 fn installed_files(source: &Source, program: &Program, documents: &Documents) -> Result<Tree> {
     let mut files = Tree::default();
-    files.program("usr/bin/authmesh", &program.bytes);
-    files.file(CONFIG_PATH, include_bytes!("../debian/authmesh.toml"));
-    files.file(
+    files.add_executable("usr/bin/authmesh", &program.bytes);
+    files.add_file(CONFIG_PATH, include_bytes!("../debian/authmesh.toml"));
+    files.add_file(
         "usr/lib/systemd/system/authmesh.service",
         include_bytes!("../debian/authmesh.service"),
     );
     for (name, page) in &documents.man_pages {
-        files.file(&format!("usr/share/man/man1/{name}.gz"), &gzip(page)?);
+        files.add_file(&format!("usr/share/man/man1/{name}.gz"), &gzip(page)?);
     }
     for (name, text) in &documents.completions {
         let folder = match *name {
@@ -44,24 +44,24 @@ fn installed_files(source: &Source, program: &Program, documents: &Documents) ->
             "authmesh.fish" => "fish/vendor_completions.d",
             _ => "bash-completion/completions",
         };
-        files.file(&format!("usr/share/{folder}/{name}"), text);
+        files.add_file(&format!("usr/share/{folder}/{name}"), text);
     }
     let doc_dir = "usr/share/doc/authmesh";
-    files.file(&format!("{doc_dir}/authmesh.toml"), documents.settings.as_bytes());
-    files.file(&format!("{doc_dir}/copyright"), documents.licenses.as_bytes());
+    files.add_file(&format!("{doc_dir}/authmesh.toml"), documents.settings.as_bytes());
+    files.add_file(&format!("{doc_dir}/copyright"), documents.licenses.as_bytes());
     let changelog = gzip(&read(&source.root.join("CHANGELOG.md"))?)?;
-    files.file(&format!("{doc_dir}/changelog.gz"), &changelog);
+    files.add_file(&format!("{doc_dir}/changelog.gz"), &changelog);
     Ok(files)
 }
 
-fn control_file(source: &Source, program: &Program, kibibytes: usize) -> String {
+fn control_file(source: &Source, program: &Program, installed_kib: usize) -> String {
     format!(
         "\
 Package: authmesh
 Version: {}
 Architecture: {}
 Maintainer: authmesh contributors
-Installed-Size: {kibibytes}
+Installed-Size: {installed_kib}
 Depends: ca-certificates, passwd
 Section: net
 Priority: optional
@@ -74,12 +74,12 @@ Description: cluster-aware auth cache
     )
 }
 
-/// Writes an `ar_archive` archive. Names have at most 15 bytes.
-fn ar_archive(epoch: u64, members: &[(&str, &[u8])]) -> Vec<u8> {
+/// Writes an `ar` archive. Names have at most 15 bytes.
+fn ar_archive(timestamp: u64, members: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = b"!<arch>\n".to_vec();
     for (name, content) in members {
         let header = format!(
-            "{name:<16}{epoch:<12}{:<6}{:<6}{:<8}{:<10}`\n",
+            "{name:<16}{timestamp:<12}{:<6}{:<6}{:<8}{:<10}`\n",
             0,
             0,
             100_644,

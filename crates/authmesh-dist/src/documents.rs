@@ -1,4 +1,4 @@
-//! Documents that ship with the program: man pages, completions, the commented configuration, and licences.
+//! Documents that ship with the `authmesh` binary (the *program*): man pages, completions, settings and licences.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,10 +10,11 @@ use crate::{Error, Result, read, read_text};
 
 #[derive(Debug)]
 pub(crate) struct Documents {
+    /// By file name.
     pub(crate) man_pages: BTreeMap<String, Vec<u8>>,
     /// By the file name that the shell expects.
     pub(crate) completions: BTreeMap<&'static str, Vec<u8>>,
-    /// All settings with their defaults.
+    /// A configuration file that lists all settings with their defaults.
     pub(crate) settings: String,
     /// The licences of authmesh and of all crates in the program.
     pub(crate) licenses: String,
@@ -36,9 +37,9 @@ impl Documents {
         }
         let target = programs
             .first()
-            .map(|program| program.architecture.target())
+            .map(|program| program.architecture.target_triple())
             .unwrap_or_default();
-        let graph = source.graph(&target)?;
+        let graph = source.dependency_graph(&target)?;
         let packages: Vec<&Package> = graph
             .linked_packages()?
             .into_values()
@@ -66,6 +67,7 @@ fn licenses(source: &Source, packages: &[&Package]) -> Result<String> {
         "The program is linked to glibc (LGPL 2.1 or later, https://www.gnu.org/software/libc/). To link it to another\n\
          version, build it on a system that has that version. It also contains these crates:\n\n",
     );
+    // The crates of this repository have no `source`.
     for package in packages.iter().filter(|package| package.source.is_some()) {
         let name = format!("{} {}", package.name, package.version);
         text.push_str(&format!(

@@ -12,7 +12,7 @@ use crate::source::Source;
 use crate::tree::{Tree, gzip};
 use crate::{Result, sha256};
 
-/// The user and group, which the chart sets as well.
+/// The ID of the user and the group that run the server. The Helm chart uses the same ID.
 const USER_ID: u64 = 65_532;
 
 /// The image name if no registry is given. An engine that lacks the image then tries localhost, never a public
@@ -31,6 +31,7 @@ listen = \"0.0.0.0:8400\"
 ";
 
 pub(crate) struct Image {
+    /// The tar file.
     pub(crate) archive: Vec<u8>,
     /// `sha256:...` of the index, which identifies the image in a registry.
     pub(crate) digest: String,
@@ -65,7 +66,7 @@ impl Layout {
     /// Adds a blob and returns its descriptor.
     fn add(&mut self, media_type: &str, content: &[u8]) -> Value {
         let digest = sha256(content);
-        self.0.file(&format!("blobs/sha256/{digest}"), content);
+        self.0.add_file(&format!("blobs/sha256/{digest}"), content);
         json!({ "mediaType": media_type, "digest": format!("sha256:{digest}"), "size": content.len() })
     }
 
@@ -84,7 +85,7 @@ pub(crate) fn build(source: &Source, programs: &[Program], documents: &Documents
     let labels = labels(source)?;
     let (mut manifests, mut docker_manifests) = (Vec::new(), Vec::new());
     for program in programs {
-        let layer = layer(program, documents).tar(source.epoch)?;
+        let layer = layer(program, documents).tar(source.timestamp)?;
         let layer_blob = layout.add(LAYER_TYPE, &gzip(&layer)?);
         let config = config(source, program, &labels, &sha256(&layer))?;
         let config = layout.add_json(CONFIG_TYPE, &config);
@@ -109,13 +110,13 @@ pub(crate) fn build(source: &Source, programs: &[Program], documents: &Documents
     });
     let root_index = json!({ "schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": [index] });
     let mut files = layout.0;
-    files.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#);
-    files.file("index.json", root_index.to_string().as_bytes());
-    // `docker load` of older engines reads this file and ignores the others. It knows only one architecture.
+    files.add_file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#);
+    files.add_file("index.json", root_index.to_string().as_bytes());
+    // `docker load` of older engines reads only `manifest.json`, and supports only one architecture.
     docker_manifests.truncate(1);
-    files.file("manifest.json", json!(docker_manifests).to_string().as_bytes());
+    files.add_file("manifest.json", json!(docker_manifests).to_string().as_bytes());
     Ok(Image {
-        archive: files.tar(source.epoch)?,
+        archive: files.tar(source.timestamp)?,
         digest,
     })
 }
@@ -129,7 +130,7 @@ fn labels(source: &Source) -> Result<Value> {
     Ok(json!({
         "org.opencontainers.image.title": "authmesh",
         "org.opencontainers.image.description": "A distributed auth cache that verifies tokens and revokes them on all nodes.",
-        "org.opencontainers.image.created": source.created()?,
+        "org.opencontainers.image.created": source.rfc3339_timestamp()?,
         "org.opencontainers.image.version": source.version,
         "org.opencontainers.image.revision": source.revision.as_deref().unwrap_or_default(),
         "org.opencontainers.image.licenses": source.license,
@@ -139,7 +140,7 @@ fn labels(source: &Source) -> Result<Value> {
 fn config(source: &Source, program: &Program, labels: &Value, layer_digest: &str) -> Result<Value> {
     let nanos_per_second = 1_000_000_000_u64;
     Ok(json!({
-        "created": source.created()?,
+        "created": source.rfc3339_timestamp()?,
         "os": "linux",
         "architecture": program.architecture.debian_name(),
         "config": {
@@ -152,34 +153,34 @@ fn config(source: &Source, program: &Program, labels: &Value, layer_digest: &str
             "ExposedPorts": { "8400/tcp": {} },
             "StopSignal": "SIGTERM",
             "Labels": labels,
-            // For Docker. Podman ignores it in OCI manifests, and Kubernetes uses the chart's probes.
+            // Only Docker runs this check. Podman ignores it in OCI manifests, and Kubernetes uses probes.
             "Healthcheck": {
                 "Test": ["CMD", PROGRAM_PATH, "health", "--config", CONFIG_PATH],
                 "Interval": 10 * nanos_per_second, "Timeout": 5 * nanos_per_second, "StartPeriod": 30 * nanos_per_second, "Retries": 3,
             },
         },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{layer_digest}")] },
-        "history": [{ "created": source.created()?, "created_by": "cargo xtask dist" }],
+        "history": [{ "created": source.rfc3339_timestamp()?, "created_by": "cargo xtask dist" }],
     }))
 }
 
 fn layer(program: &Program, documents: &Documents) -> Tree {
     let mut files = Tree::default();
-    let mut file = |path: &str, text: &str| files.file(path.trim_start_matches('/'), text.as_bytes());
-    file(CONFIG_PATH, DEFAULT_CONFIG);
-    file(CA_BUNDLE_PATH, &ca_bundle());
-    file(
+    let mut add_text = |path: &str, text: &str| files.add_file(path.trim_start_matches('/'), text.as_bytes());
+    add_text(CONFIG_PATH, DEFAULT_CONFIG);
+    add_text(CA_BUNDLE_PATH, &ca_bundle());
+    add_text(
         "etc/passwd",
         &format!(
             "root:x:0:0:root:/:/sbin/nologin\nauthmesh:x:{USER_ID}:{USER_ID}:authmesh:/var/lib/authmesh:/sbin/nologin\n"
         ),
     );
-    file("etc/group", &format!("root:x:0:\nauthmesh:x:{USER_ID}:\n"));
+    add_text("etc/group", &format!("root:x:0:\nauthmesh:x:{USER_ID}:\n"));
     // A static binary supports only these two ways to resolve a host.
-    file("etc/nsswitch.conf", "hosts: files dns\n");
-    file("usr/share/doc/authmesh/copyright", &documents.licenses);
-    files.program(PROGRAM_PATH.trim_start_matches('/'), &program.bytes);
-    files.folder("var/lib/authmesh", 0o700, USER_ID);
+    add_text("etc/nsswitch.conf", "hosts: files dns\n");
+    add_text("usr/share/doc/authmesh/copyright", &documents.licenses);
+    files.add_executable(PROGRAM_PATH.trim_start_matches('/'), &program.bytes);
+    files.add_folder("var/lib/authmesh", 0o700, USER_ID);
     files
 }
 

@@ -97,11 +97,11 @@ fn run(options: &Options) -> Result<()> {
     if let Some(tag) = &options.tag {
         source.check_tag(tag)?;
     }
-    let out = options.out.clone().unwrap_or_else(|| source.target.join("packages"));
+    let out = options.out.clone().unwrap_or(source.target_dir.join("packages"));
     if options.only_clients {
         let mut artifacts = Artifacts::new(&out)?;
         clients::add(&source, &mut artifacts)?;
-        return artifacts.finish();
+        return artifacts.write_checksums();
     }
     let programs = if options.program.is_empty() {
         vec![program::build(&source)?]
@@ -116,15 +116,15 @@ fn run(options: &Options) -> Result<()> {
         let name = format!("authmesh-{version}-{}-linux", program.architecture.rust_name());
         artifacts.add(
             &format!("{name}.tar.gz"),
-            &archive(&name, program, &documents)?.tar_gz(source.epoch)?,
+            &archive(&name, program, &documents)?.tar_gz(source.timestamp)?,
         )?;
         let package = debian::package(&source, program, &documents)?;
         artifacts.add(
             &format!("authmesh_{version}_{}.deb", program.architecture.debian_name()),
             &package,
         )?;
-        let components = sbom::generate(&source, program.architecture)?;
-        artifacts.add(&format!("{name}.cdx.json"), components.as_bytes())?;
+        let sbom = sbom::generate(&source, program.architecture)?;
+        artifacts.add(&format!("{name}.cdx.json"), sbom.as_bytes())?;
     }
     let image_name = options.image.as_deref();
     let image = image::build(
@@ -136,25 +136,27 @@ fn run(options: &Options) -> Result<()> {
     artifacts.add(&format!("authmesh-{version}-image.tar"), &image.archive)?;
     let chart_archive = chart::package(&source, image_name, &image.digest)?;
     artifacts.add(&format!("authmesh-{version}-chart.tgz"), &chart_archive)?;
-    artifacts.finish()
+    artifacts.write_checksums()
 }
 
-/// The program with its documents, for systems without a package.
+/// The content of the tarball: the program with its documents, for systems that cannot use the Debian package.
 fn archive(folder: &str, program: &Program, documents: &Documents) -> Result<Tree> {
     let mut tree = Tree::default();
-    tree.program(&format!("{folder}/authmesh"), &program.bytes);
+    tree.add_executable(&format!("{folder}/authmesh"), &program.bytes);
     for (name, page) in &documents.man_pages {
-        tree.file(&format!("{folder}/man/{name}"), page);
+        tree.add_file(&format!("{folder}/man/{name}"), page);
     }
     for (name, text) in &documents.completions {
-        tree.file(&format!("{folder}/completions/{name}"), text);
+        tree.add_file(&format!("{folder}/completions/{name}"), text);
     }
-    tree.file(&format!("{folder}/LICENSES.txt"), documents.licenses.as_bytes());
+    tree.add_file(&format!("{folder}/LICENSES.txt"), documents.licenses.as_bytes());
     Ok(tree)
 }
 
+/// Writes the files of a release into a folder.
 struct Artifacts {
     folder: PathBuf,
+    /// The name and the SHA-256 of each file.
     sums: Vec<(String, String)>,
 }
 
@@ -163,8 +165,8 @@ impl Artifacts {
     fn new(folder: &Path) -> Result<Self> {
         let folder_error = |error| Error(format!("could not empty {}: {error}", folder.display()));
         if folder.exists() {
-            let is_output_folder = folder.join(CHECKSUM_FILE).exists() || is_empty(folder);
-            if !is_output_folder {
+            let is_empty = fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
+            if !is_empty && !folder.join(CHECKSUM_FILE).exists() {
                 return Err(Error(format!(
                     "{} contains other files: choose a folder that is empty or missing",
                     folder.display()
@@ -173,7 +175,7 @@ impl Artifacts {
             fs::remove_dir_all(folder).map_err(folder_error)?;
         }
         fs::create_dir_all(folder).map_err(folder_error)?;
-        // Marks the folder as ours, in case this run is interrupted.
+        // If this run is interrupted, this file tells the next run that it may empty the folder.
         write(&folder.join(CHECKSUM_FILE), b"")?;
         Ok(Self {
             folder: folder.to_owned(),
@@ -187,7 +189,7 @@ impl Artifacts {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<()> {
+    fn write_checksums(mut self) -> Result<()> {
         self.sums.sort();
         let lines: String = self.sums.iter().map(|(name, sum)| format!("{sum}  {name}\n")).collect();
         write(&self.folder.join(CHECKSUM_FILE), lines.as_bytes())?;
@@ -197,10 +199,6 @@ impl Artifacts {
 }
 
 const CHECKSUM_FILE: &str = "SHA256SUMS";
-
-fn is_empty(folder: &Path) -> bool {
-    fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
-}
 
 fn sha256(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
@@ -218,8 +216,7 @@ fn read_text(path: &Path) -> Result<String> {
     fs::read_to_string(path).map_err(|error| Error(format!("could not read {}: {error}", path.display())))
 }
 
-/// Runs a program and returns its standard output.
-fn output(command: &mut Command) -> Result<String> {
+fn run_for_stdout(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let result = command
         .output()

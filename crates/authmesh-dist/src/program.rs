@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::{env, fs, io};
 
 use crate::source::{Source, cargo};
-use crate::{Error, Result, output, read};
+use crate::{Error, Result, read, run_for_stdout};
 
 #[derive(Debug)]
 pub(crate) struct Program {
@@ -36,7 +36,7 @@ impl Architecture {
         }
     }
 
-    pub(crate) fn target(self) -> String {
+    pub(crate) fn target_triple(self) -> String {
         format!("{}-unknown-linux-gnu", self.rust_name())
     }
 }
@@ -53,7 +53,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
         }
     };
     // An explicit target keeps the flags from applying to build scripts, which must be linked dynamically.
-    let target = host.target();
+    let target = host.target_triple();
     let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned()];
     let mut c_flags = Vec::new();
     // Panics and C libraries embed source paths. Remap them, so that the binary does not depend on the checkout's path.
@@ -62,7 +62,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
     for (path, name) in [(home, "/cargo"), (Some(source.root.clone()), "/authmesh")] {
         if let Some(path) = path {
             flags.push(format!("--remap-path-prefix={}={name}", path.display()));
-            // Spaces separate these flags.
+            // Spaces separate the flags in CFLAGS, so a path with a space cannot be passed.
             if !path.to_string_lossy().contains(char::is_whitespace) {
                 c_flags.push(format!("-ffile-prefix-map={}={name}", path.display()));
             }
@@ -86,7 +86,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"))
         .env("CFLAGS", c_flags.join(" "))
         // C compilers use it as the build time, which some sources embed.
-        .env("SOURCE_DATE_EPOCH", source.epoch.to_string())
+        .env("SOURCE_DATE_EPOCH", source.timestamp.to_string())
         .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_PROFILE_DIST_STRIP", "symbols")
         .stdin(Stdio::null());
@@ -97,7 +97,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
     if !status.success() {
         return Err(Error(format!("the build failed: {status}")));
     }
-    open(&source.target.join(target).join("dist/authmesh"))
+    open(&source.target_dir.join(target).join("dist/authmesh"))
 }
 
 /// Reads prebuilt programs, at most one for each architecture.
@@ -162,14 +162,15 @@ pub(crate) fn run(programs: &[Program], arguments: &[&str]) -> Result<String> {
         .iter()
         .find(|program| program.architecture.rust_name() == env::consts::ARCH)
         .ok_or_else(|| Error("one of the programs must run on this machine, to make the manual pages".into()))?;
-    output(Command::new(&native_program.path).args(arguments).env_clear())
+    run_for_stdout(Command::new(&native_program.path).args(arguments).env_clear())
 }
 
-/// Reads the architecture of an ELF file, and checks that it needs no loader. The error continues a sentence that
-/// begins with the path.
+/// Reads the architecture of an ELF file, and checks that it is linked statically. The error continues a sentence
+/// that begins with the path.
 fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static str> {
     const NOT_ELF: &str = "is not a program for 64-bit Linux";
-    const INTERPRETER: u64 = 3;
+    // The type of the program header that names a dynamic loader.
+    const PT_INTERP: u64 = 3;
     let read_uint = |offset: usize, length: usize| -> Option<u64> {
         let bytes = elf.get(offset..offset.checked_add(length)?)?;
         Some(bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
@@ -178,6 +179,7 @@ fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static st
     if !elf.starts_with(b"\x7fELF\x02\x01") {
         return Err(NOT_ELF);
     }
+    // The offsets are those of `e_machine`, `e_phoff`, `e_phentsize` and `e_phnum` in elf(5).
     let architecture = match read_uint(18, 2) {
         Some(62) => Architecture::X86_64,
         Some(183) => Architecture::Aarch64,
@@ -191,7 +193,7 @@ fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static st
     let (table_offset, entry_size, count) = (header_field(32, 8)?, header_field(54, 2)?, header_field(56, 2)?);
     for index in 0..count {
         let offset = table_offset.checked_add(index * entry_size).ok_or(NOT_ELF)?;
-        if read_uint(offset, 4).ok_or(NOT_ELF)? == INTERPRETER {
+        if read_uint(offset, 4).ok_or(NOT_ELF)? == PT_INTERP {
             return Err("is not static: build it with `-C target-feature=+crt-static`, or let this command build it");
         }
     }

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::program::Architecture;
 use crate::source::{Package, Source};
-use crate::{Error, Result, output, read_text};
+use crate::{Error, Result, read_text, run_for_stdout};
 
 pub(crate) fn generate(source: &Source, architecture: Architecture) -> Result<String> {
-    let graph = source.graph(&architecture.target())?;
+    let graph = source.dependency_graph(&architecture.target_triple())?;
     let checksums = checksums(&read_text(&source.root.join("Cargo.lock"))?);
     let mut components = vec![standard_library(source)?, glibc()?];
     let mut dependencies = Vec::new();
@@ -28,7 +28,7 @@ pub(crate) fn generate(source: &Source, architecture: Architecture) -> Result<St
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
-        "metadata": { "timestamp": source.created()?, "component": program },
+        "metadata": { "timestamp": source.rfc3339_timestamp()?, "component": program },
         "components": components,
         "dependencies": dependencies,
     });
@@ -50,7 +50,7 @@ fn component(package: &Package, checksums: &BTreeMap<(String, String), String>) 
         "name": package.name,
         "version": package.version,
     });
-    // This URL refers to crates.io, where our crates' names may belong to another project.
+    // Our own crates get no package URL: it would refer to crates.io, where their names may belong to another project.
     if package.source.is_some() {
         component["purl"] = json!(format!("pkg:cargo/{}@{}", package.name, package.version));
     }
@@ -72,7 +72,7 @@ fn component(package: &Package, checksums: &BTreeMap<(String, String), String>) 
 
 /// The C library, which is linked into the static binary.
 fn glibc() -> Result<Value> {
-    let text = output(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
+    let text = run_for_stdout(Command::new("getconf").arg("GNU_LIBC_VERSION"))?;
     let version = text
         .split_whitespace()
         .nth(1)
@@ -89,7 +89,7 @@ fn glibc() -> Result<Value> {
 
 /// The standard library, which has the version of the compiler.
 fn standard_library(source: &Source) -> Result<Value> {
-    let text = output(Command::new("rustc").current_dir(&source.root).arg("--version"))?;
+    let text = run_for_stdout(Command::new("rustc").current_dir(&source.root).arg("--version"))?;
     Ok(json!({
         "type": "library",
         "bom-ref": "rust-std",
@@ -99,6 +99,7 @@ fn standard_library(source: &Source) -> Result<Value> {
     }))
 }
 
+/// The checksums in `Cargo.lock`, by the name and version of the crate.
 fn checksums(lock: &str) -> BTreeMap<(String, String), String> {
     let value = |entry: &str, key: &str| {
         let line = entry

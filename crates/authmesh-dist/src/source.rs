@@ -7,21 +7,22 @@ use std::process::Command;
 
 use serde::Deserialize;
 
-use crate::{Error, Result, output};
+use crate::{Error, Result, run_for_stdout};
 
+/// The checkout that a release is built from.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) root: PathBuf,
-    pub(crate) target: PathBuf,
+    pub(crate) target_dir: PathBuf,
     pub(crate) version: String,
     /// The commit, if there is a repository.
     pub(crate) revision: Option<String>,
-    /// Time of the commit, in seconds since 1970. All files of the release have it.
-    pub(crate) epoch: u64,
+    /// Time of the commit, in seconds since 1970. It is the modification time of all files in the release.
+    pub(crate) timestamp: u64,
     pub(crate) license: String,
 }
 
-/// The dependencies of the program on one platform, as `cargo metadata` describes them.
+/// The dependencies of the `authmesh` binary on one platform, as `cargo metadata` describes them.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Graph {
     packages: Vec<Package>,
@@ -36,7 +37,7 @@ pub(crate) struct Package {
     pub(crate) license: Option<String>,
     pub(crate) description: Option<String>,
     pub(crate) repository: Option<String>,
-    /// `None` for the crates of this repository.
+    /// The registry that the crate comes from. `None` for the crates of this repository.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
 }
@@ -60,6 +61,7 @@ struct Dependency {
 
 #[derive(Debug, Deserialize)]
 struct DependencyKind {
+    /// `dev` or `build`. `None` for a normal dependency, which is linked into the program.
     kind: Option<String>,
 }
 
@@ -73,7 +75,7 @@ struct Workspace {
 /// The same cargo that runs this program.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // These variables describe this package. Build scripts that watch them would run again.
+    // These variables describe authmesh-dist. If they were inherited, build scripts that watch them would run again.
     let is_package_var = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_package_var)) {
         command.env_remove(name);
@@ -101,19 +103,19 @@ impl Source {
                 .arg("--manifest-path")
                 .arg(Path::new(&manifest).join("Cargo.toml"));
         }
-        let workspace: Workspace = parse(&output(&mut metadata)?)?;
+        let workspace: Workspace = parse(&run_for_stdout(&mut metadata)?)?;
         let server = workspace
             .packages
             .into_iter()
             .find(|package| package.name == "authmesh-server")
             .ok_or_else(|| Error("this workspace has no package authmesh-server".into()))?;
         let root = workspace.workspace_root;
-        let git = |arguments: &[&str]| output(Command::new("git").current_dir(&root).args(arguments));
+        let git = |arguments: &[&str]| run_for_stdout(Command::new("git").current_dir(&root).args(arguments));
         let revision = git(&["rev-parse", "HEAD"]).ok().map(|text| text.trim().to_owned());
         if revision.is_some() && !git(&["status", "--porcelain"])?.is_empty() {
             println!("warning: uncommitted changes are included, so the commit does not describe the results");
         }
-        let epoch = match env::var("SOURCE_DATE_EPOCH") {
+        let timestamp = match env::var("SOURCE_DATE_EPOCH") {
             Ok(text) => text,
             Err(_) => git(&["log", "-1", "--format=%ct"]).map_err(|error| {
                 Error(format!(
@@ -121,28 +123,27 @@ impl Source {
                 ))
             })?,
         };
-        let epoch = epoch
+        let timestamp = timestamp
             .trim()
             .parse()
             .map_err(|_| Error("SOURCE_DATE_EPOCH must be a number of seconds since 1970".into()))?;
         Ok(Self {
             root,
-            target: workspace.target_directory,
+            target_dir: workspace.target_directory,
             version: server.version,
             revision,
-            epoch,
+            timestamp,
             license: server.license.unwrap_or_default(),
         })
     }
 
-    /// The time of the commit, as in RFC 3339.
-    pub(crate) fn created(&self) -> Result<String> {
-        let time = format!("@{}", self.epoch);
-        let text = output(Command::new("date").args(["-u", "-d", &time, "+%Y-%m-%dT%H:%M:%SZ"]))?;
+    pub(crate) fn rfc3339_timestamp(&self) -> Result<String> {
+        let time = format!("@{}", self.timestamp);
+        let text = run_for_stdout(Command::new("date").args(["-u", "-d", &time, "+%Y-%m-%dT%H:%M:%SZ"]))?;
         Ok(text.trim().to_owned())
     }
 
-    pub(crate) fn graph(&self, platform: &str) -> Result<Graph> {
+    pub(crate) fn dependency_graph(&self, platform: &str) -> Result<Graph> {
         let mut metadata = cargo();
         metadata.current_dir(&self.root).args([
             "metadata",
@@ -152,7 +153,7 @@ impl Source {
             "--filter-platform",
             platform,
         ]);
-        parse(&output(&mut metadata)?)
+        parse(&run_for_stdout(&mut metadata)?)
     }
 }
 

@@ -17,22 +17,20 @@ struct Entry {
     /// `None` for a folder.
     content: Option<Vec<u8>>,
     mode: u32,
-    /// User and group.
+    /// The user ID, which is also the group ID.
     owner: u64,
 }
 
 impl Tree {
-    /// Adds a file that everyone can read.
-    pub(crate) fn file(&mut self, path: &str, content: &[u8]) {
+    pub(crate) fn add_file(&mut self, path: &str, content: &[u8]) {
         self.add(path, Some(content.to_owned()), 0o644, 0);
     }
 
-    /// Adds a file that everyone can execute.
-    pub(crate) fn program(&mut self, path: &str, content: &[u8]) {
+    pub(crate) fn add_executable(&mut self, path: &str, content: &[u8]) {
         self.add(path, Some(content.to_owned()), 0o755, 0);
     }
 
-    pub(crate) fn folder(&mut self, path: &str, mode: u32, owner: u64) {
+    pub(crate) fn add_folder(&mut self, path: &str, mode: u32, owner: u64) {
         self.add(path, None, mode, owner);
     }
 
@@ -55,35 +53,30 @@ impl Tree {
             .sum()
     }
 
-    /// The archive, with `epoch` as the time of every entry.
-    pub(crate) fn tar(&self, epoch: u64) -> Result<Vec<u8>> {
+    /// The archive, with `timestamp` (seconds since 1970) as the time of every entry.
+    pub(crate) fn tar(&self, timestamp: u64) -> Result<Vec<u8>> {
         let write_error = |error| Error(format!("could not write an archive: {error}"));
         let mut archive = Builder::new(Vec::new());
         for (path, entry) in &self.0 {
             let mut header = Header::new_gnu();
-            header.set_entry_type(if entry.content.is_some() {
-                EntryType::Regular
-            } else {
-                EntryType::Directory
-            });
+            let (entry_type, path) = match entry.content {
+                Some(_) => (EntryType::Regular, path.clone()),
+                None => (EntryType::Directory, format!("{path}/")),
+            };
+            header.set_entry_type(entry_type);
             header.set_mode(entry.mode);
             header.set_uid(entry.owner);
             header.set_gid(entry.owner);
-            header.set_mtime(epoch);
+            header.set_mtime(timestamp);
             let content = entry.content.as_deref().unwrap_or_default();
             header.set_size(content.len() as u64);
-            let path = if entry.content.is_some() {
-                path.clone()
-            } else {
-                format!("{path}/")
-            };
             archive.append_data(&mut header, path, content).map_err(write_error)?;
         }
         archive.into_inner().map_err(write_error)
     }
 
-    pub(crate) fn tar_gz(&self, epoch: u64) -> Result<Vec<u8>> {
-        gzip(&self.tar(epoch)?)
+    pub(crate) fn tar_gz(&self, timestamp: u64) -> Result<Vec<u8>> {
+        gzip(&self.tar(timestamp)?)
     }
 }
 
