@@ -1,4 +1,4 @@
-//! A database with versioned records over HTTP, which the services cache.
+//! A mock database behind HTTP, whose records are only version numbers. The nodes that embed the SDK cache them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -28,6 +28,7 @@ pub struct Database {
     /// The address that it listens on.
     pub address: SocketAddr,
     versions: Versions,
+    /// Aborts the server's task when dropped.
     _server: JoinSet<()>,
 }
 
@@ -42,7 +43,6 @@ impl Database {
             .with_state(Arc::clone(&versions));
         let mut server = JoinSet::new();
         server.spawn(async move {
-            // Runs until the task is aborted.
             let _ = axum::serve(listener, records).await;
         });
         Self {
@@ -64,14 +64,14 @@ fn increment(versions: &Versions, record: RecordId) -> Option<u64> {
 
 async fn read(State(versions): State<Versions>, Path(record): Path<RecordId>) -> Result<String, StatusCode> {
     let version = versions.get(record).map(|version| version.load(Ordering::SeqCst));
-    respond(version).await
+    respond_after_delay(version).await
 }
 
 async fn change(State(versions): State<Versions>, Path(record): Path<RecordId>) -> Result<String, StatusCode> {
-    respond(increment(&versions, record)).await
+    respond_after_delay(increment(&versions, record)).await
 }
 
-async fn respond(version: Option<u64>) -> Result<String, StatusCode> {
+async fn respond_after_delay(version: Option<u64>) -> Result<String, StatusCode> {
     tokio::time::sleep(RESPONSE_DELAY).await;
     version.map(|version| version.to_string()).ok_or(StatusCode::NOT_FOUND)
 }

@@ -22,9 +22,9 @@ pub type RecordId = usize;
 pub struct Event {
     /// Start, in microseconds since the beginning of the history.
     pub from: u64,
-    /// End, likewise.
+    /// End, in microseconds since the beginning of the history.
     pub to: u64,
-    /// The authmesh node involved.
+    /// The index of the authmesh node involved, if any.
     pub node: Option<usize>,
     /// What happened.
     pub what: EventKind,
@@ -68,7 +68,7 @@ pub enum EventKind {
         record: RecordId,
         /// The new version. `None` without a response, in which case the record may have changed.
         version: Option<u64>,
-        /// Whether the node confirmed that all others will learn of it, even if it dies.
+        /// Whether the node confirmed that all other nodes will learn of the change, even if it dies.
         committed: bool,
     },
     /// A record was read through a node's cache.
@@ -94,7 +94,7 @@ pub enum EventKind {
         /// Its name.
         name: String,
     },
-    /// All faults were over and the cluster was healthy again. From now on, no exceptions apply.
+    /// All faults were over and the cluster was healthy again. From now on, the checker allows no stale response.
     #[serde(rename = "whole")]
     Recovered,
 }
@@ -123,7 +123,7 @@ pub enum Verdict {
 pub enum Scope {
     /// All tokens of a subject.
     Subject(u32),
-    /// All tokens of a session of a subject.
+    /// All tokens of a session: the subject, and then the number of its session.
     Session(u32, u32),
     /// One token.
     Token(TokenId),
@@ -135,13 +135,13 @@ pub enum Scope {
 pub enum Receipt {
     /// Committed, and as durable as authmesh promises.
     Committed,
-    /// Committed, but only in one copy.
+    /// Committed, but no second copy was confirmed, so a single failure could lose the revocation.
     SingleCopy,
     /// In effect on that node, but not yet confirmed.
     Unconfirmed,
     /// Rejected.
     Refused,
-    /// Rejected because too many statements are pending.
+    /// Rejected because too many revocations are pending.
     Busy,
     /// There was no response.
     Unknown,
@@ -184,12 +184,12 @@ impl Recorder {
         });
     }
 
-    /// Converts an instant to the time format of events.
+    /// Converts an instant to microseconds since the beginning of the history.
     pub fn moment(&self, instant: Instant) -> u64 {
         micros(instant - self.began)
     }
 
-    /// Length of the history.
+    /// The time since the beginning of the history.
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }

@@ -8,8 +8,8 @@
 //! | module | contains |
 //! | --- | --- |
 //! | [`scenarios`] | the faults |
-//! | [`drill`] | runs a scenario |
-//! | [`world`] | processes and the network |
+//! | [`drill`] | one run of a scenario, with its measurements |
+//! | [`world`] | the processes and the network of one scenario |
 //! | [`load`], [`tokens`] | requests, revocations, users |
 //! | [`database`] | the records that services cache |
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |

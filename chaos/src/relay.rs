@@ -1,4 +1,4 @@
-//! A relay between a node and Redis that can drop log notifications.
+//! A TCP proxy between a node and Redis that can drop the pub/sub notifications of the revocation log.
 //!
 //! The subscriber cannot notice, because its connection stays open and its heartbeats get responses.
 
@@ -104,14 +104,15 @@ fn is_notification(frame: &[u8]) -> bool {
     frame.first() == Some(&b'>') && payload.starts_with(NOTIFICATION_PREFIX)
 }
 
-/// The length of the first RESP3 value in `bytes`, if it is complete.
+/// The length of the first RESP3 value in `bytes`, if it is complete. `depth` limits its nesting.
 fn frame_len(bytes: &[u8], depth: u32) -> Option<usize> {
-    let head = bytes.windows(2).position(|pair| pair == b"\r\n")? + 2;
-    let (kind, number) = (bytes[0], std::str::from_utf8(&bytes[1..head - 2]).ok()?);
-    let parts = match kind {
+    // Where the value's content starts, after the line with its type and length.
+    let start = bytes.windows(2).position(|pair| pair == b"\r\n")? + 2;
+    let (kind, number) = (bytes[0], std::str::from_utf8(&bytes[1..start - 2]).ok()?);
+    let element_count = match kind {
         b'$' | b'=' | b'!' => {
             // A negative length means null, without further data.
-            let total_len = number.parse::<usize>().map_or(head, |length| head + length + 2);
+            let total_len = number.parse::<usize>().map_or(start, |length| start + length + 2);
             return (bytes.len() >= total_len).then_some(total_len);
         }
         b'*' | b'~' | b'>' => number.parse().unwrap_or(0),
@@ -120,7 +121,7 @@ fn frame_len(bytes: &[u8], depth: u32) -> Option<usize> {
         b'|' => number.parse::<usize>().unwrap_or(0) * 2 + 1,
         _ => 0,
     };
-    (0..parts).try_fold(head, |end, _| {
+    (0..element_count).try_fold(start, |end, _| {
         Some(end + frame_len(&bytes[end..], depth.checked_sub(1)?)?)
     })
 }

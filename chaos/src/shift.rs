@@ -4,11 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Nodes read the wall clock as of the kernel's last tick, so it can be this much behind. Tokens issued since then seem
-/// to come from the future.
+/// How far a node's wall clock can lag, because the node reads the time of the kernel's last tick. A token that is
+/// younger than this can seem to come from the future.
 pub const TICK: Duration = Duration::from_millis(20);
 
-/// The error of a clock. As text: `+300`, `-300`, `~300`.
+/// How a clock differs from the real time. As text: `+300`, `-300`, `~300`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shift {
     /// Constantly ahead by this many seconds, or behind if negative.

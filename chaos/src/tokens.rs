@@ -1,8 +1,8 @@
-//! Users of several issuers with their sessions and tokens, and bad tokens that no node should accept.
+//! Users of several issuers with their sessions and tokens, and *bad* tokens, which no node should accept.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, UNIX_EPOCH};
 
 use authmesh_tests::dice::Dice;
 use authmesh_tests::forge::with_broken_signature;
@@ -25,8 +25,9 @@ const LIFETIME_SECS: u64 = 6 * 3_600;
 #[derive(Debug)]
 pub struct Tokens {
     idps: Vec<Arc<IdpDouble>>,
-    /// An additional issuer, numbered last.
+    /// A real provider in addition to the mock ones. Its issuer index is `idps.len()`.
     real_idp: Option<Arc<Idp>>,
+    /// How many seconds `iat` is set back.
     issued_ago: u64,
     recorder: Recorder,
     state: Mutex<State>,
@@ -34,8 +35,9 @@ pub struct Tokens {
 
 #[derive(Debug, Default)]
 struct State {
+    /// Indexed by [`TokenId`].
     all: Vec<Token>,
-    subjects: u32,
+    subject_count: u32,
     /// Tokens that were not revoked.
     valid: Vec<TokenId>,
     revoked: VecDeque<TokenId>,
@@ -91,7 +93,7 @@ impl Tokens {
         }
     }
 
-    /// Creates a token of a new user of the first issuer. Only the scenario revokes it.
+    /// Creates a token of a new user of the first issuer. The token is *reserved*: the load does not use it.
     pub fn issue_reserved(&self) -> TokenId {
         let subject = self.next_subject();
         self.issue(0, subject, 1, json!({}), Kind::Reserved)
@@ -110,15 +112,13 @@ impl Tokens {
 
     fn next_subject(&self) -> u32 {
         let mut state = self.state.lock();
-        state.subjects += 1;
-        state.subjects
+        state.subject_count += 1;
+        state.subject_count
     }
 
     /// Creates bad tokens: expired, for another service, from an unknown issuer, and with a wrong signature.
     pub fn add_bad_tokens(&self) {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |since| since.as_secs());
+        let now = unix_now();
         let expired = json!({"iat": now - 7_200, "exp": now - 3_600});
         for claims in [
             expired,
@@ -127,19 +127,12 @@ impl Tokens {
         ] {
             self.issue(0, 0, 0, claims, Kind::Bad);
         }
-        self.add(
-            &with_broken_signature(&self.idps[0].token("mallory")),
-            0,
-            0,
-            0,
-            Kind::Bad,
-        );
+        let forged = with_broken_signature(&self.idps[0].token("mallory"));
+        self.add(&forged, 0, 0, 0, Kind::Bad);
     }
 
     fn issue(&self, issuer: usize, subject: u32, session: u32, extra_claims: Value, kind: Kind) -> TokenId {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |since| since.as_secs());
+        let now = unix_now();
         let mut claims = json!({
             "sub": subject_name(subject),
             "sid": session_name(subject, session),
@@ -171,16 +164,13 @@ impl Tokens {
             }
             token
         };
-        self.recorder.since(
-            Instant::now(),
-            None,
-            EventKind::Issued {
-                token,
-                subject,
-                session,
-                good: kind != Kind::Bad,
-            },
-        );
+        let event = EventKind::Issued {
+            token,
+            subject,
+            session,
+            good: kind != Kind::Bad,
+        };
+        self.recorder.since(Instant::now(), None, event);
         token
     }
 
@@ -273,6 +263,10 @@ async fn real_token(idp: &Idp, subject: u32, session: u32) -> String {
         ..Order::default()
     };
     idp.token(order).await
+}
+
+fn unix_now() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }
 
 fn subject_name(subject: u32) -> String {

@@ -51,7 +51,7 @@ pub struct Shape {
     pub embedded: usize,
     /// Whether the servers start with the previous version, if it is available ([`Program::previous`]).
     pub previous: bool,
-    /// Defences that the services disable, separated by commas. For negative controls.
+    /// The protocol mechanisms that the embedded nodes disable, separated by commas, to show that the suite notices.
     pub without: &'static str,
     /// Whether there is a Redis Cluster of three primaries and three replicas.
     pub redis: bool,
@@ -72,8 +72,6 @@ pub struct Shape {
     pub issued_ago: u64,
     /// Additional settings of the first issuer, one per line.
     pub issuer: String,
-    /// Additional sections of the configuration.
-    pub more: String,
 }
 
 impl Default for Shape {
@@ -92,7 +90,6 @@ impl Default for Shape {
             leeway: 0,
             issued_ago: 0,
             issuer: String::new(),
-            more: String::new(),
         }
     }
 }
@@ -112,7 +109,7 @@ impl Shape {
     }
 }
 
-/// Running processes. Dropping this value stops them.
+/// The running processes of one scenario. Dropping this value stops them.
 pub struct World {
     /// The authmesh nodes.
     pub fleet: Fleet,
@@ -124,18 +121,16 @@ pub struct World {
     pub real_idp: Option<Arc<Idp>>,
     /// The database whose records the services cache.
     pub database: Database,
-    /// The requested shape.
+    /// The settings that the scenario asked for.
     pub shape: Shape,
-    /// Gossip addresses: bound and advertised.
-    pub gossip: Vec<(SocketAddr, SocketAddr)>,
     recorder: Recorder,
-    /// Since when a node is down, and whether it was killed.
+    /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
     down: Vec<Option<(Instant, bool)>>,
-    spaces: Option<Arc<Namespaces>>,
-    mesh: Option<Mesh>,
-    /// The nodes in the fault proxy.
+    namespaces: Option<Arc<Namespaces>>,
+    proxy: Option<Mesh>,
+    /// Each node's addresses in the gossip proxy. Empty without [`Network::Proxy`].
     pub places: Vec<Node>,
-    _ports: Vec<Port>,
+    _reserved_ports: Vec<Port>,
     folder: TempDir,
     /// A lock that keeps other test clusters from running at the same time.
     _turn: File,
@@ -175,6 +170,7 @@ impl World {
             .flat_map(|mesh| (0..shape.nodes).map(|_| mesh.join()))
             .collect();
         let mut ports = Vec::new();
+        // For each node: the address that it binds, and the one that it advertises.
         let gossip: Vec<(SocketAddr, SocketAddr)> = (0..shape.nodes)
             .map(|index| match (&spaces, places.get(index)) {
                 (_, Some(place)) => (place.bind, place.advertise),
@@ -189,12 +185,12 @@ impl World {
         let mut issuers: Vec<String> = idps.iter().map(|idp| idp.issuer()).collect();
         issuers.extend(real_idp.iter().map(|idp| idp.issuer()));
         let ring = ring.to_string_lossy();
-        let config = |seat: &Seat| config(&shape, seat, &issuers, urls.as_deref(), &gossip, &ring);
+        let config = |seat: &Seat| node_config(&shape, seat, &issuers, urls.as_deref(), &gossip, &ring);
         let place = match &spaces {
             Some(spaces) => Place::Namespaces(Arc::clone(spaces), shape.nodes),
             None => Place::Loopback(shape.nodes),
         };
-        let program = |index| program(&shape, index, &database);
+        let program = |index| node_program(&shape, index, &database);
         let fleet = Fleet::start_programs(place, program, config).await;
         let mut world = Self {
             fleet,
@@ -204,12 +200,11 @@ impl World {
             database,
             down: vec![None; shape.nodes],
             shape,
-            gossip,
             recorder: recorder.clone(),
-            spaces,
-            mesh,
+            namespaces: spaces,
+            proxy: mesh,
             places,
-            _ports: ports,
+            _reserved_ports: ports,
             folder,
             _turn: turn,
         };
@@ -225,17 +220,17 @@ impl World {
 
     /// The network namespaces: nodes first, then the Redis nodes ([`World::space_of_redis`]).
     pub fn spaces(&self) -> &Namespaces {
-        self.spaces.as_ref().expect("the shape asks for Network::Kernel")
+        self.namespaces.as_ref().expect("the shape asks for Network::Kernel")
     }
 
-    /// The namespace of a Redis node.
+    /// The index of a Redis node's namespace.
     pub fn space_of_redis(&self, n: usize) -> usize {
         self.shape.nodes + n
     }
 
-    /// The proxy between the nodes.
+    /// The proxy through which the nodes gossip.
     pub fn mesh(&self) -> &Mesh {
-        self.mesh.as_ref().expect("the shape asks for Network::Proxy")
+        self.proxy.as_ref().expect("the shape asks for Network::Proxy")
     }
 
     /// A temporary folder. It contains the cluster's key ring in `keyring`.
@@ -312,10 +307,10 @@ impl World {
 
     /// Ends all faults of the network, the providers and the processes. Lost data in Redis is not restored.
     pub async fn heal(&mut self) {
-        if let Some(spaces) = &self.spaces {
+        if let Some(spaces) = &self.namespaces {
             spaces.heal();
         }
-        if let Some(mesh) = &self.mesh {
+        if let Some(mesh) = &self.proxy {
             mesh.everywhere().heal();
         }
         for idp in &self.idps {
@@ -354,7 +349,7 @@ impl fmt::Debug for World {
     }
 }
 
-fn program(shape: &Shape, index: usize, database: &Database) -> Program {
+fn node_program(shape: &Shape, index: usize, database: &Database) -> Program {
     if !shape.embedded_nodes().contains(&index) {
         let previous = Program::previous().filter(|_| shape.previous);
         return previous.unwrap_or_else(Program::authmesh);
@@ -372,7 +367,7 @@ fn program(shape: &Shape, index: usize, database: &Database) -> Program {
 }
 
 /// The configuration of a node. `seat` has the node's index, addresses and folder.
-fn config(
+fn node_config(
     shape: &Shape,
     seat: &Seat,
     issuers: &[String],
@@ -403,5 +398,5 @@ fn config(
     if shape.snapshot {
         text += &format!("\n[marks]\nsnapshot = \"{}\"\n", seat.folder().join("marks").display());
     }
-    text + &shape.more
+    text
 }

@@ -1,4 +1,5 @@
-//! Checks a history against the guarantees of authmesh. The history is the checker's only input.
+//! Checks a history against the guarantees of authmesh. The history is the checker's only input. All times are
+//! microseconds since its beginning: `from` is when a request was sent, and `to` is when its response arrived.
 //!
 //! | rule | violated if |
 //! | --- | --- |
@@ -25,7 +26,7 @@ use crate::history::{Event, EventKind, Receipt, Scope, TokenId, Verdict, micros}
 /// Violations listed per rule. The rest are only counted.
 const MAX_LISTED: usize = 5;
 
-/// A revocation's propagation time is measured only if every node verified the token within this many microseconds.
+/// A revocation's propagation time is measured only if every node was queried this soon after the revocation.
 const MAX_FIRST_CHECK_MICROS: u64 = 250_000;
 
 /// The guaranteed bounds.
@@ -50,9 +51,9 @@ pub struct Violation {
 pub struct Findings {
     /// The violated guarantees.
     pub violations: Vec<Violation>,
-    /// Requests to verify a token.
+    /// The number of requests to verify a token.
     pub questions: usize,
-    /// Requests with good tokens on ordinary routes, and reads of records, that a running node did not answer.
+    /// Requests with valid tokens on ordinary routes, and reads of records, that a running node did not answer.
     pub errors: usize,
     /// Tokens accepted by nodes that reported that they were blind.
     pub blind: usize,
@@ -93,6 +94,7 @@ pub fn quantile<T: Copy>(values: &[T], fraction: f64) -> Option<T> {
 struct IssuedToken {
     subject: u32,
     session: u32,
+    /// Whether the token was validly issued: not forged, expired or for another service.
     is_good: bool,
     issued_at: u64,
 }
@@ -148,12 +150,9 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
         }
     }
     let revocations = revocations(history, &tokens);
-    findings.revocations = revocations
-        .iter()
-        .filter(|(revocation, _)| revocation.is_committed())
-        .count();
     let mut revocations_by_token: BTreeMap<TokenId, Vec<Revocation>> = BTreeMap::new();
     for (revocation, token_ids) in &revocations {
+        findings.revocations += usize::from(revocation.is_committed());
         for token in token_ids {
             revocations_by_token.entry(*token).or_default().push(*revocation);
         }
@@ -161,10 +160,8 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
     for (id, requests) in &mut requests_by_token {
         requests.sort_by_key(|request| request.from);
         findings.questions += requests.len();
-        let (Some(token), no_revocations) = (tokens.get(id), Vec::new()) else {
-            continue;
-        };
-        let revocations = revocations_by_token.get(id).unwrap_or(&no_revocations);
+        let Some(token) = tokens.get(id) else { continue };
+        let revocations = revocations_by_token.get(id).map(Vec::as_slice).unwrap_or_default();
         let mut checker = TokenChecker {
             id: *id,
             token,
@@ -192,7 +189,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
     };
     records.check(history, &mut findings, &mut violations);
     findings.propagation.sort_unstable();
-    findings.violations = violations.violations();
+    findings.violations = violations.into_violations();
     findings
 }
 
@@ -224,6 +221,7 @@ struct TokenChecker<'a> {
     token: &'a IssuedToken,
     revocations: &'a [Revocation],
     bounds: &'a Bounds,
+    /// When the cluster was healthy again after the last fault; `None` if the history ends earlier.
     recovered_at: Option<u64>,
     downtimes: &'a Downtimes,
     findings: &'a mut Findings,
@@ -254,7 +252,7 @@ impl TokenChecker<'_> {
         if is_accepted {
             self.check_not_late(request);
         }
-        // A revocation that began before the response may have caused it.
+        // A revocation that was sent before the response arrived may have caused a rejection.
         let is_valid = self.token.is_good && self.revocations.iter().all(|revocation| revocation.from > to);
         if is_valid && matches!(verdict, Verdict::Refused | Verdict::Revoked) {
             self.violations.add("wronged", || {
@@ -293,17 +291,17 @@ impl TokenChecker<'_> {
             };
             if revocation.is_committed() && from > revocation.to {
                 self.findings.oldest_stale = self.findings.oldest_stale.max(delay);
-                // A single copy may be cut off from the others, and the receipt says so.
+                // The bound does not apply to `SingleCopy`: other nodes may be unable to reach the only copy.
                 let is_late = delay > bound && verdict == Verdict::Accepted && revocation.receipt == Receipt::Committed;
                 if is_late || self.recovered_at.is_some_and(|recovered_at| from > recovered_at) {
                     self.violations.add("revoked", describe);
                     continue;
                 }
             }
-            let is_origin = revocation.node == node
+            let is_at_origin = revocation.node == node
                 && from > revocation.to
                 && !self.downtimes.was_killed(node, revocation.from, from);
-            if is_origin && !matches!(revocation.receipt, Receipt::Refused | Receipt::Unknown) {
+            if is_at_origin && !matches!(revocation.receipt, Receipt::Refused | Receipt::Unknown) {
                 self.violations.add("origin", describe);
             }
         }
@@ -341,15 +339,15 @@ impl TokenChecker<'_> {
     /// After the recovery, nodes must agree even about revocations with an unknown outcome.
     fn check_agreement(&mut self, requests: &[VerifyRequest]) {
         let Some(recovered_at) = self.recovered_at else { return };
-        let mut nodes: BTreeMap<bool, BTreeSet<usize>> = BTreeMap::new();
+        let (mut accepting, mut rejecting) = (BTreeSet::new(), BTreeSet::new());
         for request in requests.iter().filter(|request| request.from > recovered_at) {
             match request.verdict {
-                Verdict::Accepted | Verdict::AcceptedBlind => nodes.entry(true).or_default().insert(request.node),
-                Verdict::Revoked => nodes.entry(false).or_default().insert(request.node),
+                Verdict::Accepted | Verdict::AcceptedBlind => accepting.insert(request.node),
+                Verdict::Revoked => rejecting.insert(request.node),
                 _ => continue,
             };
         }
-        if let (Some(accepting), Some(rejecting)) = (nodes.get(&true), nodes.get(&false)) {
+        if !accepting.is_empty() && !rejecting.is_empty() {
             self.violations.add("disagreement", || {
                 format!(
                     "nodes {accepting:?} accept token {}, but nodes {rejecting:?} refuse it as revoked",
@@ -432,22 +430,20 @@ fn revocations(history: &[Event], tokens: &BTreeMap<TokenId, IssuedToken>) -> Ve
                 && session.is_none_or(|session| token.session == session)
                 && token_id.is_none_or(|token_id| *id == token_id)
         };
-        let by_subject = subject.and_then(|subject| by_subject.get(&subject));
-        let token_ids = by_subject.into_iter().flatten().copied().filter(covers).collect();
-        let (from, to, receipt) = (event.from, event.to, *receipt);
-        revocations.push((
-            Revocation {
-                from,
-                to,
-                node,
-                receipt,
-            },
-            token_ids,
-        ));
+        let subject_tokens = subject.and_then(|subject| by_subject.get(&subject));
+        let token_ids = subject_tokens.into_iter().flatten().copied().filter(covers).collect();
+        let revocation = Revocation {
+            from: event.from,
+            to: event.to,
+            node,
+            receipt: *receipt,
+        };
+        revocations.push((revocation, token_ids));
     }
     revocations
 }
 
+/// For each rule: the first few messages, and the total number of violations.
 #[derive(Default)]
 struct ViolationLog(BTreeMap<&'static str, (Vec<String>, usize)>);
 
@@ -460,7 +456,7 @@ impl ViolationLog {
         }
     }
 
-    fn violations(self) -> Vec<Violation> {
+    fn into_violations(self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (rule, (messages, count)) in self.0 {
             let omitted = count - messages.len();

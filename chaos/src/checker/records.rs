@@ -5,18 +5,20 @@ use std::collections::BTreeMap;
 use super::{Bounds, Downtimes, Findings, ViolationLog, seconds};
 use crate::history::{Event, EventKind, RecordId, micros};
 
-/// A completed change.
+/// A completed change of a record at a node. Its request and response times are microseconds in the history.
 struct Change {
     from: u64,
     to: u64,
     node: usize,
     version: u64,
+    /// Whether the node confirmed that all other nodes will learn of the change.
     committed: bool,
 }
 
 /// Checks all reads of records.
 pub(super) struct RecordChecker<'a> {
     pub(super) bounds: &'a Bounds,
+    /// When the cluster was healthy again after the last fault.
     pub(super) recovered_at: Option<u64>,
     pub(super) downtimes: &'a Downtimes,
 }
@@ -35,7 +37,7 @@ impl RecordChecker<'_> {
             };
             let candidates = changes.get(record).into_iter().flatten();
             let missed =
-                candidates.filter(|change| change.version > version && self.must_know(change, node, event.from));
+                candidates.filter(|change| change.version > version && self.must_see(change, node, event.from));
             if let Some(change) = missed.min_by_key(|change| change.to) {
                 violations.add("stale-record", || {
                     format!(
@@ -51,7 +53,7 @@ impl RecordChecker<'_> {
     }
 
     /// Whether a read at `node` that began at `read_at` must see the change.
-    fn must_know(&self, change: &Change, node: usize, read_at: u64) -> bool {
+    fn must_see(&self, change: &Change, node: usize, read_at: u64) -> bool {
         if read_at <= change.to {
             return false;
         }

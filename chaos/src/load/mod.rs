@@ -25,29 +25,31 @@ pub use self::storm::Storm;
 
 /// After this timeout, the outcome of a request is unknown.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
-const ADMIN_TIMEOUT: Duration = Duration::from_millis(1_000);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(1);
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The limit on concurrent verifications at one node. Further ones are skipped.
 const MAX_IN_FLIGHT: usize = 64;
+/// The load creates new users whenever revocations leave fewer valid tokens than this.
 const MIN_VALID_TOKENS: usize = 200;
+/// How often a loop whose rate is 0 checks for a new rate.
+const IDLE_PAUSE_MICROS: u64 = 100_000;
 /// How long to poll a node until it rejects a revoked token.
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The first and the longest pause between those polls.
-const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(500));
+const FIRST_POLL_PAUSE: Duration = Duration::from_millis(2);
+const MAX_POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The limit on revocations in one request.
 const MAX_BATCH: usize = 1_000;
-/// If the final check needs more requests than this, each token is verified at only one node.
-const MAX_SWEEP: usize = 8_000;
-/// Concurrent requests of the final check.
-const SWEEPERS: usize = 8;
+/// If the final check ([`Load::sweep`]) needs more requests than this, each token is verified at only one node.
+const MAX_SWEEP_REQUESTS: usize = 8_000;
+const SWEEP_CONCURRENCY: usize = 8;
 
 /// A client for one node.
 #[derive(Clone, Debug)]
 pub struct Caller {
     node: usize,
     http: Client,
-    listen: SocketAddr,
-    admin: SocketAddr,
+    auth_address: SocketAddr,
+    admin_address: SocketAddr,
     recorder: Recorder,
 }
 
@@ -58,15 +60,12 @@ impl Caller {
         let began = Instant::now();
         let answer = self.forward_auth(path, encoded).await;
         let verdict = answer.map_or(Verdict::Unknown, |answer| parse_verdict(&answer));
-        self.recorder.since(
-            began,
-            Some(self.node),
-            EventKind::Verify {
-                token,
-                sensitive,
-                verdict,
-            },
-        );
+        let event = EventKind::Verify {
+            token,
+            sensitive,
+            verdict,
+        };
+        self.recorder.since(began, Some(self.node), event);
         verdict
     }
 
@@ -98,7 +97,7 @@ impl Caller {
 
     /// Calls the forward-auth endpoint for a request to `path`. `None` after a timeout.
     async fn forward_auth(&self, path: &str, token: &str) -> Option<Answer> {
-        let request = self.http.get(format!("http://{}/verify", self.listen));
+        let request = self.http.get(format!("http://{}/verify", self.auth_address));
         let request = request.header("X-Forwarded-Uri", path);
         try_send(request.bearer_auth(token).timeout(VERIFY_TIMEOUT)).await.ok()
     }
@@ -124,12 +123,12 @@ impl Caller {
     }
 
     fn admin_request(&self, method: Method, path: &str) -> RequestBuilder {
-        let request = self.http.request(method, format!("http://{}{path}", self.admin));
-        request.bearer_auth(ADMIN_TOKEN)
+        let url = format!("http://{}{path}", self.admin_address);
+        self.http.request(method, url).bearer_auth(ADMIN_TOKEN)
     }
 }
 
-/// Whether a node rejected a request because too many statements are pending. Then no revocation took effect.
+/// Whether a node rejected a request because too many revocations are pending. If so, none took effect.
 fn is_busy(answer: &Answer) -> bool {
     let problem: Value = serde_json::from_str(&answer.body).unwrap_or_default();
     problem["type"].as_str().is_some_and(|kind| kind.ends_with("/busy"))
@@ -163,14 +162,14 @@ struct LoadState {
     callers: Vec<Caller>,
     tokens: Tokens,
     recorder: Recorder,
-    /// Microseconds between verifications at one node.
-    pause: AtomicU64,
-    /// Microseconds between revocations. 0 stops them.
-    revoke_every: AtomicU64,
-    /// Microseconds between changes of records. 0 stops them.
-    change_every: AtomicU64,
-    /// The nodes that cache records.
-    caching: Range<usize>,
+    /// The pause between verifications at one node.
+    verify_pause_micros: AtomicU64,
+    /// The pause between revocations. 0 stops them.
+    revoke_pause_micros: AtomicU64,
+    /// The pause between changes of records. 0 stops them.
+    change_pause_micros: AtomicU64,
+    /// The nodes that cache records, which are those that embed the SDK.
+    caching_nodes: Range<usize>,
     running: watch::Sender<bool>,
 }
 
@@ -184,16 +183,12 @@ pub struct Load {
 impl Load {
     /// Prepares clients and tokens without sending requests yet.
     pub async fn new(world: &World, recorder: &Recorder) -> Self {
-        let caller = |node| {
-            let fleet_node = world.fleet.node(node);
-            let (listen, admin, recorder) = (fleet_node.address(), fleet_node.admin_address(), recorder.clone());
-            Caller {
-                node,
-                http: http(),
-                listen,
-                admin,
-                recorder,
-            }
+        let caller = |node| Caller {
+            node,
+            http: http(),
+            auth_address: world.fleet.node(node).address(),
+            admin_address: world.fleet.node(node).admin_address(),
+            recorder: recorder.clone(),
         };
         let tokens = Tokens::new(world, recorder);
         while tokens.valid_count() < MIN_VALID_TOKENS {
@@ -204,10 +199,10 @@ impl Load {
             callers: (0..world.fleet.count()).map(caller).collect(),
             tokens,
             recorder: recorder.clone(),
-            pause: AtomicU64::new(25_000),
-            revoke_every: AtomicU64::new(250_000),
-            change_every: AtomicU64::new(500_000),
-            caching: world.shape.embedded_nodes(),
+            verify_pause_micros: AtomicU64::new(25_000),
+            revoke_pause_micros: AtomicU64::new(250_000),
+            change_pause_micros: AtomicU64::new(500_000),
+            caching_nodes: world.shape.embedded_nodes(),
             running: watch::Sender::new(true),
         };
         Self {
@@ -218,43 +213,42 @@ impl Load {
 
     /// Sets the verifications per second at each node. Default: 40.
     pub fn verifications(&self, per_second: u64) -> &Self {
-        self.shared
-            .pause
-            .store(1_000_000 / per_second.max(1), Ordering::Relaxed);
+        let pause = 1_000_000 / per_second.max(1);
+        self.shared.verify_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
     /// Sets the revocations per second in the cluster. Default: 4. 0 stops them.
     pub fn revocations(&self, per_second: u64) -> &Self {
         let pause = 1_000_000_u64.checked_div(per_second).unwrap_or(0);
-        self.shared.revoke_every.store(pause, Ordering::Relaxed);
+        self.shared.revoke_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
     /// Sets the changes of records per second in the cluster. Default: 2. 0 stops them.
     pub fn changes(&self, per_second: u64) -> &Self {
         let pause = 1_000_000_u64.checked_div(per_second).unwrap_or(0);
-        self.shared.change_every.store(pause, Ordering::Relaxed);
+        self.shared.change_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
-    /// Starts all tasks.
+    /// Starts all tasks. Each gets its own random generator ([`Dice`]), derived from the seed.
     pub fn start(&mut self, seed: u64) {
         for node in 0..self.shared.callers.len() {
-            let salt = node as u64;
-            self.tasks
-                .spawn(verify_loop(Arc::clone(&self.shared), node, Dice::new(seed, &[1, salt])));
+            let dice = Dice::new(seed, &[1, node as u64]);
+            self.tasks.spawn(verify_loop(Arc::clone(&self.shared), node, dice));
             self.tasks.spawn(health_check_loop(Arc::clone(&self.shared), node));
         }
         self.tasks
             .spawn(revoke_loop(Arc::clone(&self.shared), Dice::new(seed, &[2])));
-        for node in self.shared.caching.clone() {
+        for node in self.shared.caching_nodes.clone() {
             let dice = Dice::new(seed, &[4, node as u64]);
-            self.tasks.spawn(records::read(Arc::clone(&self.shared), node, dice));
+            self.tasks
+                .spawn(records::read_loop(Arc::clone(&self.shared), node, dice));
         }
-        if !self.shared.caching.is_empty() {
+        if !self.shared.caching_nodes.is_empty() {
             let dice = Dice::new(seed, &[5]);
-            self.tasks.spawn(records::change(Arc::clone(&self.shared), dice));
+            self.tasks.spawn(records::change_loop(Arc::clone(&self.shared), dice));
         }
     }
 
@@ -270,14 +264,14 @@ impl Load {
     /// record.
     pub async fn sweep(&self, nodes: &[usize]) {
         let tokens: Arc<[TokenId]> = self.shared.tokens.all().into();
-        let is_sampled = tokens.len() * nodes.len() > MAX_SWEEP;
+        let is_sampled = tokens.len() * nodes.len() > MAX_SWEEP_REQUESTS;
         let mut sweepers = JoinSet::new();
-        for sweeper in 0..SWEEPERS {
+        for sweeper in 0..SWEEP_CONCURRENCY {
             let (shared, tokens, nodes) = (Arc::clone(&self.shared), Arc::clone(&tokens), nodes.to_vec());
             sweepers.spawn(async move {
-                for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEPERS) {
+                for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEP_CONCURRENCY) {
                     let text = shared.tokens.text(*token);
-                    let i = number / SWEEPERS % nodes.len();
+                    let i = number / SWEEP_CONCURRENCY % nodes.len();
                     for node in if is_sampled { &nodes[i..=i] } else { &nodes } {
                         shared.callers[*node].verify(*token, &text, false).await;
                     }
@@ -304,15 +298,15 @@ impl Load {
         receipt
     }
 
-    /// Revokes `count` new users in lists of up to 1,000, as fast as the node accepts them. Each waits up to `wait` for
-    /// its confirmation. Returns how many were committed.
+    /// Revokes `count` new users in lists of up to 1,000, as fast as the node accepts them. The node waits up to `wait`
+    /// for each list to be confirmed. Returns how many were committed.
     pub async fn revoke_many(&self, node: usize, count: usize, wait: Duration) -> usize {
         let (mut committed, mut remaining) = (0, count);
         while remaining > 0 {
             let size = remaining.min(MAX_BATCH);
             remaining -= size;
-            let wait = json!({"deadline_seconds": wait.as_secs()});
-            let (receipts, _) = self.revoke_list(node, size, &wait).await;
+            let deadline = json!({"deadline_seconds": wait.as_secs()});
+            let (receipts, _) = self.revoke_list(node, size, &deadline).await;
             committed += receipts
                 .iter()
                 .filter(|receipt| matches!(receipt, Receipt::Committed | Receipt::SingleCopy))
@@ -376,11 +370,8 @@ async fn verify_loop(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
             });
         }
         while in_flight.try_join_next().is_some() {}
-        wait(
-            &mut running,
-            Duration::from_micros(shared.pause.load(Ordering::Relaxed)),
-        )
-        .await;
+        let pause = shared.verify_pause_micros.load(Ordering::Relaxed);
+        wait(&mut running, Duration::from_micros(pause)).await;
     }
     in_flight.join_all().await;
 }
@@ -403,7 +394,7 @@ async fn revoke_loop(shared: Arc<LoadState>, mut dice: Dice) {
     let mut running = shared.running.subscribe();
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
-        let pause = shared.revoke_every.load(Ordering::Relaxed);
+        let pause = shared.revoke_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
             let (shared, node) = (Arc::clone(&shared), dice.below(shared.callers.len()));
             let mut dice = Dice::new(dice.number(), &[]);
@@ -412,11 +403,8 @@ async fn revoke_loop(shared: Arc<LoadState>, mut dice: Dice) {
             });
         }
         while in_flight.try_join_next().is_some() {}
-        wait(
-            &mut running,
-            Duration::from_micros(if pause > 0 { pause } else { 100_000 }),
-        )
-        .await;
+        let pause = if pause > 0 { pause } else { IDLE_PAUSE_MICROS };
+        wait(&mut running, Duration::from_micros(pause)).await;
     }
     in_flight.join_all().await;
 }
@@ -442,18 +430,17 @@ async fn revoke_one(shared: &Arc<LoadState>, node: usize, dice: &mut Dice) -> (T
 /// Verifies a token at a node until it is rejected as revoked, with growing pauses.
 async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId, text: Arc<str>) {
     let mut running = shared.running.subscribe();
-    let (began, mut pause) = (Instant::now(), POLL_PAUSES.0);
+    let (began, mut pause) = (Instant::now(), FIRST_POLL_PAUSE);
     while *running.borrow_and_update() && began.elapsed() < POLL_TIMEOUT {
         if shared.callers[node].verify(token, &text, false).await == Verdict::Revoked {
             return;
         }
         wait(&mut running, pause).await;
-        pause = pause.mul_f64(1.25).min(POLL_PAUSES.1);
+        pause = pause.mul_f64(1.25).min(MAX_POLL_PAUSE);
     }
 }
 
-/// Waits, but not longer than the load runs.
+/// Sleeps for `pause`, or until the load is stopped.
 async fn wait(running: &mut watch::Receiver<bool>, pause: Duration) {
-    // The sender lives as long as the shared state, so this cannot fail.
     let _ = tokio::time::timeout(pause, running.changed()).await;
 }

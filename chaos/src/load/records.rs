@@ -1,4 +1,4 @@
-//! Changes and reads records through the services that cache them.
+//! Changes and reads records of the mock database, through the nodes that cache them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use authmesh_tests::client::try_send;
 use authmesh_tests::dice::Dice;
 use tokio::task::JoinSet;
 
-use super::{Caller, LoadState, VERIFY_TIMEOUT, wait};
+use super::{Caller, IDLE_PAUSE_MICROS, LoadState, VERIFY_TIMEOUT, wait};
 use crate::database::RECORDS;
 use crate::history::{EventKind, RecordId};
 
@@ -41,11 +41,11 @@ impl Caller {
     }
 
     fn record_url(&self, record: RecordId) -> String {
-        format!("http://{}/records/{record}", self.listen)
+        format!("http://{}/records/{record}", self.auth_address)
     }
 }
 
-pub(super) async fn read(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
+pub(super) async fn read_loop(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
     let mut running = shared.running.subscribe();
     while *running.borrow_and_update() {
         shared.callers[node].read(dice.below(RECORDS)).await;
@@ -54,20 +54,18 @@ pub(super) async fn read(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
 }
 
 /// Changes random records at random nodes, without waiting for the previous changes.
-pub(super) async fn change(shared: Arc<LoadState>, mut dice: Dice) {
+pub(super) async fn change_loop(shared: Arc<LoadState>, mut dice: Dice) {
     let mut running = shared.running.subscribe();
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
-        let pause = shared.change_every.load(Ordering::Relaxed);
+        let pause = shared.change_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let (caller, record) = (
-                dice.choose(&shared.callers[shared.caching.clone()]).clone(),
-                dice.below(RECORDS),
-            );
+            let caller = dice.choose(&shared.callers[shared.caching_nodes.clone()]).clone();
+            let record = dice.below(RECORDS);
             in_flight.spawn(async move { caller.change(record).await });
         }
         while in_flight.try_join_next().is_some() {}
-        let pause = if pause > 0 { pause } else { 100_000 };
+        let pause = if pause > 0 { pause } else { IDLE_PAUSE_MICROS };
         wait(&mut running, Duration::from_micros(pause)).await;
     }
     in_flight.join_all().await;
@@ -75,7 +73,7 @@ pub(super) async fn change(shared: Arc<LoadState>, mut dice: Dice) {
 
 /// Reads every record once at each of these nodes that caches records.
 pub(super) async fn sweep(shared: &LoadState, nodes: &[usize]) {
-    for node in nodes.iter().filter(|node| shared.caching.contains(node)) {
+    for node in nodes.iter().filter(|node| shared.caching_nodes.contains(node)) {
         for record in 0..RECORDS {
             shared.callers[*node].read(record).await;
         }

@@ -1,4 +1,4 @@
-//! Sends revocations at a fixed rate, whether or not the nodes keep up.
+//! A *storm*: sends revocations at a fixed rate, whether or not the nodes keep up.
 
 use std::ops::Add;
 use std::sync::Arc;
@@ -13,14 +13,15 @@ use super::{Load, LoadState};
 use crate::history::{EventKind, Receipt};
 
 const BATCH_SIZE: usize = 500;
-/// How many revocations per batch concern real users, whose tokens are verified afterwards.
-const REAL_USERS: usize = 5;
+/// How many revocations per batch concern users with tokens, which are verified afterwards. The rest match no token.
+const USERS_WITH_TOKENS: usize = 5;
 /// The limit on concurrent requests to one node. A node can queue 16 of them and rejects the rest at once.
 const MAX_IN_FLIGHT: usize = 20;
-/// The timeouts for the confirmation (in seconds) and for the response. They cover a full queue on a busy machine.
-const TIMEOUTS: (u64, Duration) = (50, Duration::from_secs(60));
+/// Long enough for a full queue on a busy machine.
+const CONFIRM_TIMEOUT_SECS: u64 = 50;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Numbers of revocations by result.
+/// The result of a storm: numbers of revocations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Storm {
     /// Sent.
@@ -44,7 +45,7 @@ impl Add for Storm {
 }
 
 impl Load {
-    /// Sends revocations at this total rate, spread evenly over all nodes, and waits for the last response.
+    /// Sends revocations at this total rate for `time`, spread evenly over all nodes, and waits for the last response.
     pub async fn storm(&self, per_second: u32, time: Duration) -> Storm {
         let nodes = self.shared.callers.len();
         let gap = Duration::from_secs((BATCH_SIZE * nodes) as u64) / per_second;
@@ -56,16 +57,16 @@ impl Load {
     }
 }
 
-/// Sends requests to one node. The interval catches up after a delay.
+/// Sends a batch to one node every `gap`, for `time`. After a delay, the missed batches follow at once.
 async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: Duration) -> Storm {
     let (limit, mut timer, mut tasks) = (Arc::new(Semaphore::new(MAX_IN_FLIGHT)), interval(gap), JoinSet::new());
     let began = Instant::now();
     while began.elapsed() < time {
         timer.tick().await;
         let (shared, permit) = (Arc::clone(&shared), Arc::clone(&limit).acquire_owned().await);
-        let number = tasks.len();
+        let batch_index = tasks.len();
         tasks.spawn(async move {
-            let storm = send_batch(&shared, node, number).await;
+            let storm = send_batch(&shared, node, batch_index).await;
             drop(permit);
             storm
         });
@@ -73,17 +74,18 @@ async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: 
     tasks.join_all().await.into_iter().fold(Storm::default(), Storm::add)
 }
 
-async fn send_batch(shared: &LoadState, node: usize, number: usize) -> Storm {
-    let users: Vec<_> = (0..REAL_USERS).map(|_| shared.tokens.user_to_revoke()).collect();
+async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Storm {
+    let users: Vec<_> = (0..USERS_WITH_TOKENS).map(|_| shared.tokens.user_to_revoke()).collect();
     let mut bodies: Vec<Value> = users.iter().map(|(.., body)| body.clone()).collect();
-    bodies[0]["deadline_seconds"] = TIMEOUTS.0.into();
+    bodies[0]["deadline_seconds"] = CONFIRM_TIMEOUT_SECS.into();
     let issuer = bodies[0]["issuer"].clone();
     bodies.extend(
-        (REAL_USERS..BATCH_SIZE).map(|n| json!({"issuer": issuer, "subject": format!("other-{node}-{number}-{n}")})),
+        (USERS_WITH_TOKENS..BATCH_SIZE)
+            .map(|n| json!({"issuer": issuer, "subject": format!("other-{node}-{batch_index}-{n}")})),
     );
     let began = Instant::now();
     let receipts = shared.callers[node]
-        .revoke_all(TIMEOUTS.1, &bodies.iter().collect::<Vec<_>>())
+        .revoke_all(RESPONSE_TIMEOUT, &bodies.iter().collect::<Vec<_>>())
         .await;
     let end = Instant::now();
     for ((_, scope, _), receipt) in users.into_iter().zip(&receipts) {

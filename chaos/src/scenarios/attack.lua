@@ -1,5 +1,6 @@
 -- Changes one key as an attacker with write access to Redis could. Returns the number of changed keys.
-local key, how = KEYS[1], ARGV[1]
+-- The attack is 'replay', 'forge' or 'withhold'. A stream is a revocation log, with each entry in the field 'e'.
+local key, attack = KEYS[1], ARGV[1]
 local kind = redis.call('TYPE', key).ok
 
 local function altered(bytes)
@@ -9,9 +10,9 @@ end
 if kind == 'stream' then
     local last = redis.call('XREVRANGE', key, '+', '-', 'COUNT', 3)
     if #last == 0 then return 0 end
-    if how == 'replay' then
+    if attack == 'replay' then
         redis.call('XADD', key, '*', 'e', last[#last][2][2])
-    elseif how == 'forge' then
+    elseif attack == 'forge' then
         redis.call('XADD', key, '*', 'e', altered(last[1][2][2]))
     else
         redis.call('XDEL', key, last[1][1])
@@ -22,10 +23,10 @@ if kind == 'hash' then
     local fields = redis.call('HKEYS', key)
     if #fields < 2 then return 0 end
     local one, other = fields[1], fields[2]
-    if how == 'replay' then
+    if attack == 'replay' then
         local value = redis.call('HGET', key, one)
         redis.call('HSET', key, one, redis.call('HGET', key, other), other, value)
-    elseif how == 'forge' then
+    elseif attack == 'forge' then
         redis.call('HSET', key, one, altered(redis.call('HGET', key, one)))
     else
         redis.call('HDEL', key, one)

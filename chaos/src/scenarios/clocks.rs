@@ -8,7 +8,7 @@
 //! - Each node checks the lifetime of a token by its own clock, with a tolerance of `leeway`. So a token can be expired
 //!   at one node and not yet valid at another.
 //! - A revocation through a node whose clock is ahead also covers tokens issued within the next 5 min. Its receipt
-//!   names the time.
+//!   states the cut-off time.
 //! - A node whose clock is wrong by more than 30 s does not trust the age of a JWKS that another node fetched, and
 //!   fetches the JWKS itself.
 //!
@@ -27,16 +27,17 @@ use crate::shift::{Shift, TICK};
 use crate::world::Shape;
 
 const SKEW_SECS: i64 = 300;
-/// The tolerance for the lifetime of tokens, in seconds.
-const LEEWAY: u64 = 2;
+/// The tolerance for a token's `nbf` and `exp`.
+const LEEWAY_SECS: u64 = 2;
 /// How long to verify tokens whose lifetime begins or ends meanwhile.
 const WATCH_DURATION: Duration = Duration::from_secs(9);
 /// More time than a revocation needs to reach the last node on a busy machine.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(super) fn scenarios() -> Vec<Scenario> {
     let shape = || Shape {
         embedded: 3,
-        leeway: LEEWAY,
+        leeway: LEEWAY_SECS,
         issued_ago: 2 * SKEW_SECS.unsigned_abs(),
         ..Shape::default()
     };
@@ -62,15 +63,13 @@ async fn clocks(drill: &mut Drill) {
         let fault = drill.begin_fault("three clocks are wrong in different ways");
         let mut proof = Vec::new();
         let mut watchers = JoinSet::new();
+        // Node 0 keeps the correct time. The other nodes get each shift in turn.
         for (index, node) in (1..drill.world.shape.nodes).enumerate() {
             let shift = shifts[(index + round) % shifts.len()];
             let node_time = drill.load.caller(node).set_clock(shift).await;
             proof.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
-            watchers.spawn(watch(
-                drill.load.caller(node).clone(),
-                shift,
-                timed_tokens(drill, shift),
-            ));
+            let tokens = timed_tokens(drill, shift);
+            watchers.spawn(check_lifetimes(drill.load.caller(node).clone(), shift, tokens));
         }
         counts = watchers.join_all().await.into_iter().fold(counts, ResponseCounts::add);
         let are_all_set = proof.len() == shifts.len();
@@ -83,13 +82,9 @@ async fn clocks(drill: &mut Drill) {
         drill.count(&format!("{name}, with clocks that {clock_kind}"), accepted.into(), 0);
     }
     // The clocks stay wrong until the end, and in the final check all nodes must still agree.
-    let ResponseCounts {
-        false_rejects,
-        false_accepts,
-        correct,
-    } = counts;
-    drill.count("tokens refused during their lifetime", false_rejects, 0);
-    drill.count("tokens accepted outside their lifetime", false_accepts, 0);
+    let correct = counts.correct;
+    drill.count("tokens refused during their lifetime", counts.false_rejects, 0);
+    drill.count("tokens accepted outside their lifetime", counts.false_accepts, 0);
     drill.check(correct > 1_000, "load", || {
         format!("only {correct} answers at the limits of a lifetime")
     });
@@ -109,6 +104,7 @@ async fn revoke_fresh_tokens(drill: &Drill, nodes: &[usize]) -> u32 {
     for number in 0..20 {
         let (node, name) = (nodes[number % nodes.len()], format!("fresh-{}-{number}", nodes[0]));
         let token = idp.token(&name);
+        // Puts the token into the node's cache.
         reference_node.status(&token).await;
         let body = json!({"issuer": idp.issuer(), "subject": name});
         drill.load.caller(node).revoke(&body).await;
@@ -135,7 +131,7 @@ struct TimedToken {
 
 impl TimedToken {
     fn is_valid_at(&self, now: u64) -> bool {
-        (self.nbf - LEEWAY..self.exp + LEEWAY).contains(&now)
+        (self.nbf - LEEWAY_SECS..self.exp + LEEWAY_SECS).contains(&now)
     }
 }
 
@@ -144,6 +140,7 @@ fn timed_tokens(drill: &Drill, shift: Shift) -> Vec<TimedToken> {
     let now = real_time().as_secs();
     // A jumping clock shows two times, so there are tokens for both.
     let node_times = [shift.shown(now), shift.shown(now + 1)];
+    // `nbf` and `exp`, in seconds from now.
     let lifetimes = [(2, 5), (4, 7), (0, 3), (5, 600)];
     let tokens = node_times
         .into_iter()
@@ -175,7 +172,7 @@ impl ResponseCounts {
 }
 
 /// Verifies tokens at a node repeatedly, and checks each response against the clock of that node.
-async fn watch(node: Caller, shift: Shift, tokens: Vec<TimedToken>) -> ResponseCounts {
+async fn check_lifetimes(node: Caller, shift: Shift, tokens: Vec<TimedToken>) -> ResponseCounts {
     let (began, mut counts) = (Instant::now(), ResponseCounts::default());
     while began.elapsed() < WATCH_DURATION {
         for token in &tokens {

@@ -1,4 +1,5 @@
-//! Faults of the network between the nodes.
+//! Faults of the network between the nodes. Each node has its own network namespace (*space*), in which the kernel
+//! drops packets; `struck` counts them, as proof that a fault happened.
 
 use std::time::{Duration, Instant};
 
@@ -7,22 +8,22 @@ use crate::drill::{Drill, LEASE, Scenario, proof_if};
 use crate::world::{Network, Shape};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let kernel = || Shape::on(Network::Kernel);
+    let in_namespaces = || Shape::on(Network::Kernel);
     vec![
         scenario!(
             "14",
             "gossip-loss",
             "no Redis, and 30 % of the packets are lost",
             "all nodes learn every revocation",
-            kernel,
-            loss
+            in_namespaces,
+            lose_packets
         ),
         scenario!(
             "15",
             "gossip-partition",
             "no Redis, and a partition for 30 s",
             "the nodes recover completely",
-            kernel,
+            in_namespaces,
             partition
         ),
         scenario!(
@@ -30,57 +31,49 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "one-way",
             "packets from one node to another are lost",
             "no node is declared dead",
-            kernel,
-            one_way
+            in_namespaces,
+            cut_one_direction
         ),
         scenario!(
             "17",
             "one-node-cut",
             "one node is cut off from everything",
             "it reports that it is blind",
-            kernel,
-            cut
+            in_namespaces,
+            isolate_node
         ),
     ]
 }
 
 /// Every ordered pair of nodes.
-pub(super) fn pairs(drill: &Drill) -> Vec<(usize, usize)> {
+pub(super) fn node_pairs(drill: &Drill) -> Vec<(usize, usize)> {
     let nodes = drill.world.shape.nodes;
     let pairs_from = |from| (0..nodes).filter(move |to| *to != from).map(move |to| (from, to));
     (0..nodes).flat_map(pairs_from).collect()
 }
 
 fn lost_packets(drill: &Drill) -> u64 {
-    pairs(drill)
+    node_pairs(drill)
         .into_iter()
         .map(|(from, to)| drill.world.spaces().struck(from, to))
         .sum()
 }
 
-async fn loss(drill: &mut Drill) {
+async fn lose_packets(drill: &mut Drill) {
     let fault = drill.begin_fault("Redis refuses connections, and 30 % of the packets between nodes are lost");
     let began = Instant::now();
     drill.world.refuse_redis();
-    for (from, to) in pairs(drill) {
+    for (from, to) in node_pairs(drill) {
         drill.world.spaces().lose(from, to, 0.3);
     }
     drill.wait(Duration::from_secs(12)).await;
     let findings = drill.findings_since(began);
     let (lost, refused) = (lost_packets(drill), drill.world.refused_by_redis());
-    drill.end_fault(
-        fault,
-        proof_if(
-            lost > 0 && refused > 0,
-            format!("{lost} packets lost, {refused} refused"),
-        ),
-    );
+    let proof = format!("{lost} packets lost, {refused} refused");
+    drill.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
-    drill.time(
-        "from the request to the last node, worst",
-        worst,
-        Some(Duration::from_secs(5)),
-    );
+    let limit = Duration::from_secs(5);
+    drill.time("from the request to the last node, worst", worst, Some(limit));
 }
 
 async fn partition(drill: &mut Drill) {
@@ -94,19 +87,13 @@ async fn partition(drill: &mut Drill) {
     drill.world.spaces().heal();
     // Redis remains unavailable, so the nodes must find each other by gossip.
     drill.world.refuse_redis();
-    let heal = Instant::now();
-    drill.world.until_healthy().await;
-    drill.end_fault(
-        fault,
-        proof_if(
-            lost > 0 && refused > 0,
-            format!("{lost} packets lost, {refused} refused"),
-        ),
-    );
-    drill.time("until all were coherent, still without Redis", heal.elapsed(), None);
+    let recovery_time = drill.world.until_healthy().await;
+    let proof = format!("{lost} packets lost, {refused} refused");
+    drill.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
+    drill.time("until all were coherent, still without Redis", recovery_time, None);
 }
 
-async fn one_way(drill: &mut Drill) {
+async fn cut_one_direction(drill: &mut Drill) {
     let fault = drill.begin_fault("packets from node 0 to node 1 are lost");
     drill.world.spaces().cut_one_way(0, 1);
     let (began, mut suspected) = (Instant::now(), 0);
@@ -116,33 +103,32 @@ async fn one_way(drill: &mut Drill) {
     }
     let lost = drill.world.spaces().struck(0, 1);
     drill.world.spaces().heal();
-    let heal = Instant::now();
-    drill.world.until_healthy().await;
+    let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
     drill.count("times that a node declared a living one dead", suspected, 0);
-    drill.time("until all views agreed", heal.elapsed(), Some(Duration::from_secs(10)));
+    let limit = Duration::from_secs(10);
+    drill.time("until all views agreed", recovery_time, Some(limit));
 }
 
-async fn cut(drill: &mut Drill) {
+async fn isolate_node(drill: &mut Drill) {
     let node = drill.world.shape.nodes - 1;
     let fault = drill.begin_fault("one node is cut off");
     let began = Instant::now();
     for space in (0..drill.world.spaces().count()).filter(|space| *space != node) {
         drill.world.spaces().cut(node, space);
     }
-    // The rules were added one by one. From now on, nothing passes.
+    // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();
     drill.wait(Duration::from_secs(10)).await;
     let lost = drill.world.spaces().struck(node, 0);
     let coherent_for = drill.coherent_for(node, began).saturating_sub(isolated_at - began);
     drill.world.spaces().heal();
-    let heal = Instant::now();
-    drill.world.until_healthy().await;
+    let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets to node 0 were lost")));
     let limit = LEASE + Duration::from_secs(1);
     drill.check(coherent_for <= limit, "lease", || {
         format!("it claimed to be coherent {coherent_for:?} after it was cut off")
     });
     drill.time("time that it still served sensitive routes", coherent_for, Some(limit));
-    drill.time("until all were coherent", heal.elapsed(), None);
+    drill.time("until all were coherent", recovery_time, None);
 }

@@ -17,15 +17,15 @@ const ATTACK_SCRIPT: &str = include_str!("attack.lua");
 const KEY_RING_RELOAD_WAIT: Duration = Duration::from_secs(6);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let proxy = || Shape::on(Network::Proxy);
+    let through_proxy = || Shape::on(Network::Proxy);
     vec![
         scenario!(
             "21",
             "forged-packets",
             "forged and replayed packets; a key rotation",
             "bad packets are refused, without an outage",
-            proxy,
-            packets
+            through_proxy,
+            forge_packets
         ),
         scenario!(
             "31",
@@ -33,12 +33,12 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "an attacker forges, replays and deletes in Redis",
             "only cache misses and alarms",
             Shape::default,
-            redis
+            tamper_with_redis
         ),
     ]
 }
 
-async fn packets(drill: &mut Drill) {
+async fn forge_packets(drill: &mut Drill) {
     let links = drill.world.mesh().everywhere();
     links.capture();
     drill.wait(Duration::from_secs(2)).await;
@@ -47,11 +47,9 @@ async fn packets(drill: &mut Drill) {
     let fault = drill.begin_fault("noise from outside, and altered packets from members' own addresses");
     let members = drill.stats("/gossip/members").await;
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    for length in [0, 1, 133, 134, 700, 1_400, 1_401, 9_000]
-        .into_iter()
-        .cycle()
-        .take(2_000)
-    {
+    // Includes lengths around the smallest and the largest valid datagram.
+    let lengths = [0, 1, 133, 134, 700, 1_400, 1_401, 9_000];
+    for length in lengths.into_iter().cycle().take(2_000) {
         let noise = drill.dice.bytes(length);
         let to = drill.world.places[drill.dice.below(drill.world.places.len())].bind;
         // A full buffer drops the packet, like a real network.
@@ -95,21 +93,22 @@ async fn packets(drill: &mut Drill) {
     let fault = drill.begin_fault("the key ring rotates under load");
     let file = drill.world.folder().join("keyring").to_string_lossy().into_owned();
     let old_ids = key_ids(&file);
-    ring_command(&["generate", "--add", "--standby", &file]);
+    run_keyring_command(&["generate", "--add", "--standby", &file]);
     drill.wait(KEY_RING_RELOAD_WAIT).await;
     let new_id = key_ids(&file)
         .into_iter()
         .find(|key| !old_ids.contains(key))
         .expect("a new key");
-    ring_command(&["promote", &new_id, &file]);
+    run_keyring_command(&["promote", &new_id, &file]);
     drill.wait(KEY_RING_RELOAD_WAIT).await;
+    // Replays datagrams that were encrypted with the old key.
     links.captured().iter().take(50).for_each(|datagram| {
         links.inject(datagram);
     });
     drill.end_fault(fault, format!("{new_id} seals now, {} only opens", old_ids.join(", ")));
 }
 
-fn ring_command(arguments: &[&str]) -> String {
+fn run_keyring_command(arguments: &[&str]) -> String {
     let output = command(tools::authmesh_binary())
         .arg("keyring")
         .args(arguments)
@@ -124,7 +123,7 @@ fn ring_command(arguments: &[&str]) -> String {
 }
 
 fn key_ids(file: &str) -> Vec<String> {
-    let output = ring_command(&["status", file]);
+    let output = run_keyring_command(&["status", file]);
     let rows = output
         .lines()
         .filter(|line| line.ends_with("encrypts") || line.ends_with("decrypts"));
@@ -133,7 +132,7 @@ fn key_ids(file: &str) -> Vec<String> {
         .collect()
 }
 
-async fn redis(drill: &mut Drill) {
+async fn tamper_with_redis(drill: &mut Drill) {
     drill.load.revocations(20);
     drill.wait(Duration::from_secs(3)).await;
     drill.load.revocations(4);
@@ -151,14 +150,11 @@ async fn redis(drill: &mut Drill) {
         drill.wait(Duration::from_secs(4)).await;
         drill.end_fault(fault, proof_if(changed > 0, format!("{changed} keys were changed")));
     }
+    // `unopened` counts the values that failed to decrypt.
     let alarms = drill.stats("/counts/unopened").await;
     drill.check(alarms > 0, "alarm", || {
         "no node reported a value that it could not decrypt".to_owned()
     });
-    drill.figure(
-        "values that nodes could not decrypt",
-        f64::from(u32::try_from(alarms).unwrap_or(u32::MAX)),
-        "",
-        None,
-    );
+    let alarms = f64::from(u32::try_from(alarms).unwrap_or(u32::MAX));
+    drill.figure("values that nodes could not decrypt", alarms, "", None);
 }

@@ -1,4 +1,5 @@
-//! The identity provider is slow, unavailable or wrong, or rotates its keys.
+//! The identity provider is slow, unavailable or wrong, or rotates its keys. The mock provider (`idp`) responds in the
+//! [`Manner`] that a scenario sets, and `key_sets` counts its JWKS requests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::scenario;
 use crate::drill::{Drill, Scenario, proof_if};
-use crate::history::Verdict;
+use crate::history::{TokenId, Verdict};
 use crate::world::{Network, Shape};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
@@ -17,7 +18,7 @@ const SHORT_TRUST_SETTINGS: &str = "[issuers.keys]\nmax_trust_age = \"20s\"\nsof
 const BOGUS_TOKENS: usize = 100_000;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    // The service that embeds the SDK has only the default periods.
+    // Only servers, because the service that embeds the SDK does not support these settings.
     let short_trust = || Shape {
         issuer: SHORT_TRUST_SETTINGS.to_owned(),
         embedded: 0,
@@ -28,7 +29,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         issuers: 1,
         ..Shape::default()
     };
-    let kernel = || Shape::on(Network::Kernel);
+    let in_namespaces = || Shape::on(Network::Kernel);
     vec![
         scenario!(
             "22",
@@ -67,7 +68,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "fetcher-killed",
             "the node that fetches keys for all is killed",
             "one successor fetches them",
-            kernel,
+            in_namespaces,
             fetcher_killed
         ),
         scenario!(
@@ -82,12 +83,17 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 /// The verdicts of all nodes about a token.
-async fn verify_everywhere(drill: &Drill, token: u32) -> Vec<Verdict> {
+async fn verify_everywhere(drill: &Drill, token: TokenId) -> Vec<Verdict> {
     let mut verdicts = Vec::new();
     for node in drill.world.fleet.running() {
         verdicts.push(drill.load.verify_at(node, token).await);
     }
     verdicts
+}
+
+async fn is_accepted_everywhere(drill: &Drill, token: TokenId) -> bool {
+    let verdicts = verify_everywhere(drill, token).await;
+    verdicts.iter().all(|verdict| *verdict == Verdict::Accepted)
 }
 
 async fn provider_fails(drill: &mut Drill) {
@@ -125,19 +131,16 @@ async fn provider_fails(drill: &mut Drill) {
     drill
         .wait(Duration::from_secs(22).saturating_sub(began.elapsed()))
         .await;
-    let verdict = verify_everywhere(drill, valid_token).await;
+    let verdicts = verify_everywhere(drill, valid_token).await;
     drill.end_fault(fault, "its port is closed");
-    let all_unavailable = verdict.iter().all(|verdict| *verdict == Verdict::Unavailable);
+    let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
     drill.check(all_unavailable, "trust-age", || {
-        format!("nodes with expired keys answered {verdict:?}")
+        format!("nodes with expired keys answered {verdicts:?}")
     });
     idp.behave(Manner::Prompt);
     idp.up().await;
     let recovery = drill.until("good tokens are accepted again", Duration::from_secs(60), async || {
-        verify_everywhere(drill, valid_token)
-            .await
-            .iter()
-            .all(|verdict| *verdict == Verdict::Accepted)
+        is_accepted_everywhere(drill, valid_token).await
     });
     let recovery_time = recovery.await;
     drill.time("until all nodes accepted tokens again", recovery_time, None);
@@ -164,13 +167,8 @@ async fn cold_start(drill: &mut Drill) {
     let redis = drill.world.redis();
     let mut deletions = 0;
     for n in redis.primaries().await {
-        for key in redis
-            .cli(n, &["KEYS", "*"])
-            .await
-            .unwrap()
-            .lines()
-            .filter(|key| !key.is_empty())
-        {
+        let keys = redis.cli(n, &["KEYS", "*"]).await.unwrap();
+        for key in keys.lines().filter(|key| !key.is_empty()) {
             if redis.cli(n, &["TYPE", key]).await.unwrap().trim() == "string" {
                 redis.cli(n, &["DEL", key]).await.unwrap();
                 deletions += 1;
@@ -181,14 +179,14 @@ async fn cold_start(drill: &mut Drill) {
         drill.world.restart_unready(node).await;
     }
     drill.world.until_healthy().await;
-    let verdict = verify_everywhere(drill, valid_token).await;
+    let verdicts = verify_everywhere(drill, valid_token).await;
     drill.end_fault(
         fault,
         proof_if(deletions > 0, format!("{deletions} values in L2 were deleted")),
     );
-    let all_unavailable = verdict.iter().all(|verdict| *verdict == Verdict::Unavailable);
+    let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
     drill.check(all_unavailable, "unverified", || {
-        format!("nodes without keys answered {verdict:?}")
+        format!("nodes without keys answered {verdicts:?}")
     });
 }
 
@@ -207,13 +205,13 @@ async fn rotation(drill: &mut Drill) {
             requests.spawn(async move { caller.verify(token, &text, false).await });
         }
     }
-    let verdict = requests.join_all().await;
+    let verdicts = requests.join_all().await;
     let duration = began.elapsed();
     drill.wait(Duration::from_secs(3)).await;
-    let accepted = verdict.iter().filter(|verdict| **verdict == Verdict::Accepted).count();
+    let accepted = verdicts.iter().filter(|verdict| **verdict == Verdict::Accepted).count();
     drill.end_fault(fault, format!("the new key is {}", idp.kid()));
-    drill.check(accepted == verdict.len(), "rotation", || {
-        format!("only {accepted} of {} were accepted at once", verdict.len())
+    drill.check(accepted == verdicts.len(), "rotation", || {
+        format!("only {accepted} of {} were accepted at once", verdicts.len())
     });
     drill.count("requests for the key set", idp.key_sets() - fetches_before, 1);
     drill.time("until the last of 128 requests was answered", duration, None);
@@ -244,10 +242,7 @@ async fn bogus_kids(drill: &mut Drill) {
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
     let rollout = drill.until("every node accepts the new key", Duration::from_secs(60), async || {
-        verify_everywhere(drill, token)
-            .await
-            .iter()
-            .all(|verdict| *verdict == Verdict::Accepted)
+        is_accepted_everywhere(drill, token).await
     });
     let rollout_time = rollout.await;
     let (sent, accepted) = flood
@@ -258,14 +253,11 @@ async fn bogus_kids(drill: &mut Drill) {
     let time = began.elapsed();
     drill.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
     drill.count("forged tokens accepted", accepted, 0);
-    // Each node may send ten requests at once and one more every 10 s. One more is for the rotation.
+    // Each node may fetch the JWKS ten times at once, and once more every 10 s. The rotation adds one fetch.
     let budget = u64::try_from(nodes).unwrap_or(0) * (10 + time.as_secs() / 10 + 1) + 1;
     drill.count("requests for the key set", idp.key_sets() - fetches_before, budget);
-    drill.time(
-        "until every node accepted the new key",
-        rollout_time,
-        Some(Duration::from_secs(2)),
-    );
+    let limit = Duration::from_secs(2);
+    drill.time("until every node accepted the new key", rollout_time, Some(limit));
     drill.excuse_errors();
 }
 
@@ -283,8 +275,9 @@ async fn fetcher_killed(drill: &mut Drill) {
         requests.spawn(async move { (node, caller.verify(token, &text, false).await, Instant::now()) });
     }
     idp.asked_for_keys(fetches_before + 1, Duration::from_secs(20)).await;
-    let ip = idp.asked().last().map(|request| request.by);
-    let victim = (0..drill.world.shape.nodes).find(|node| Some(drill.world.spaces().address(*node).into()) == ip);
+    let fetcher_ip = idp.asked().last().map(|request| request.by);
+    let victim =
+        (0..drill.world.shape.nodes).find(|node| Some(drill.world.spaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
     let fault = drill.begin_fault("the node that fetches keys for all is killed");
     drill.world.kill(victim);
@@ -307,11 +300,8 @@ async fn fetcher_killed(drill: &mut Drill) {
     drill.wait(Duration::from_secs(2)).await;
     drill.end_fault(fault, format!("node {victim} had requested the keys"));
     drill.count("requests for the key set", idp.key_sets() - fetches_before, 2);
-    drill.time(
-        "until the last waiting request was answered",
-        longest_wait,
-        Some(Duration::from_millis(1_100)),
-    );
+    let limit = Duration::from_millis(1_100);
+    drill.time("until the last waiting request was answered", longest_wait, Some(limit));
 }
 
 async fn garbage(drill: &mut Drill) {
@@ -328,11 +318,11 @@ async fn garbage(drill: &mut Drill) {
         let (fault, calls_before) = (drill.begin_fault(name), idp.key_sets());
         idp.behave(manner);
         force_refresh(drill, 0, async || idp.key_sets() > calls_before).await;
-        let verdict = verify_everywhere(drill, valid_token).await;
+        let verdicts = verify_everywhere(drill, valid_token).await;
         drill.check(
-            verdict.iter().all(|verdict| *verdict == Verdict::Accepted),
+            verdicts.iter().all(|verdict| *verdict == Verdict::Accepted),
             "keys-lost",
-            || format!("after {name}, the nodes answered {verdict:?}"),
+            || format!("after {name}, the nodes answered {verdicts:?}"),
         );
         drill.end_fault(fault, format!("sent {} times", idp.key_sets() - calls_before));
         let calls_before = idp.key_sets();

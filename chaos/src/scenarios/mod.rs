@@ -26,7 +26,8 @@ mod redis;
 
 use crate::drill::Scenario;
 
-/// Declares a scenario: number, name, fault, expected behaviour, shape, function.
+/// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
+/// its settings ([`Shape`](crate::world::Shape)), and the function that runs it.
 macro_rules! scenario {
     ($number:literal, $name:literal, $fault:literal, $holds:literal, $shape:expr, $run:path) => {
         $crate::drill::Scenario {

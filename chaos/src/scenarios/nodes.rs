@@ -1,4 +1,4 @@
-//! Authmesh nodes are starved, restarted, or replaced.
+//! Authmesh nodes are starved of CPU time, restarted, or replaced. An *incarnation* is the ID of one run of a node.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -65,10 +65,10 @@ async fn rolling_restart(drill: &mut Drill) {
     let base_rate = per_second(redis_reads(drill).await - reads_before, began);
     let (began, reads_before) = (Instant::now(), redis_reads(drill).await);
     let (calls_before, nodes) = (drill.idp_calls(), drill.world.shape.nodes);
-    let servers = drill.world.shape.embedded_nodes().start;
+    let server_count = drill.world.shape.embedded_nodes().start;
     let fault = drill.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
-        if node < servers {
+        if node < server_count {
             drill.world.fleet.install(node, Program::authmesh());
         }
         replace(drill, node).await;
@@ -79,11 +79,11 @@ async fn rolling_restart(drill: &mut Drill) {
         drill.world.fleet.install(0, previous);
         replace(drill, 0).await;
         replaced += 1;
-        let text = format!("{servers} servers were upgraded from the previous version, and one was downgraded");
+        let text = format!("{server_count} servers were upgraded from the previous version, and one was downgraded");
         proof = proof_if(versions_differ, text);
     }
     drill.end_fault(fault, proof);
-    // The cluster makes one fetch to confirm each JWKS that did not come from the issuer itself.
+    // A new node loads each issuer's JWKS from L2, and the cluster confirms it with one request to that issuer.
     let calls = drill.idp_calls() - calls_before;
     drill.count("requests to the providers during the fault", calls, 2 * replaced);
     let fault_rate = per_second(redis_reads(drill).await - reads_before, began);
@@ -135,6 +135,7 @@ async fn reuse_address(drill: &mut Drill) {
     let wait = drill.until(goal, Duration::from_secs(60), async || {
         for node in 0..nodes {
             let members = drill.members(node).await;
+            // `this` is the node itself, and `found` means that SWIM considers the member alive.
             let live_members: Vec<_> = members.iter().filter(|member| member.this || member.found).collect();
             if live_members.len() != nodes || live_members.iter().any(|member| member.incarnation == old_id) {
                 return false;
@@ -146,9 +147,6 @@ async fn reuse_address(drill: &mut Drill) {
     let is_new = old_id != new_id && !old_id.is_empty();
     drill.end_fault(fault, proof_if(is_new, format!("incarnation {old_id} became {new_id}")));
     // Members register again every 10 s.
-    drill.time(
-        "until no node knew the old one",
-        restarted_at.elapsed(),
-        Some(Duration::from_secs(10)),
-    );
+    let limit = Duration::from_secs(10);
+    drill.time("until no node knew the old one", restarted_at.elapsed(), Some(limit));
 }

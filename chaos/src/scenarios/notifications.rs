@@ -1,12 +1,13 @@
-//! Messages are lost, duplicated, too many, or too large.
+//! Messages are lost, duplicated, too many, or too large. A *statement* is the wire message of a revocation, and a
+//! *bell* is its Redis pub/sub notification.
 
 use std::time::{Duration, Instant};
 
 use authmesh_tests::proxy::Links;
-use authmesh_tests::redis_cluster::{NODES, RedisCluster};
+use authmesh_tests::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
 use serde_json::json;
 
-use super::gossip::pairs;
+use super::gossip::node_pairs;
 use super::scenario;
 use crate::drill::{Drill, Scenario, proof_if};
 use crate::history::{Receipt, Verdict};
@@ -15,22 +16,22 @@ use crate::relay::Relay;
 use crate::shift::TICK;
 use crate::world::{Network, Shape};
 
-/// The longest note that authmesh accepts, in bytes.
+/// The longest `why` or `by` of a revocation that authmesh accepts.
 const MAX_NOTE_BYTES: usize = 256;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let redis_alone = || Shape {
+    let redis_only = || Shape {
         network: Network::Kernel,
         gossip: false,
         ..Shape::default()
     };
-    let proxy = || Shape::on(Network::Proxy);
-    let gossip_alone = || Shape {
+    let through_proxy = || Shape::on(Network::Proxy);
+    let gossip_only = || Shape {
         redis: false,
         ..Shape::default()
     };
     // The service that embeds the SDK is a debug build and would distort the measurement.
-    let servers = || Shape {
+    let servers_only = || Shape {
         embedded: 0,
         ..Shape::default()
     };
@@ -40,7 +41,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "bells-dropped",
             "Redis notifications vanish on open connections",
             "nodes notice and catch up",
-            redis_alone,
+            redis_only,
             drop_notifications
         ),
         scenario!(
@@ -48,7 +49,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "doubled-and-reordered",
             "datagrams are duplicated, delayed and replayed",
             "no effect",
-            proxy,
+            through_proxy,
             duplicate_datagrams
         ),
         scenario!(
@@ -56,7 +57,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "slow-subscriber",
             "Redis disconnects a subscriber that reads too slowly",
             "the node catches up",
-            redis_alone,
+            redis_only,
             slow_subscriber
         ),
         scenario!(
@@ -64,7 +65,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "near-limit-statements",
             "statements around the size limit",
             "all or nothing",
-            gossip_alone,
+            gossip_only,
             large_statements
         ),
         scenario!(
@@ -72,7 +73,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "storm",
             "10,000 statements per second for 10 s",
             "queues stay bounded, and the cluster recovers",
-            servers,
+            servers_only,
             storm
         ),
     ]
@@ -81,7 +82,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 async fn drop_notifications(drill: &mut Drill) {
     let mut relays = Vec::new();
     let host = drill.world.spaces().host().into();
-    for n in 0..NODES {
+    for n in 0..REDIS_NODES {
         let redis = drill.world.redis().address(n);
         let relay = Relay::start(host, redis).await;
         for node in 0..drill.world.shape.nodes {
@@ -102,12 +103,9 @@ async fn drop_notifications(drill: &mut Drill) {
     let dropped: u64 = relays.iter().map(Relay::dropped).sum();
     drill.end_fault(fault, proof_if(dropped > 0, format!("{dropped} messages were dropped")));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
-    // Nodes compare log heads once per second and then read the log.
-    drill.time(
-        "from the request to the last node, worst",
-        worst,
-        Some(Duration::from_millis(1_500)),
-    );
+    // Nodes poll the newest position of each log once per second, and then read the entries that they have missed.
+    let limit = Duration::from_millis(1_500);
+    drill.time("from the request to the last node, worst", worst, Some(limit));
     // Dropping the relays closes their connections. New ones go directly to Redis.
     drill.world.spaces().heal();
 }
@@ -119,7 +117,7 @@ async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
     drill.load.revoke(0, scope, &body).await;
     drill.wait(Duration::from_millis(300)).await;
     let (mesh, places) = (drill.world.mesh(), &drill.world.places);
-    let links = pairs(drill).into_iter().map(|(from, to)| {
+    let links = node_pairs(drill).into_iter().map(|(from, to)| {
         let link = mesh.one_way(places[from], places[to]);
         let datagrams = link.captured();
         (link, datagrams)
@@ -158,12 +156,9 @@ async fn duplicate_datagrams(drill: &mut Drill) {
         let captured = all_links.captured();
         for _ in 0..20 {
             let datagram = drill.dice.choose(&captured).clone();
-            let (to, from) = (
-                drill.dice.below(drill.world.places.len()),
-                drill.dice.below(drill.world.places.len()),
-            );
+            let places = &drill.world.places;
+            let (to, from) = (drill.dice.below(places.len()), drill.dice.below(places.len()));
             if to != from {
-                let places = &drill.world.places;
                 drill.world.mesh().one_way(places[from], places[to]).inject(&datagram);
             }
         }
@@ -198,8 +193,8 @@ async fn slow_subscriber(drill: &mut Drill) {
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
     let spaces = drill.world.spaces();
     for space in 0..spaces.count() {
-        for (name, sizes) in [("tcp_rmem", "4096 4096 8192"), ("tcp_wmem", "4096 4096 8192")] {
-            let setting = format!("net.ipv4.{name}={sizes}");
+        for name in ["tcp_rmem", "tcp_wmem"] {
+            let setting = format!("net.ipv4.{name}=4096 4096 8192");
             let status = spaces
                 .command(space, "sysctl")
                 .args(["-q", "-w", &setting])
@@ -208,14 +203,9 @@ async fn slow_subscriber(drill: &mut Drill) {
             assert!(status.success(), "{setting} was refused");
         }
     }
-    for n in 0..NODES {
-        redis
-            .cli(
-                n,
-                &["CONFIG", "SET", "client-output-buffer-limit", "pubsub 64kb 32kb 1"],
-            )
-            .await
-            .unwrap();
+    for n in 0..REDIS_NODES {
+        let command = ["CONFIG", "SET", "client-output-buffer-limit", "pubsub 64kb 32kb 1"];
+        redis.cli(n, &command).await.unwrap();
     }
     redis.client_kill_pubsub().await;
     drill.wait(Duration::from_secs(2)).await;
@@ -225,9 +215,7 @@ async fn slow_subscriber(drill: &mut Drill) {
     drill.load.revoke_many(0, 6_000, Duration::from_secs(2)).await;
     let count_during = subscriptions(drill.world.redis()).await;
     drill.world.thaw(victim);
-    let thawed_at = Instant::now();
-    drill.world.until_healthy().await;
-    let repair_time = thawed_at.elapsed();
+    let repair_time = drill.world.until_healthy().await;
     let proof = proof_if(
         count_during < count_before,
         format!("the number of subscriptions fell from {count_before} to {count_during}"),
@@ -306,9 +294,6 @@ async fn storm(drill: &mut Drill) {
         let rate = count as f64 / time.as_secs_f64();
         drill.figure(name, rate.round(), "", None);
     }
-    drill.time(
-        "until all were coherent after the storm",
-        end.elapsed(),
-        Some(Duration::from_secs(2)),
-    );
+    let limit = Duration::from_secs(2);
+    drill.time("until all were coherent after the storm", end.elapsed(), Some(limit));
 }

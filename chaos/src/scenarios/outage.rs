@@ -1,4 +1,5 @@
-//! Redis is unavailable for a long time.
+//! Redis is unavailable for a long time. To *forget* a dead member is to remove it from the cluster, so that the other
+//! nodes stop waiting for it.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +12,8 @@ use crate::world::{Network, Shape};
 const MIN_STARTUP_WAIT: Duration = Duration::from_secs(9);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let kernel = || Shape::on(Network::Kernel);
-    let on_disk = || Shape {
+    let in_namespaces = || Shape::on(Network::Kernel);
+    let with_snapshots = || Shape {
         network: Network::Kernel,
         snapshot: true,
         ..Shape::default()
@@ -23,15 +24,15 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "redis-down",
             "Redis is unavailable for 60 s",
             "verifications and revocations continue",
-            kernel,
-            down
+            in_namespaces,
+            redis_down
         ),
         scenario!(
             "7b",
             "redis-down-member-dead",
             "a node dies while Redis is unavailable",
             "nodes report that they are blind until it is forgotten",
-            kernel,
+            in_namespaces,
             member_dead
         ),
         scenario!(
@@ -39,13 +40,13 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "redis-down-all-restarted",
             "all nodes restart while Redis is unavailable",
             "after 10 s, nodes answer and report that they are blind",
-            on_disk,
+            with_snapshots,
             all_restarted
         ),
     ]
 }
 
-async fn down(drill: &mut Drill) {
+async fn redis_down(drill: &mut Drill) {
     let fault = drill.begin_fault("Redis refuses every connection");
     drill.world.refuse_redis();
     let began = Instant::now();
@@ -54,11 +55,8 @@ async fn down(drill: &mut Drill) {
     drill.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
     drill.time("blind during the fault", drill.blind_for(began), Some(Duration::ZERO));
     let p99 = findings.propagation_at(0.99).unwrap_or_default();
-    drill.time(
-        "from the request to the last node, p99",
-        p99,
-        Some(Duration::from_secs(1)),
-    );
+    let limit = Duration::from_secs(1);
+    drill.time("from the request to the last node, p99", p99, Some(limit));
     drill.check(findings.propagation.len() > 50, "load", || {
         format!("only {} revocations", findings.propagation.len())
     });
@@ -72,12 +70,9 @@ async fn member_dead(drill: &mut Drill) {
     drill.world.kill(victim);
     let goal = "the other nodes are blind";
     let wait = drill.until(goal, Duration::from_secs(20), async || {
-        drill
-            .load
-            .caller(0)
-            .verify(valid_token, &drill.load.tokens().text(valid_token), true)
-            .await
-            == Verdict::Unavailable
+        // A blind node returns 503 on a sensitive route.
+        let text = drill.load.tokens().text(valid_token);
+        drill.load.caller(0).verify(valid_token, &text, true).await == Verdict::Unavailable
     });
     let time_to_blind = wait.await;
     let verdict = drill.load.verify_at(0, valid_token).await;
@@ -91,45 +86,37 @@ async fn member_dead(drill: &mut Drill) {
     wait.await;
     let refused = drill.world.refused_by_redis();
     let name = format!("n{victim}");
-    let (code, stdout, stderr) = drill
-        .world
-        .fleet
-        .node(0)
-        .command(&["members", "forget", &name, "--yes"]);
+    let arguments = ["members", "forget", name.as_str(), "--yes"];
+    let (code, stdout, stderr) = drill.world.fleet.node(0).command(&arguments);
     drill.check(code == 0, "forget", || {
         format!("`members forget {name}` exited with {code}: {stdout}{stderr}")
     });
-    let forgotten_at = Instant::now();
-    drill.world.until_healthy().await;
+    let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
     drill.time("until the other nodes were blind", time_to_blind, None);
-    drill.time(
-        "until they were coherent after it was forgotten",
-        forgotten_at.elapsed(),
-        None,
-    );
+    drill.time("until they were coherent after it was forgotten", recovery_time, None);
 }
 
 async fn all_restarted(drill: &mut Drill) {
     let nodes = drill.world.shape.nodes;
     drill.wait(Duration::from_secs(3)).await;
-    // Revocations of the last second may not be on disk yet, so stop them first.
+    // Revocations of the last second may not be on disk yet, so stop revoking first.
     drill.load.revocations(0);
     drill.wait(Duration::from_secs(2)).await;
     let fault = drill.begin_fault("Redis refuses connections, and all nodes are killed and restarted");
     drill.excuse_errors();
     drill.world.refuse_redis();
     (0..nodes).for_each(|node| drill.world.kill(node));
-    // A node starts within 3 s, so the first one may serve before the last one runs.
+    // The wait counts from the first start, because the first node may begin to serve before the last one runs.
     let started = Instant::now();
     for node in 0..nodes {
         drill.world.restart_unready(node).await;
     }
     drill.wait(Duration::from_secs(16)).await;
     let accepted = drill.accepted_between(started, started + MIN_STARTUP_WAIT);
-    let outage_at = Instant::now();
+    let serving_since = Instant::now();
     drill.wait(Duration::from_secs(5)).await;
-    let served = drill.accepted_since(outage_at);
+    let served = drill.accepted_since(serving_since);
     let refused = drill.world.refused_by_redis();
     drill.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
     drill.count("tokens accepted within 9 s of the first start", accepted, 0);
@@ -137,7 +124,6 @@ async fn all_restarted(drill: &mut Drill) {
         "no node accepted a token during the outage".into()
     });
     drill.world.spaces().heal();
-    let heal = Instant::now();
-    drill.world.until_healthy().await;
-    drill.time("until all were coherent after Redis returned", heal.elapsed(), None);
+    let recovery_time = drill.world.until_healthy().await;
+    drill.time("until all were coherent after Redis returned", recovery_time, None);
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use authmesh_tests::idp_double::Manner;
-use authmesh_tests::redis_cluster::NODES;
+use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
 use crate::drill::{BLINDNESS, Drill, LEASE, Scenario};
@@ -32,18 +32,24 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 enum FaultKind {
     KillRedis,
     PauseRedis,
+    /// A Redis replica takes over from its primary.
     Promote,
+    /// Redis refuses the connections of all nodes.
     RefuseRedis,
     RefuseRedisToOne,
     KillNode,
     FreezeNode,
     Partition,
+    /// Some of the packets to one node are lost.
     Loss,
+    /// All packets from one node to another are lost.
     OneWay,
     IdpFails,
     IdpHangs,
+    /// The identity provider rotates its signing key.
     Rotate,
     CutSubscribers,
+    /// Many revocations at once.
     Storm,
 }
 
@@ -74,11 +80,11 @@ async fn random(drill: &mut Drill) {
         let mut faults = Vec::new();
         for _ in 0..fault_count {
             let choice = *drill.dice.choose(&ALL_FAULTS);
-            faults.push((drill.begin_fault(&format!("{choice:?}")), apply(drill, choice).await));
+            faults.push((drill.begin_fault(&format!("{choice:?}")), inject(drill, choice).await));
             let pause = 200 + drill.dice.below(3_000);
             drill.wait(Duration::from_millis(pause.try_into().unwrap_or(0))).await;
         }
-        // Sometimes the faults last longer than every lease.
+        // Sometimes the faults last so long that an isolated node must have become blind.
         if drill.dice.throw() < 0.3 {
             drill.wait(BLINDNESS + LEASE).await;
         }
@@ -93,13 +99,10 @@ async fn random(drill: &mut Drill) {
 }
 
 /// Injects a fault and describes it.
-async fn apply(drill: &mut Drill, kind: FaultKind) -> String {
+async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
     let nodes = drill.world.shape.nodes;
-    let (node, peer_offset, redis_node) = (
-        drill.dice.below(nodes),
-        drill.dice.below(nodes),
-        drill.dice.below(NODES),
-    );
+    let (node, peer_offset) = (drill.dice.below(nodes), drill.dice.below(nodes));
+    let redis_node = drill.dice.below(REDIS_NODES);
     let world = &mut drill.world;
     match kind {
         FaultKind::KillRedis => {
@@ -149,9 +152,8 @@ async fn apply(drill: &mut Drill, kind: FaultKind) -> String {
             format!("30 % of the packets to node {node}")
         }
         FaultKind::OneWay => {
-            world
-                .spaces()
-                .cut_one_way(node, (node + 1 + peer_offset % (nodes - 1)) % nodes);
+            let peer = (node + 1 + peer_offset % (nodes - 1)) % nodes;
+            world.spaces().cut_one_way(node, peer);
             format!("from node {node}")
         }
         FaultKind::IdpFails => {
@@ -168,14 +170,9 @@ async fn apply(drill: &mut Drill, kind: FaultKind) -> String {
         }
         FaultKind::CutSubscribers => {
             let mut cut_count = 0;
-            for n in (0..NODES).filter(|n| world.redis().runs(*n)) {
-                cut_count += usize::from(
-                    world
-                        .redis()
-                        .cli(n, &["CLIENT", "KILL", "TYPE", "pubsub"])
-                        .await
-                        .is_ok(),
-                );
+            for n in (0..REDIS_NODES).filter(|n| world.redis().runs(*n)) {
+                let reply = world.redis().cli(n, &["CLIENT", "KILL", "TYPE", "pubsub"]).await;
+                cut_count += usize::from(reply.is_ok());
             }
             format!("at {cut_count} nodes of Redis")
         }

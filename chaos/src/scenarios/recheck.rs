@@ -1,4 +1,5 @@
-//! A user is disabled at the provider, which tells no one.
+//! A user is disabled at the provider, which tells no one. Nodes find out by *rechecks*: they periodically confirm each
+//! JWT with the provider.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,16 +10,17 @@ use super::scenario;
 use crate::drill::{Drill, Scenario, proof_if};
 use crate::world::Shape;
 
-const LIFETIME: Duration = Duration::from_secs(4);
+/// How long the result of a recheck is valid.
+const RECHECK_LIFETIME: Duration = Duration::from_secs(4);
 /// Times in tokens and in L2 are whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    // The service that embeds the SDK has no rechecks.
+    // The service that embeds the SDK does not support rechecks.
     let shape = || Shape {
         issuer: format!(
             "recheck = \"userinfo\"\n[issuers.upstream]\nlifetime = \"{}s\"\nbackoff_ceiling = \"2s\"",
-            LIFETIME.as_secs()
+            RECHECK_LIFETIME.as_secs()
         ),
         embedded: 0,
         ..Shape::default()
@@ -59,33 +61,34 @@ async fn check_for(drill: &mut Drill, time: Duration, [disabled, enabled]: &[Str
 async fn user_disabled(drill: &mut Drill) {
     let idp = Arc::clone(&drill.world.idps[0]);
     let tokens = ["leaver", "colleague"].map(|subject| idp.token_with(json!({"sub": subject, "scope": "openid"})));
-    let is_everywhere =
+    let all_nodes_return =
         async |drill: &Drill, status| statuses(drill, &tokens[0]).await.iter().all(|seen| *seen == status);
-    drill.wait(LIFETIME).await;
-    let is_accepted = is_everywhere(drill, 200).await;
+    drill.wait(RECHECK_LIFETIME).await;
+    let is_accepted = all_nodes_return(drill, 200).await;
     drill.check(is_accepted, "served", || "a valid token was rejected".to_owned());
 
     let fault = drill.begin_fault("a user is disabled");
     idp.disable("leaver");
     let goal = "every node rejects the user";
     let time = drill
-        .until(goal, 5 * LIFETIME, async || is_everywhere(drill, 401).await)
+        .until(goal, 5 * RECHECK_LIFETIME, async || all_nodes_return(drill, 401).await)
         .await;
-    drill.time("until all nodes rejected the user", time, Some(LIFETIME + ROUNDING));
+    let limit = RECHECK_LIFETIME + ROUNDING;
+    drill.time("until all nodes rejected the user", time, Some(limit));
     drill.end_fault(fault, format!("{} rechecks", idp.token_checks()));
 
     // Sensitive routes return 503 from here on.
     drill.excuse_errors();
     let fault = drill.begin_fault("the provider stops, and a node restarts");
     idp.down().await;
-    check_for(drill, 2 * LIFETIME, &tokens).await;
+    check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     drill.world.kill(0);
     drill.world.restart(0).await;
     // Longer than nodes cache an inactive response.
-    check_for(drill, 2 * LIFETIME, &tokens).await;
+    check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     let failures = drill.stats("/counts/rechecks_failed").await;
     drill.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));
 
     idp.up().await;
-    check_for(drill, 2 * LIFETIME, &tokens).await;
+    check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
 }

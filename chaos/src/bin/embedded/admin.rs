@@ -1,4 +1,4 @@
-//! The part of the server's admin API that the suite uses, and a route that sets the clock.
+//! The part of the server's admin API that the chaos suite uses, and a route that shifts the node's clock.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 
 use crate::clock::ShiftedClock;
 
-/// The body limit of the server.
-const BODY_LIMIT: usize = 2 << 20;
+/// The same limit as in the server.
+const MAX_BODY_BYTES: usize = 2 << 20;
 
 pub(crate) fn router(mesh: AuthMesh, clock: Arc<ShiftedClock>, credential: &str) -> Router {
     let expected = format!("Bearer {credential}");
@@ -40,11 +40,11 @@ pub(crate) fn router(mesh: AuthMesh, clock: Arc<ShiftedClock>, credential: &str)
         .route("/v1/health", get(async |State(mesh): Mesh| Json(mesh.health())))
         .route("/v1/stats", get(async |State(mesh): Mesh| Json(mesh.stats())))
         .route("/v1/members", get(members))
-        .route("/v1/members/{incarnation}", delete(forget))
+        .route("/v1/members/{incarnation}", delete(forget_member))
         .route("/v1/revocations", post(revoke))
-        .route("/v1/keys/refresh", post(refresh))
+        .route("/v1/keys/refresh", post(refresh_keys))
         .route("/v1/clock/{shift}", post(set_clock))
-        .layer(axum::extract::DefaultBodyLimit::max(BODY_LIMIT))
+        .layer(axum::extract::DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(middleware::from_fn(guard))
         .with_state(mesh)
 }
@@ -56,7 +56,8 @@ async fn members(State(mesh): Mesh) -> Result<Json<Value>, StatusCode> {
     Ok(Json(json!({ "members": members })))
 }
 
-async fn forget(State(mesh): Mesh, Path(incarnation): Path<String>) -> StatusCode {
+/// Removes a dead member. An *incarnation* is the ID of one run of a node.
+async fn forget_member(State(mesh): Mesh, Path(incarnation): Path<String>) -> StatusCode {
     match mesh.forget_member(&incarnation).await {
         Ok(true) => StatusCode::OK,
         Ok(false) => StatusCode::NOT_FOUND,
@@ -70,7 +71,7 @@ fn shift_clock(clock: &ShiftedClock, shift: &str) -> Result<Json<Value>, StatusC
     Ok(Json(json!({ "shows": clock.now().wall })))
 }
 
-async fn refresh(State(mesh): Mesh) -> StatusCode {
+async fn refresh_keys(State(mesh): Mesh) -> StatusCode {
     let issuers: Vec<String> = mesh.issuers().map(str::to_owned).collect();
     let mut status = StatusCode::OK;
     for issuer in issuers {
@@ -89,8 +90,11 @@ struct RevokeRequest {
     subject: Option<String>,
     session: Option<String>,
     token: Option<String>,
+    /// The reason, for the audit trail.
     why: Option<String>,
+    /// Who requested the revocation.
     by: Option<String>,
+    /// How long to wait for the other nodes to confirm it.
     deadline_seconds: Option<u64>,
 }
 
@@ -101,17 +105,14 @@ enum RevokeBody {
     One(Box<RevokeRequest>),
 }
 
-async fn revoke(State(mesh): Mesh, Json(orders): Json<RevokeBody>) -> Response {
-    let (orders, is_single) = match orders {
-        RevokeBody::Several(orders) => (orders, false),
-        RevokeBody::One(order) => (vec![*order], true),
+async fn revoke(State(mesh): Mesh, Json(body): Json<RevokeBody>) -> Response {
+    let (requests, is_single) = match body {
+        RevokeBody::Several(requests) => (requests, false),
+        RevokeBody::One(request) => (vec![*request], true),
     };
-    let deadline = orders.iter().filter_map(|order| order.deadline_seconds).max();
-    let Some(orders) = orders
-        .into_iter()
-        .map(RevokeRequest::into_order)
-        .collect::<Option<Vec<_>>>()
-    else {
+    let deadline = requests.iter().filter_map(|request| request.deadline_seconds).max();
+    let orders: Option<Vec<_>> = requests.into_iter().map(RevokeRequest::into_order).collect();
+    let Some(orders) = orders else {
         return StatusCode::BAD_REQUEST.into_response();
     };
     let mut batch = mesh.revoke_all(orders);
@@ -123,12 +124,13 @@ async fn revoke(State(mesh): Mesh, Json(orders): Json<RevokeBody>) -> Response {
         Ok(receipts) => Json(json!({ "receipts": receipts })).into_response(),
         Err(error) => {
             let problem = json!({ "type": format!("/{}", error.error.code()), "detail": error.to_string() });
-            (status(&error.error), Json(problem)).into_response()
+            (error_status(&error.error), Json(problem)).into_response()
         }
     }
 }
 
 impl RevokeRequest {
+    /// `None` unless the request names exactly one subject, session or token.
     fn into_order(self) -> Option<RevocationOrder> {
         let mut order = match (self.issuer, self.subject, self.session, self.token) {
             (Some(issuer), Some(subject), None, None) => RevocationOrder::new(Subject::new(issuer, subject)),
@@ -145,7 +147,7 @@ impl RevokeRequest {
 }
 
 /// 400 for errors that the caller can correct, 503 for those that a retry may solve.
-fn status(error: &RevokeError) -> StatusCode {
+fn error_status(error: &RevokeError) -> StatusCode {
     match error {
         RevokeError::Token(error) if error.fault() == Fault::Service => StatusCode::SERVICE_UNAVAILABLE,
         RevokeError::Busy | RevokeError::Full { .. } | RevokeError::ShutDown | RevokeError::UnknownKind { .. } => {

@@ -1,7 +1,8 @@
-//! Disables single defences, so that tests can show that the suite notices.
+//! Disables single *defences* (mechanisms that keep revocations from being lost), so that tests can show that the chaos
+//! suite notices.
 //!
-//! The product has no switches for defences. Instead, decorators around the node's ports hide the events that a defence
-//! would react to.
+//! The product has no switches for defences. Instead, wrappers around the node's Redis and gossip adapters hide the
+//! events that a defence would react to. A *bell* is a pub/sub notification.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -20,15 +21,14 @@ use crate::forgetful::ForgetfulLog;
 /// The environment variable that lists the disabled defences, separated by commas.
 const DISABLED_DEFENCES_VAR: &str = "AUTHMESH_CHAOS_WITHOUT";
 
-/// A mechanism that keeps revocations from being lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Defence {
     /// Members compare what they have applied, so they notice lost datagrams.
     AntiEntropy,
     /// A node subscribes again after a broken connection, and reads what it missed.
     Resubscribe,
-    /// Nodes compare the heads of the logs even if notifications arrive.
-    Heads,
+    /// Nodes poll the newest position (the *head*) of each log, so they notice lost notifications.
+    PollHeads,
     /// Nodes commit revocations again that Redis has lost.
     Recommit,
 }
@@ -40,14 +40,14 @@ impl FromStr for Defence {
         Ok(match name {
             "anti-entropy" => Self::AntiEntropy,
             "subscribing-again" => Self::Resubscribe,
-            "comparing-heads" => Self::Heads,
+            "comparing-heads" => Self::PollHeads,
             "committing-again" => Self::Recommit,
             _ => return Err(format!("{DISABLED_DEFENCES_VAR}: unknown defence {name:?}")),
         })
     }
 }
 
-/// Decorates a node's ports to disable some defences.
+/// Wraps a node's adapters to disable some defences.
 #[derive(Debug)]
 pub(crate) struct DisabledDefences {
     faults: Faults,
@@ -77,7 +77,7 @@ impl DisabledDefences {
         Ok(Some(Self { faults, no_recommit }))
     }
 
-    pub(crate) fn join(&self, builder: Builder, adapter: RedisAdapter) -> Builder {
+    pub(crate) fn add_redis(&self, builder: Builder, adapter: RedisAdapter) -> Builder {
         let adapter = Faulty::with(Arc::new(adapter), self.faults.clone());
         if !self.no_recommit {
             return builder.join(adapter);
@@ -86,7 +86,7 @@ impl DisabledDefences {
         builder.join_through(log, Arc::clone(&adapter) as _, Arc::clone(&adapter) as _, adapter)
     }
 
-    pub(crate) fn gossip(&self, builder: Builder, adapter: SwimGossip) -> Builder {
+    pub(crate) fn add_gossip(&self, builder: Builder, adapter: SwimGossip) -> Builder {
         builder.gossip(Faulty::with(Arc::new(adapter), self.faults.clone()))
     }
 }
@@ -98,7 +98,7 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
         Defence::AntiEntropy => {
             faults.on([Op::Ask, Op::Pull]).alter(|_, reply| {
                 if let Reply::Bytes(Ok(answer)) = reply {
-                    hide_statements(answer);
+                    hide_revocations(answer);
                 }
             });
         }
@@ -108,14 +108,14 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
                 .when(move |call| call.op() == Op::Bell && has_broken.load(Ordering::Relaxed))
                 .lose();
         }
-        Defence::Heads => freeze_heads(faults, has_broken),
-        // `join` disables this defence.
+        Defence::PollHeads => freeze_heads(faults, has_broken),
+        // `add_redis` disables this defence.
         Defence::Recommit => {}
     }
 }
 
-/// Makes a member appear to have made and applied no statements since the last exchange.
-fn hide_statements(bytes: &mut Vec<u8>) {
+/// Rewrites a member's gossip response, so that it reports no revocations. `said` counts the member's own ones.
+fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Answer::decode(bytes) else { return };
     match &mut answer {
         Answer::Tell(tell) => {

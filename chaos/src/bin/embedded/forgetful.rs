@@ -1,4 +1,5 @@
-//! A defective log for negative controls: it discards recommits, so revocations that Redis has lost stay lost.
+//! A deliberately defective revocation log, with which tests show that the chaos suite notices a bug. It discards
+//! repeated commits, so revocations that Redis has lost stay lost.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ impl<L: Log> Log for ForgetfulLog<L> {
     }
 
     fn commit(&self, mut commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
+        // A mark is a revocation. Its rank is the Unix time up to which it revokes tokens.
         if let Effect::Mark(mark) = &commit.effect
             && mark.rank + RECOMMIT_AGE_SECS < commit.now
         {

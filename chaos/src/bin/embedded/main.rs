@@ -81,7 +81,7 @@ async fn serve(config: PathBuf) -> Result<ExitCode, Box<dyn Error>> {
         result = async { axum::serve(listener, service).await } => { result?; ExitCode::SUCCESS }
         result = async { axum::serve(admin, admin_api).await } => { result?; ExitCode::SUCCESS }
         _ = sigterm.recv() => ExitCode::SUCCESS,
-        // Like the server: a forgotten node can never become coherent again.
+        // The server exits too when the cluster has removed (forgotten) it, because it can never become coherent again.
         () = until_forgotten(&mesh) => ExitCode::from(3),
     };
     mesh.shutdown().await;

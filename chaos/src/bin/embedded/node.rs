@@ -31,7 +31,7 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
         .danger_allow_http(settings.danger.allow_http)
         .build()?;
     for issuer in &settings.issuers {
-        builder = builder.oidc_through(&http, &issuer.url, rules(issuer)?);
+        builder = builder.oidc_through(&http, &issuer.url, parse_rules(issuer)?);
     }
     if let Some((first_url, other_urls)) = settings.redis.as_ref().and_then(|redis| redis.url.split_first()) {
         let config = RedisConfig::new(first_url)?.seeds(other_urls)?;
@@ -39,7 +39,7 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
             None => builder.redis_with(config),
             Some(disabled) => {
                 let adapter = RedisAdapter::lazy(config.cluster(builder.cluster_name()))?;
-                disabled.join(builder, adapter)
+                disabled.add_redis(builder, adapter)
             }
         };
     }
@@ -50,11 +50,11 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
             seeds: swim.seeds.clone(),
             ..GossipConfig::default()
         };
-        // With Redis, members register there, so there is no need to expect a number.
+        // The expected cluster size matters only without Redis, where members cannot register.
         let expect = swim.expect.filter(|_| settings.redis.is_none()).unwrap_or(1);
         builder = match &disabled {
             None => builder.swim_with(config),
-            Some(disabled) => disabled.gossip(builder, SwimGossip::new(config)?),
+            Some(disabled) => disabled.add_gossip(builder, SwimGossip::new(config)?),
         };
         builder = builder.gossip_config(gossip::GossipConfig {
             expect,
@@ -70,7 +70,7 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
     Ok(mesh)
 }
 
-fn rules(issuer: &Issuer) -> Result<Rules, Box<dyn Error>> {
+fn parse_rules(issuer: &Issuer) -> Result<Rules, Box<dyn Error>> {
     let leeway = issuer
         .leeway
         .strip_suffix('s')

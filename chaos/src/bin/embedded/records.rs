@@ -10,22 +10,23 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 
+/// The environment variable with the address of the database.
 const DATABASE_VAR: &str = "AUTHMESH_CHAOS_DATABASE";
 
 #[derive(Clone)]
 struct Records {
     versions: Cache<u64>,
-    database: String,
+    database_address: String,
     http: Client,
 }
 
 /// `GET /records/RECORD` returns the version of a record, `POST` increments it.
 pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
-    // The checker cannot recognize a blind node's response here, so a blind node must read the database.
+    // The checker cannot tell that a record came from a blind node, so a blind node must bypass its cache.
     let namespace = Namespace::new("records").when_blind(WhenBlind::Deny);
     let records = Records {
         versions: mesh.cache(namespace)?,
-        database: std::env::var(DATABASE_VAR).map_err(|error| format!("{DATABASE_VAR}: {error}"))?,
+        database_address: std::env::var(DATABASE_VAR).map_err(|error| format!("{DATABASE_VAR}: {error}"))?,
         http: http(),
     };
     Ok(Router::new()
@@ -65,7 +66,8 @@ async fn change(State(records): State<Records>, Path(record): Path<String>) -> R
 impl Records {
     /// Calls the database, and returns the record's version.
     async fn query(&self, method: Method, record: &str) -> Result<u64, StatusCode> {
-        let request = self.http.request(method, format!("http://{}/{record}", self.database));
+        let url = format!("http://{}/{record}", self.database_address);
+        let request = self.http.request(method, url);
         let answer = try_send(request).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
         answer.body.parse().map_err(|_| StatusCode::BAD_GATEWAY)
     }

@@ -20,11 +20,11 @@ pub(crate) fn router(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box
         .route("/verify", any(verify))
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(|| async move { readiness(&probe_mesh) }))
-        .with_state(protected(mesh, settings)?))
+        .with_state(protected_service(mesh, settings)?))
 }
 
-/// The service itself. Only the status of its empty responses matters.
-fn protected(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box<dyn Error>> {
+/// The routes of the configuration, behind the SDK's layer. Only the status of their empty responses matters.
+fn protected_service(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box<dyn Error>> {
     let layer = mesh.layer().explain(settings.server.explain);
     let endpoint = || any(|| async {});
     let mut service = Router::new().fallback_service(endpoint().layer(layer.clone()));
@@ -36,7 +36,7 @@ fn protected(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box<dyn Err
         if route.sensitive {
             policy = policy.sensitive();
         }
-        let policy = layer.clone().policy(policy)?;
+        let route_layer = layer.clone().policy(policy)?;
         let methods = route
             .methods
             .iter()
@@ -44,9 +44,9 @@ fn protected(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box<dyn Err
         let methods: Vec<MethodFilter> = methods.collect::<Result<_, Box<dyn Error>>>()?;
         let handler = match methods.into_iter().reduce(MethodFilter::or) {
             Some(methods) => on(methods, || async {})
-                .layer(policy)
+                .layer(route_layer)
                 .fallback_service(endpoint().layer(layer.clone())),
-            None => endpoint().layer(policy),
+            None => endpoint().layer(route_layer),
         };
         service = service.route(&route.path, handler);
     }

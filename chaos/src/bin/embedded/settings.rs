@@ -1,5 +1,5 @@
-//! The settings that the suite writes into the server's configuration file. Unknown settings are errors, so that the
-//! two programs cannot silently differ.
+//! The settings that the chaos suite writes into the server's configuration file, with the same meanings. Unknown
+//! settings are errors, so that this service cannot silently differ from the server.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -28,9 +28,10 @@ pub(crate) struct Settings {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Server {
     pub(crate) listen: SocketAddr,
+    /// Whether responses have headers that explain the decision.
     #[serde(default)]
     pub(crate) explain: bool,
-    /// Only the server sends headers to other programs.
+    /// Accepted but ignored: only the server passes claims on in headers.
     #[serde(default, rename = "claim_headers")]
     pub(crate) _claim_headers: IgnoredAny,
 }
@@ -47,9 +48,9 @@ pub(crate) struct Admin {
 pub(crate) struct Issuer {
     pub(crate) url: String,
     pub(crate) audience: String,
-    /// Whole seconds, such as `"30s"`.
+    /// The tolerance for a token's `exp` and `nbf`, in whole seconds, such as `"30s"`.
     pub(crate) leeway: String,
-    /// Names of claims, such as `tenant=/org_id`.
+    /// Custom claims, each as a name and a JSON pointer, such as `tenant=/org_id`.
     #[serde(default)]
     pub(crate) claims: Vec<String>,
 }
@@ -98,11 +99,13 @@ pub(crate) struct Gossip {
     pub(crate) bind: SocketAddr,
     pub(crate) advertise: SocketAddr,
     pub(crate) seeds: Vec<String>,
+    /// The number of nodes that a cluster without Redis waits for when it starts.
     pub(crate) expect: Option<usize>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Marks {
+    /// The file in which the node saves its revocations (*marks*).
     pub(crate) snapshot: Option<PathBuf>,
 }
