@@ -8,7 +8,7 @@ const { invalidArgument } = require('./errors.js');
 const UNITS = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
 
 /**
- * A misspelled option must not silently get its default, because the default of `whenBlind` accepts tokens.
+ * A misspelled option must not silently get its default, because the default of `whenBlind` is the least strict.
  * @param {unknown} options
  * @param {string[]} names
  */
@@ -38,7 +38,7 @@ function parseAddress(address) {
 }
 
 /**
- * For how many milliseconds a blind mesh accepts tokens.
+ * For how many milliseconds tokens are accepted while revocations may be missing (while the mesh is "blind").
  * @param {string} whenBlind
  */
 function parseWhenBlind(whenBlind) {

@@ -13,6 +13,7 @@ const DESCRIPTIONS = {
   unavailable: 'the token cannot be verified at the moment',
 };
 
+/** The rejection of a token, with the fields from which Express, Fastify, Koa and NestJS build a response. */
 class Refused extends Error {
   /**
    * @param {Reason} reason
@@ -41,6 +42,7 @@ function challenge(reason) {
   return reason === 'missing' ? 'Bearer' : `Bearer error="invalid_token", error_description="${DESCRIPTIONS[reason]}"`;
 }
 
+/** The revocations cannot be loaded until someone corrects the configuration. */
 class SetupError extends Error {
   name = 'SetupError';
   code = 'ERR_AUTHMESH_SETUP';

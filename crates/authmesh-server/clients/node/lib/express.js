@@ -5,7 +5,7 @@ const { createGuard } = require('./guard.js');
 /** @type {typeof import('../types/express.js').requireToken} */
 const requireToken = (mesh, options) => {
   const guard = createGuard(mesh, options);
-  // Not an async function, because Express 4 ignores a rejected promise, which then ends the process.
+  // Not an async function, because Express 4 ignores a rejected promise, and Node.js then ends the process.
   return (request, response, next) => {
     guard(request.headers.authorization)
       .then((outcome) => {

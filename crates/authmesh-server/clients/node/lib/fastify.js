@@ -5,7 +5,7 @@ const { createGuard } = require('./guard.js');
 /** @type {typeof import('../types/fastify.js').requireToken} */
 const requireToken = (mesh, options) => {
   const guard = createGuard(mesh, options);
-  // With a callback, the handler cannot run unless the hook calls it, however long the rejection takes to send.
+  // Not an async hook: this way, the handler runs only after `done`, however long a rejection takes to send.
   return (request, reply, done) => {
     guard(request.headers.authorization)
       .then((outcome) => {

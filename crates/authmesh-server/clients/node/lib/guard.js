@@ -1,6 +1,6 @@
 'use strict';
 
-// What the adapters for all frameworks have in common.
+// Authenticates a request for the Express and Fastify adapters: verifies its token, and checks for a revocation.
 
 const { parseBearer, parseWhenBlind, rejectUnknownOptions } = require('./arguments.js');
 const { DESCRIPTIONS, Refused, invalidArgument } = require('./errors.js');
@@ -10,7 +10,7 @@ const { DESCRIPTIONS, Refused, invalidArgument } = require('./errors.js');
 
 /** The codes with which jose reports that it could not get the JWKS. It uses the generic one for a status like 500. */
 const JOSE_OUTAGES = new Set(['ERR_JWKS_TIMEOUT', 'ERR_JWKS_INVALID', 'ERR_JOSE_GENERIC']);
-const MAX_CAUSES = 8;
+const MAX_CAUSE_DEPTH = 8;
 
 /**
  * Returns a function that takes an `Authorization` header, and resolves to the claims or to the response to send.
@@ -57,7 +57,7 @@ async function verifyToken(verify, token) {
  * @param {any} error
  */
 function isOutage(error, depth = 0) {
-  if (!error || depth > MAX_CAUSES) return false;
+  if (!error || depth > MAX_CAUSE_DEPTH) return false;
   const isNetworkError = error.syscall || error.code === 'ECONNRESET' || error.message === 'fetch failed';
   if (isNetworkError || error.name === 'TimeoutError' || JOSE_OUTAGES.has(error.code)) return true;
   // An AggregateError has one error for each IP address of the host.

@@ -20,7 +20,10 @@ const PROCESS_WARNINGS = {
   warn: (message) => process.emitWarning(message, 'AuthmeshWarning'),
 };
 
-/** `types/index.d.ts` documents this class. */
+/**
+ * A local copy of a cluster's revocations. It is "coherent" while it has proof that the copy is complete, and "blind"
+ * otherwise. `types/index.d.ts` documents the methods.
+ */
 class Mesh {
   #state = new State();
   #reporter;
@@ -90,6 +93,7 @@ class Mesh {
     const blindTime = state.blindTime();
     if (blindTime < 0) return;
     this.#reporter.reportState();
+    // Until the first table has arrived, every token is rejected, unless `startBlind` applies.
     const hasStarted = state.table || (this.#startBlind && blindTime >= START_TIMEOUT && !state.isMisconfigured());
     if (!hasStarted || blindTime >= maxBlindTime) throw new Refused('blind');
   }

@@ -63,7 +63,7 @@ export interface Status {
   revocations: number;
 }
 
-/** The revocations of a cluster. `follow` creates it. */
+/** A copy of a cluster's revocations, which `follow` creates. The mesh is "blind" while it is not `coherent`. */
 export class Mesh {
   private constructor();
   /** Whether every revocation that is older than 3 s is known. */

@@ -13,7 +13,7 @@ _BEARER = re.compile(r"bearer +(\S+) *", re.IGNORECASE)
 
 @lru_cache(maxsize=64)
 def parse_when_blind(when_blind: str) -> float:
-    """For how many seconds a blind mesh accepts tokens."""
+    """For how many seconds tokens are accepted while revocations may be missing (while the mesh is "blind")."""
     found = re.fullmatch("deny|serve(?: ([0-9]+)(ms|s|m|h))?", when_blind)
     if not found:
         raise ValueError(f'when_blind is {when_blind!r}: use "serve", "serve 5m" or "deny"')

@@ -1,4 +1,4 @@
-"""What the adapters for all frameworks have in common."""
+"""Authenticates a request for the framework adapters: verifies its token, and checks for a revocation."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from ._mesh import Mesh
 Claims = Mapping[str, Any]
 #: Verifies the signature, expiry, issuer and audience. Returns the claims, and raises if the token is invalid.
 Verify = Callable[[str], Claims]
-#: The same, or a coroutine function.
+#: Like `Verify`, but it may also be a coroutine function.
 AsyncVerify = Callable[[str], Union[Claims, Awaitable[Claims]]]
 
 #: The key of the claims in an ASGI scope or a WSGI environment.
 CLAIMS_KEY = "authmesh.claims"
-_MAX_CAUSES = 8
+_MAX_CAUSE_DEPTH = 8
 
 _logger = logging.getLogger("authmesh")
 
@@ -55,7 +55,7 @@ class Guard:
             if inspect.iscoroutinefunction(self._verify):
                 result = self._verify(token)
             else:
-                # It may fetch the JWKS, which would block the event loop.
+                # `verify` may fetch the JWKS, which would block the event loop.
                 result = await asyncio.to_thread(self._verify, token)
             claims: Claims = await result if inspect.isawaitable(result) else result
         self._mesh.check(token, claims, self._when_blind)
@@ -86,7 +86,7 @@ def _translate_errors() -> Iterator[None]:
     try:
         yield
     except (Refused, NameError, ImportError):
-        # No token can cause the last two. They are bugs, which a 401 would hide.
+        # No token can cause a NameError or an ImportError. They are bugs, which a 401 would hide.
         raise
     except Exception as error:
         # Only the type, because the message could contain a claim.
@@ -96,7 +96,7 @@ def _translate_errors() -> Iterator[None]:
 
 def _is_outage(error: BaseException) -> bool:
     """Whether verification failed because of the network. A 401 would make clients discard a valid token."""
-    for _ in range(_MAX_CAUSES):
+    for _ in range(_MAX_CAUSE_DEPTH):
         if isinstance(error, (OSError, asyncio.TimeoutError)):
             return True
         cause = error.__cause__ or error.__context__

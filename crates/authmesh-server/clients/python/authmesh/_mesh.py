@@ -1,4 +1,4 @@
-"""The public handle to the revocations of a cluster."""
+"""A local copy of a cluster's revocations: "coherent" while it is provably complete, and "blind" otherwise."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from ._stream.state import State
 # All times are in seconds.
 #: The default timeout of `ready`, and the time before `start_blind` applies.
 _START_TIMEOUT = 10.0
-#: For how long `check` waits for a follower that could not run until now, and the outage that ends the wait early.
-_CATCH_UP_TIMEOUT, _CATCH_UP_MAX_OUTAGE = 3.0, 0.5
+#: How long `check` waits for a background thread that could not run until now, for example after a fork.
+_CATCH_UP_TIMEOUT = 3.0
+#: That wait ends early once the nodes have been unavailable for this long.
+_CATCH_UP_MAX_OUTAGE = 0.5
 #: Unlike a lock or an event, polling works across forks, event loops and gevent's monkey patches.
 _POLL_INTERVAL = 0.005
 
@@ -101,6 +103,7 @@ class Mesh:
         self._catch_up_deadline = 0.0
         if not _is_uwsgi_master():
             self._start_follower()
+            # Only a follower that starts later, as after a fork, makes `check` wait.
             self._catch_up_deadline = 0.0
 
     @property
@@ -130,7 +133,7 @@ class Mesh:
         """Raises `Refused` if a verified token is revoked, or if that cannot be known."""
         max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
         jwt, state = parse_token(token, claims), self._state
-        # The lease is read before the table, so that the table has everything that the lease promises.
+        # Coherence is checked before the table is read, so that the table has every revocation that it guarantees.
         blind_time = self._blind_time()
         table = state.table
         reason = table.judge(jwt, claims) if table else None
@@ -141,6 +144,7 @@ class Mesh:
         if blind_time < 0:
             return
         state.report()
+        # Until the first table has arrived, every token is rejected, unless `start_blind` applies.
         has_started = table or (self._start_blind and blind_time >= _START_TIMEOUT and not state.is_misconfigured())
         if not has_started or blind_time >= max_blind_time:
             raise Refused(Reason.BLIND)

@@ -12,16 +12,17 @@ const { Instant } = require('./instant.js');
 /** @import { Message } from './table.js' */
 /** @typedef {{ auth: string, tls?: TlsOptions }} Credentials */
 
+/** The stream is closed after this many milliseconds without data. */
 const SILENCE_TIMEOUT = 3000;
 const MAX_LINE_LENGTH = 1 << 20;
 const MAX_ERROR_LENGTH = 1000;
-const CHECK_ADDRESS = "use the node's server.listen address, without a path";
+const ADDRESS_HINT = "use the node's server.listen address, without a path";
 
 /**
  * Resolves when the node ends the stream. Rejects with `SetupError` if trying again will not help.
  * @param {URL} url
  * @param {Credentials & { cursor?: string, signal: AbortSignal }} options
- * @param {(message: Message, sentAt: Instant) => void} onMessage Gets the time of the request. Throws to hang up.
+ * @param {(message: Message, sentAt: Instant) => void} onMessage `sentAt` is the request's time. Throws to disconnect.
  * @returns {Promise<void>}
  */
 function readStream(url, { auth, tls, cursor, signal }, onMessage) {
@@ -32,7 +33,7 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
     const request = (isTls ? https : http).request(url, options);
     let sentAt = new Instant();
     let isInHandshake = false;
-    let activity = 0;
+    let eventCount = 0;
 
     /** @param {unknown} [error] */
     const finish = (error) => {
@@ -42,14 +43,14 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
       else resolve();
     };
     const onActivity = () => {
-      activity += 1;
+      eventCount += 1;
       silence.refresh();
     };
     const silence = setTimeout(() => {
       // After a blocked event loop, timers run before sockets are read. So let the sockets have their turn first.
-      const before = activity;
+      const before = eventCount;
       setImmediate(() => {
-        if (activity === before)
+        if (eventCount === before)
           finish(new Error('no data for 3 s: the node is unreachable, or a proxy buffers the stream'));
       });
     }, SILENCE_TIMEOUT).unref();
@@ -60,7 +61,7 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
         isInHandshake = isTls;
         onActivity();
       });
-      // Leases count from the request, so the time that it takes to connect must not be part of them.
+      // A node's guarantees (leases) count from `sentAt`. Taking it before connecting would shorten them.
       socket.once(isTls ? 'secureConnect' : 'connect', () => {
         isInHandshake = false;
         sentAt = new Instant();
@@ -104,7 +105,7 @@ function parseLines(text, onMessage) {
     try {
       message = JSON.parse(line.slice('data:'.length));
     } catch {
-      // The parser's error would quote the message, which may contain the key.
+      // The parser's error would quote the message, which may contain the cluster's key.
       throw new Error('a message is not JSON');
     }
     onMessage(message);
@@ -122,7 +123,7 @@ function explainError(error, isInHandshake) {
   if (isInHandshake && !['ECONNRESET', 'EPIPE', 'ETIMEDOUT'].includes(error.code ?? '')) {
     return new SetupError(`TLS failed (${message}): check the scheme of the address, and the option tls`);
   }
-  if (error.code?.startsWith('HPE_')) return new SetupError(`the response is not HTTP: ${CHECK_ADDRESS}`);
+  if (error.code?.startsWith('HPE_')) return new SetupError(`the response is not HTTP: ${ADDRESS_HINT}`);
   return new Error(message);
 }
 
@@ -137,7 +138,7 @@ function explainResponse({ statusCode: status = 0, headers }, body) {
   if (status >= 500 || status === 408 || status === 429) return new Error(summary);
   if (status === 401) return new SetupError(`${summary}: check the secret, and that server.followers lists the client`);
   if (headers.location) return new SetupError(`${summary}: the address redirects to ${headers.location}`);
-  return new SetupError(description ? summary : `${summary}: ${CHECK_ADDRESS}, and set server.followers`);
+  return new SetupError(description ? summary : `${summary}: ${ADDRESS_HINT}, and set server.followers`);
 }
 
 /**

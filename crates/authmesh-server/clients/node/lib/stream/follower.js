@@ -12,12 +12,13 @@ const { Table } = require('./table.js');
 /** @import { State } from './state.js' */
 /** @import { Message } from './table.js' */
 
+// A "lease" is the period for which a node guarantees that it has sent every revocation.
 // All times are in milliseconds.
 const MIN_RECONNECT_DELAY = 100;
 const MAX_RECONNECT_DELAY = 3000;
 const REPORT_INTERVAL = 250;
 /** A new lease is late if less than this is left of it when it arrives. */
-const MIN_LEASE = 1000;
+const MIN_LEASE_LEFT = 1000;
 /** Leases are late while the follower works through a backlog. If they stay late, only a new request helps. */
 const MAX_LATE_TIME = 3000;
 
@@ -44,7 +45,7 @@ class Follower {
     this.#credentials = credentials;
     this.#state = state;
     this.#reporter = reporter;
-    // A lease expires without any event.
+    // A timer is needed, because no event announces the end of a lease.
     this.#reportTimer = setInterval(() => reporter.reportState(), REPORT_INTERVAL).unref();
     void this.#run();
   }
@@ -92,8 +93,9 @@ class Session {
   #hasOtherNodes;
   /** @type {Table | undefined} */
   #table;
+  /** The end of the latest lease, counted from the request. */
   #lastUntil = 0;
-  /** @type {number | undefined} */
+  /** @type {number | undefined} Since when every lease has been late. */
   #lateSince;
 
   /**
@@ -138,7 +140,7 @@ class Session {
 
   /** @param {Instant} lease */
   #checkLateness(lease) {
-    if (lease.elapsed() <= -MIN_LEASE) {
+    if (lease.elapsed() <= -MIN_LEASE_LEFT) {
       this.hasRenewed = true;
       this.#lateSince = undefined;
       return;

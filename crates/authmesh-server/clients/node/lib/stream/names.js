@@ -17,9 +17,9 @@ const Kind = { TOKEN: 1, JWT_ID: 2, SESSION: 3, SUBJECT: 4, CLIENT: 5, KEY: 6, I
 const NAME_BYTES = 16;
 
 /**
- * @param {Buffer} key
+ * @param {Buffer} key The cluster's key for scope names.
  * @param {IssuerRule} rule
- * @param {Iterable<string>} pointers The claims by which tokens have been revoked.
+ * @param {Iterable<string>} pointers JSON pointers to the claims by which tokens have been revoked.
  * @param {string} token
  * @param {Claims} claims
  * @returns {Set<string> | undefined} `undefined` if the token is not a JWT.

@@ -4,21 +4,23 @@
 /** @import { State } from './state.js' */
 
 // All times are in milliseconds.
+/** The pause between warnings with the same cause. */
 const REMINDER_INTERVAL = 60_000;
+/** The pause before a warning with a different cause. */
 const NEW_CAUSE_INTERVAL = 5000;
 /** The first load is not worth a warning unless it fails or takes this long. */
-const QUIET_START = 10_000;
+const STARTUP_GRACE = 10_000;
 const MAX_REPORTED_ISSUERS = 16;
 const MAX_ISSUER_LENGTH = 200;
 
-/** Logs when the mesh becomes blind, for as long as it stays blind, and when it recovers. */
+/** Logs when revocations may be missing (the mesh is "blind"), for as long as that lasts, and on recovery. */
 class Reporter {
   #state;
   #logger;
   /** @type {{ cause: string, at: number } | undefined} The last warning, unless the mesh has recovered since. */
   #warning;
   /** @type {Set<string>} */
-  #issuers = new Set();
+  #reportedIssuers = new Set();
 
   /**
    * @param {State} state
@@ -37,7 +39,7 @@ class Reporter {
       this.#warning = undefined;
       return;
     }
-    if (state.isClosed || (!state.table && !state.hasFailures() && blindTime < QUIET_START)) return;
+    if (state.isClosed || (!state.table && !state.hasFailures() && blindTime < STARTUP_GRACE)) return;
     const [cause, at] = [state.cause(), performance.now()];
     const interval = cause === this.#warning?.cause ? REMINDER_INTERVAL : NEW_CAUSE_INTERVAL;
     if (this.#warning && at - this.#warning.at < interval) return;
@@ -52,8 +54,8 @@ class Reporter {
    */
   reportIssuer(issuer) {
     const name = typeof issuer === 'string' ? JSON.stringify(issuer.slice(0, MAX_ISSUER_LENGTH)) : '(no iss claim)';
-    if (this.#issuers.size < MAX_REPORTED_ISSUERS && !this.#issuers.has(name)) {
-      this.#issuers.add(name);
+    if (this.#reportedIssuers.size < MAX_REPORTED_ISSUERS && !this.#reportedIssuers.has(name)) {
+      this.#reportedIssuers.add(name);
       this.#log('warn', `tokens of the issuer ${name} are rejected, because it is not in the nodes' [[issuers]]`);
     }
     return name;

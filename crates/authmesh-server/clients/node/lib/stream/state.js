@@ -6,16 +6,19 @@ const { Instant } = require('./instant.js');
 
 /** During an outage, failures are at most this many milliseconds apart. A longer gap means that the process was paused. */
 const MAX_FAILURE_GAP = 7000;
-/** A node sends a lease every 500 ms. */
+/** A node sends a lease every 500 ms, so after this many milliseconds one is overdue. */
 const MAX_LEASE_GAP = 1000;
 
-/** What the follower has learned: the revocations, until when they are complete, and what went wrong. */
+/**
+ * What the follower has learned: the revocations, until when they are complete (the "lease"), and what went wrong.
+ * Once the lease has ended, the follower is "blind".
+ */
 class State {
   /** @type {Table | undefined} Set once a node has sent all revocations. */
   table;
   isClosed = false;
   /** The end of the lease. Before the first lease, the time of the start. */
-  #lease = new Instant();
+  #leaseEnd = new Instant();
   /** @type {Instant | undefined} When a node last sent a lease, even an expired one. */
   #lastLeaseAt;
   /** @type {Map<string, { message: string, isPermanent: boolean }>} The last failure of each host since the last lease. */
@@ -25,11 +28,11 @@ class State {
 
   /** For how many milliseconds revocations may have been missing. Negative while the lease lasts. */
   blindTime() {
-    return this.#lease.elapsed();
+    return this.#leaseEnd.elapsed();
   }
 
   blindSince() {
-    return new Date(Math.min(this.#lease.wall, Date.now()));
+    return new Date(Math.min(this.#leaseEnd.wall, Date.now()));
   }
 
   /**
@@ -39,11 +42,11 @@ class State {
    */
   confirm(table, lease) {
     // A lease of another cluster proves nothing about this table.
-    if (table !== this.table && this.blindTime() < 0) this.#lease = new Instant();
+    if (table !== this.table && this.blindTime() < 0) this.#leaseEnd = new Instant();
     this.table = table;
     this.#lastLeaseAt = new Instant();
     if (!lease || lease.elapsed() >= 0) return;
-    if (lease.elapsed() < this.blindTime()) this.#lease = lease;
+    if (lease.elapsed() < this.blindTime()) this.#leaseEnd = lease;
     this.#failures.clear();
     this.#outage = undefined;
   }

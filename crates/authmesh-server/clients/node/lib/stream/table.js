@@ -19,15 +19,15 @@ const { scopeNames } = require('./names.js');
  * @property {string} [cursor]
  */
 
-/** @typedef {{ notBefore: number, expires: number }} Revocation Both are Unix times. */
+/** @typedef {{ notBefore: number, expires: number }} Revocation The latest revoked `iat`, and the expiry. */
 /** @typedef {{ token: string, names: Set<string>, version: number }} CacheEntry */
 
 /** The cache of accepted tokens has two generations of this size. */
 const CACHE_SIZE = 5000;
-/** The cache is keyed by the end of the signature, because hashing a whole token would cost more than the check. */
+/** The cache key is the end of the signature, because hashing a whole token would cost more than the check. */
 const CACHE_KEY_LENGTH = 43;
 
-/** The revocations of one cluster. It knows nothing about connections or leases. */
+/** The revocations of one cluster, by "scope name": the keyed hash of a revoked subject, session or other ID. */
 class Table {
   /** The number of revocations. */
   size = 0;
@@ -36,9 +36,9 @@ class Table {
   #secret;
   /** @type {IssuerRule[]} */
   #issuers = [];
-  /** @type {Set<string>} The claims by which tokens have been revoked. */
+  /** @type {Set<string>} JSON pointers to the claims by which tokens have been revoked. */
   #pointers = new Set();
-  /** @type {[since: number, seconds: number][]} */
+  /** @type {[since: number, seconds: number][]} The longest lifetime of tokens that were issued since each time. */
   #lifetimes = [];
   /** @type {Map<string, Revocation>} By scope name. */
   #unconditional = new Map();
@@ -46,6 +46,7 @@ class Table {
   #conditional = new Map();
   /** @type {Set<string>} The scope names of revoked keys that have left the JWKS. */
   #withdrawnKeys = new Set();
+  /** Revocations that expired up to this Unix time have been deleted. */
   #prunedUntil = 0;
   /** Increases with every change that can affect an accepted token. */
   #version = 0;
@@ -60,7 +61,7 @@ class Table {
     this.#secret = Buffer.from(key, 'base64url');
   }
 
-  /** @param {Message} message */
+  /** @param {Message} message Its `marks` are revocations. */
   apply({ issuers, past, claims, marks, withdrawn, lifetimes, cursor }) {
     if (marks || withdrawn || lifetimes) this.#version += 1;
     if (issuers || claims) {

@@ -18,12 +18,13 @@ from urllib.parse import urlsplit
 from .._errors import SetupError
 from .instant import Instant
 
+#: The stream is closed after this many seconds without data.
 _SILENCE_TIMEOUT = 3.0
 _MAX_LINE_BYTES = 1 << 20
 _MAX_ERROR_BYTES = 1000
 #: Large, because in a busy process every system call has to wait for the GIL afterwards.
 _BUFFER_BYTES = 1 << 18
-_CHECK_ADDRESS = "use the node's server.listen address, without a path"
+_ADDRESS_HINT = "use the node's server.listen address, without a path"
 
 
 class Endpoint:
@@ -66,7 +67,7 @@ class Connection:
         try:
             self._socket = _ProcessSocket(self._endpoint)
             with self._socket:
-                # Leases count from here, so the time that it takes to connect is not part of them.
+                # A node's guarantees (leases) count from this time. Taking it before connecting would shorten them.
                 sent_at = Instant.now()
                 for line in _read_lines(self._request(cursor)):
                     if line.startswith(b"data:"):
@@ -76,7 +77,7 @@ class Connection:
         except (http.client.IncompleteRead, http.client.RemoteDisconnected, ssl.SSLEOFError):
             raise ConnectionError("the connection broke") from None
         except http.client.BadStatusLine:
-            raise SetupError(f"the response is not HTTP: {_CHECK_ADDRESS}") from None
+            raise SetupError(f"the response is not HTTP: {_ADDRESS_HINT}") from None
 
     def interrupt(self) -> None:
         """Makes `read` end. Any thread may call this."""
@@ -199,4 +200,4 @@ def _explain_response(response: http.client.HTTPResponse) -> Exception:
         return SetupError(f"{summary}: check the secret, and that server.followers lists the client")
     if location := response.getheader("Location"):
         return SetupError(f"{summary}: the address redirects to {location}")
-    return SetupError(summary if description else f"{summary}: {_CHECK_ADDRESS}, and set server.followers")
+    return SetupError(summary if description else f"{summary}: {_ADDRESS_HINT}, and set server.followers")

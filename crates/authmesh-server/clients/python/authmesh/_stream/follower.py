@@ -15,12 +15,13 @@ from .instant import Instant
 from .state import State
 from .table import Table
 
+# A "lease" is the period for which a node guarantees that it has sent every revocation.
 # All times are in seconds.
 _MIN_RECONNECT_DELAY = 0.1
 _MAX_RECONNECT_DELAY = 3.0
 _REPORT_INTERVAL = 0.25
 #: A new lease is late if less than this is left of it when it arrives.
-_MIN_LEASE = 1.0
+_MIN_LEASE_LEFT = 1.0
 #: Leases are late while the follower works through a backlog. If they stay late, only a new request helps.
 _MAX_LATE_TIME = 3.0
 
@@ -117,6 +118,7 @@ class _Session:
         self._state = state
         self._has_other_nodes = has_other_nodes
         self._table: Table | None = None
+        #: The end of the latest lease, in milliseconds since the request.
         self._last_until = 0
         self._late_since: float | None = None
 
@@ -146,7 +148,7 @@ class _Session:
             self._check_lateness(lease)
 
     def _check_lateness(self, lease: Instant) -> None:
-        if lease.elapsed() <= -_MIN_LEASE:
+        if lease.elapsed() <= -_MIN_LEASE_LEFT:
             self.has_renewed, self._late_since = True, None
             return
         if self._late_since is None:

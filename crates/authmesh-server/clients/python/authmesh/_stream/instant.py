@@ -1,4 +1,4 @@
-"""Times for leases."""
+"""A point in time that stays reliable when a machine sleeps or its clock is set."""
 
 from __future__ import annotations
 

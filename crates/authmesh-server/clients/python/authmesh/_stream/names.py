@@ -15,6 +15,8 @@ _NAME_BYTES = 16
 
 
 class _Kind(enum.IntEnum):
+    """What a revocation identifies its tokens by. docs/follow.md specifies the numbers."""
+
     TOKEN = 1
     JWT_ID = 2
     SESSION = 3
@@ -39,7 +41,7 @@ class IssuerRule(NamedTuple):
 def scope_names(
     key: bytes, rule: IssuerRule, pointers: Iterable[str], token: str, claims: Mapping[str, Any]
 ) -> frozenset[str] | None:
-    """`pointers` are the claims by which tokens have been revoked. Returns `None` if the token is not a JWT."""
+    """`pointers` locate the claims by which tokens have been revoked. Returns `None` if the token is not a JWT."""
     signed_part = token.rpartition(".")[0]
     try:
         header = json.loads(decode_base64url(signed_part.partition(".")[0]))

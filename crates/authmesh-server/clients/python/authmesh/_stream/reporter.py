@@ -7,7 +7,9 @@ import logging
 import time
 
 # All times are in seconds.
+#: The pause between warnings with the same cause.
 _REMINDER_INTERVAL = 60.0
+#: The pause before a warning with a different cause.
 _NEW_CAUSE_INTERVAL = 5.0
 _MAX_REPORTED_ISSUERS = 16
 _MAX_ISSUER_LENGTH = 200
@@ -16,12 +18,12 @@ _logger = logging.getLogger("authmesh")
 
 
 class Reporter:
-    """Logs when the mesh becomes blind, for as long as it stays blind, and when it recovers."""
+    """Logs when revocations may be missing (the mesh is "blind"), for as long as that lasts, and on recovery."""
 
     def __init__(self) -> None:
         #: The cause and the time of the last warning, unless the mesh has recovered since.
         self._warning: tuple[str, float] | None = None
-        self._issuers: set[str] = set()
+        self._reported_issuers: set[str] = set()
 
     def report_blind(self, cause: str, blind_time: float) -> None:
         last, now = self._warning, time.monotonic()
@@ -33,13 +35,13 @@ class Reporter:
     def report_coherent(self) -> None:
         if self._warning:
             self._warning = None
-            # At the same level, so that a log that shows the start of an outage also shows its end.
+            # Also a warning, so that a log that shows the start of an outage also shows its end.
             _logger.warning("revocations are complete again")
 
     def report_issuer(self, issuer: object) -> str:
         """Logs an unknown issuer once, and returns its name for an error message."""
         name = json.dumps(issuer[:_MAX_ISSUER_LENGTH]) if isinstance(issuer, str) else "(no iss claim)"
-        if len(self._issuers) < _MAX_REPORTED_ISSUERS and name not in self._issuers:
-            self._issuers.add(name)
+        if len(self._reported_issuers) < _MAX_REPORTED_ISSUERS and name not in self._reported_issuers:
+            self._reported_issuers.add(name)
             _logger.warning("tokens of the issuer %s are rejected, because it is not in the nodes' [[issuers]]", name)
         return name

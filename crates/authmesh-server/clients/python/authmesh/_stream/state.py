@@ -1,4 +1,4 @@
-"""What the follower has learned: the revocations, until when they are complete, and what went wrong."""
+"""What the follower knows: the revocations, until when they are complete (the "lease"), and what went wrong."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from .table import Table
 # All times are in seconds.
 #: During an outage, failures are at most this far apart. A longer gap means that the process was paused.
 _MAX_FAILURE_GAP = 7.0
-#: A node sends a lease every 500 ms.
+#: A node sends a lease every 500 ms, so after this time one is overdue.
 _MAX_LEASE_GAP = 1.0
 #: The first load is not worth a warning unless it fails or takes this long.
-_QUIET_START = 10.0
+_STARTUP_GRACE = 10.0
 
 
 class _Failure(NamedTuple):
@@ -39,7 +39,7 @@ class State:
         self.is_closed = False
         self.reporter = Reporter()
         #: The end of the lease. Before the first lease, the time of the start.
-        self._lease = Instant.now()
+        self._lease_end = Instant.now()
         #: When a node last sent a lease, even an expired one.
         self._last_lease_at: Instant | None = None
         #: The last failure of each host since the last lease.
@@ -47,21 +47,21 @@ class State:
         self._outage: _Outage | None = None
 
     def blind_time(self) -> float:
-        """For how long revocations may have been missing. Negative while the lease lasts."""
-        return self._lease.elapsed()
+        """For how long revocations may have been missing (the follower is "blind"). Negative while the lease lasts."""
+        return self._lease_end.elapsed()
 
     def blind_since(self) -> datetime:
-        return datetime.fromtimestamp(min(self._lease.wall, time.time()), timezone.utc)
+        return datetime.fromtimestamp(min(self._lease_end.wall, time.time()), timezone.utc)
 
     def confirm(self, table: Table, lease: Instant | None) -> None:
         """Records that a node has sent its whole table. `lease` is `None` if the node is blind."""
         if table is not self.table and self.blind_time() < 0:
             # A lease of another cluster proves nothing about this table.
-            self._lease = Instant.now()
+            self._lease_end = Instant.now()
         self.table = table
         self._last_lease_at = Instant.now()
         if lease and lease.elapsed() < 0:
-            self._lease = min(self._lease, lease, key=Instant.elapsed)
+            self._lease_end = min(self._lease_end, lease, key=Instant.elapsed)
             self._failures, self._outage = {}, None
 
     def record_failure(self, host: str, message: str, is_permanent: bool = False) -> None:
@@ -98,7 +98,7 @@ class State:
         blind_time = self.blind_time()
         if blind_time < 0:
             self.reporter.report_coherent()
-        elif not self.is_closed and (self.table or self._failures or blind_time >= _QUIET_START):
+        elif not self.is_closed and (self.table or self._failures or blind_time >= _STARTUP_GRACE):
             self.reporter.report_blind(self.cause(), blind_time)
 
     def _current_outage(self) -> _Outage | None:

@@ -1,4 +1,4 @@
-"""The revocations of one cluster. This module knows nothing about connections or leases."""
+"""The revocations of one cluster, by "scope name": the keyed hash of a revoked subject, session or other ID."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .names import IssuerRule, decode_base64url, scope_names
 #: The cache of accepted tokens has two generations of this size.
 _CACHE_SIZE = 5_000
 
-#: The latest revoked `iat`, and when the revocation expires. The garbage collector stops tracking a plain tuple.
+#: The latest revoked `iat`, and when the revocation expires. A plain tuple costs the garbage collector nothing.
 _Revocation = tuple[float, int]
 
 
@@ -22,7 +22,7 @@ class _Rules(NamedTuple):
     """Everything that the scope names of a token depend on."""
 
     issuers: tuple[IssuerRule, ...]
-    #: The claims by which tokens have been revoked.
+    #: JSON pointers to the claims by which tokens have been revoked.
     pointers: frozenset[str]
 
 
@@ -46,7 +46,7 @@ class Table:
         self.cursor: str | None = None
         self._secret = decode_base64url(key)
         self._rules = _Rules((), frozenset())
-        #: Pairs of the first `iat` that a limit applies to, and the limit in seconds.
+        #: Limits on the lifetime of tokens: the first `iat` that each applies to, and the limit in seconds.
         self._lifetimes: list[tuple[int, int]] = []
         #: By scope name.
         self._unconditional: dict[str, _Revocation] = {}
@@ -66,7 +66,7 @@ class Table:
         return len(self._unconditional) + sum(map(len, self._conditional.copy().values()))
 
     def apply(self, message: Mapping[str, Any]) -> None:
-        """Applies a message of the stream."""
+        """Applies a message of the stream, whose `marks` are revocations. docs/follow.md describes the fields."""
         issuers, pointers = self._rules
         if "issuers" in message:
             issuers = tuple(IssuerRule(*row[: len(IssuerRule._fields)]) for row in message["issuers"])
