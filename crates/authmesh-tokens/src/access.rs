@@ -1,6 +1,6 @@
-//! What a session remembers about its access tokens.
+//! The settings of a session's access tokens, which are stored in the session's row.
 //!
-//! A revocation by claim or by client must find the session long after its last access token has expired.
+//! With them, a revocation by claim or by client finds the session even after its last access token has expired.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 
 use crate::signing::Claims;
 
-/// The JSON field of [`Access`] in the `data` column. Older nodes preserve it.
+/// The JSON field of [`Access`] in the `data` column. Nodes of older releases leave it unchanged.
 pub(crate) const ACCESS_FIELD: &str = "access";
 
 /// The settings of a session's access tokens. For the server's token API.

@@ -19,7 +19,7 @@ const MAX_SKEW_SECS: Unix = 5;
 #[derive(Debug)]
 pub(crate) struct TableClock {
     local: Arc<dyn Clock>,
-    /// The moment of the last comparison and the median time then. `None` until three clocks have been compared.
+    /// The monotonic time of the last comparison, and the median then. `None` until three clocks have been compared.
     last_comparison: RwLock<Option<(Moment, Unix)>>,
 }
 
@@ -36,7 +36,8 @@ impl TableClock {
         self.local.exactly().wall
     }
 
-    /// Updates the median. `ahead_secs` is the number of seconds by which this node's clock is ahead of Redis.
+    /// Stores the median of the three clocks. `database` is the database's time, and `ahead_secs` says how far this
+    /// node's clock is ahead of Redis.
     pub(crate) fn compare(&self, database: Unix, ahead_secs: i64) {
         let now = self.local.exactly();
         let mut clocks = [now.wall, database, now.wall.saturating_add_signed(-ahead_secs)];
@@ -44,32 +45,28 @@ impl TableClock {
         *self.last_comparison.write() = Some((now.boot, clocks[1]));
     }
 
-    /// The time for the schedule of signing keys. Until the clocks are compared, it falls back to `earliest`.
+    /// The time for the schedule of signing keys: the corrected time, once the clocks have been compared.
     pub(crate) async fn key_schedule_time(&self, store: &dyn Store) -> Result<Unix, StoreError> {
-        match self.last_comparison() {
+        let last_comparison = *self.last_comparison.read();
+        match last_comparison {
             Some(_) => Ok(self.now().wall),
-            None => self.earliest(store).await,
+            None => self.earlier_of_local_and_database(store).await,
         }
     }
 
     /// The earlier of this clock's time and the database's, so that a fast clock deletes nothing early.
-    pub(crate) async fn earliest(&self, store: &dyn Store) -> Result<Unix, StoreError> {
+    pub(crate) async fn earlier_of_local_and_database(&self, store: &dyn Store) -> Result<Unix, StoreError> {
         let database = store.now().await?;
         let local_time = self.now().wall;
         Ok(database.map_or(local_time, |database| database.min(local_time)))
-    }
-
-    fn last_comparison(&self) -> Option<(Moment, Unix)> {
-        *self.last_comparison.read()
     }
 }
 
 impl Clock for TableClock {
     fn now(&self) -> Now {
         let now = self.local.exactly();
-        let median = self
-            .last_comparison()
-            .map(|(at, wall)| wall.saturating_add(now.boot.since(at).as_secs()));
+        let last_comparison = *self.last_comparison.read();
+        let median = last_comparison.map(|(at, wall)| wall.saturating_add(now.boot.since(at).as_secs()));
         Now {
             // Prefer the local clock, because only that clock is exact to the second.
             wall: median

@@ -1,12 +1,11 @@
-//! Lets a node without the token table find out whether a revocation concerns token records.
+//! Lets a node without the token table find out whether a revoked token has a record that must be updated too.
 
-use authmesh::AuthMesh;
+use authmesh::{API_KEYS_SUFFIX, AuthMesh};
 use authmesh_proto::time::Unix;
 
 use crate::new::DAY;
-use crate::table::API_KEYS_SUFFIX;
 use crate::tokens::Revoked;
-use crate::value::{TokenId, key_id};
+use crate::value::{TokenId, api_key_id};
 use crate::views::is_announced;
 
 /// A session lasts at most 90 days, and its row is kept for a day longer. One more day is a margin.
@@ -27,20 +26,18 @@ impl Elsewhere {
     /// revocation's issuer, has token records.
     pub async fn of(mesh: &AuthMesh, issuer: Option<&str>, target: Revoked<'_>, now: Unix) -> Option<Self> {
         let issuer = issuer.unwrap_or_default();
+        // API keys have their own issuer: the main issuer plus a suffix. So this is `Some` only for API keys.
         let main_issuer = issuer.strip_suffix(API_KEYS_SUFFIX);
         let id = match target {
-            Revoked::Value(value) => Some(key_id(value.trim())?),
+            Revoked::Value(value) => Some(api_key_id(value.trim())?),
             Revoked::Id(id) => id
                 .parse::<TokenId>()
                 .ok()
                 .filter(|id| id.may_be_record_id(now, main_issuer.is_some())),
             Revoked::Owner(_) | Revoked::All => None,
         };
-        for issuer in [Some(issuer), main_issuer]
-            .into_iter()
-            .flatten()
-            .filter(|name| !name.is_empty())
-        {
+        let issuers = [Some(issuer), main_issuer].into_iter().flatten();
+        for issuer in issuers.filter(|name| !name.is_empty()) {
             if is_announced(mesh, issuer, now).await {
                 return Some(Self::Ends);
             }
@@ -66,7 +63,7 @@ impl TokenId {
     fn may_be_record_id(self, now: Unix, is_api_key: bool) -> bool {
         let bytes = self.as_bytes();
         let is_uuid_v8 = bytes[6] >> 4 == 8 && bytes[8] >> 6 == 2;
-        let is_in_range = |end| (now..now + MAX_SESSION_ROW_DAYS * DAY.as_secs()).contains(&end);
+        let is_in_range = |time| (now..now + MAX_SESSION_ROW_DAYS * DAY.as_secs()).contains(&time);
         is_uuid_v8 && (is_api_key || self.delete_after().is_some_and(is_in_range))
     }
 }

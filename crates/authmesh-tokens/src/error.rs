@@ -24,8 +24,8 @@ pub enum Error {
     /// An argument or setting is invalid. Nothing has changed.
     #[error("{0}")]
     Invalid(String),
-    /// The database or the mesh failed.
-    #[error("{what}{}", .done.as_str())]
+    /// The database or the cluster failed.
+    #[error("{what}{}", .done.message_suffix())]
     Unavailable {
         /// What is wrong.
         what: String,
@@ -71,12 +71,12 @@ impl Refusal {
 pub enum Done {
     /// Nothing, except perhaps a row whose token value was never returned.
     Nothing,
-    /// Every node rejects the tokens for a day, but the table may not be updated yet.
+    /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
     Marked,
 }
 
 impl Done {
-    const fn as_str(self) -> &'static str {
+    const fn message_suffix(self) -> &'static str {
         match self {
             Self::Nothing => "",
             Self::Marked => "; the tokens are already rejected; repeat the call to complete it",
@@ -92,11 +92,12 @@ impl Error {
         }
     }
 
-    pub(crate) fn with_done(self, done: Done) -> Self {
-        match self {
-            Self::Unavailable { what, .. } => Self::Unavailable { what, done },
-            other => other,
+    /// Adds to the error that the cluster already rejects the tokens.
+    pub(crate) fn after_revocation(mut self) -> Self {
+        if let Self::Unavailable { done, .. } = &mut self {
+            *done = Done::Marked;
         }
+        self
     }
 }
 

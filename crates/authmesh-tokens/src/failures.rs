@@ -1,4 +1,4 @@
-//! Logs the errors of the database, and remembers the latest one for the node's health.
+//! Logs database errors, and keeps the latest for the health report until a probe (a test of the database) succeeds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::store::{Store, StoreError};
 
-/// Each different error is logged once in this interval.
+/// Each distinct error is logged at most once in this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_LOGS_PER_INTERVAL: usize = 10;
 /// How long a health report waits for a probe. After that, it shows the latest error.
@@ -26,9 +26,9 @@ pub(crate) struct Failures {
 }
 
 impl Failures {
-    /// Logs the error of a call without which tokens still work.
+    /// Logs an error without affecting the node's health. For calls that no request depends on, such as a sweep.
     pub(crate) fn log(&self, operation: &'static str, error: &StoreError) {
-        if self.may_log(error) {
+        if self.try_reserve_log(error) {
             tracing::warn!(target: "authmesh::tokens", operation, %error, "a call to the token records database failed");
         }
     }
@@ -39,18 +39,18 @@ impl Failures {
         *self.latest.lock() = Some(error.clone());
     }
 
-    fn may_log(&self, error: &StoreError) -> bool {
+    fn try_reserve_log(&self, error: &StoreError) -> bool {
         let mut logged = self.logged.lock();
         logged.retain(|(_, at)| at.elapsed() < LOG_INTERVAL);
-        let may_log = logged.len() < MAX_LOGS_PER_INTERVAL && logged.iter().all(|(other, _)| other != error);
-        if may_log {
+        let is_allowed = logged.len() < MAX_LOGS_PER_INTERVAL && logged.iter().all(|(other, _)| other != error);
+        if is_allowed {
             logged.push((error.clone(), Instant::now()));
         }
-        may_log
+        is_allowed
     }
 
     /// If a call has failed, probes the store, and returns the error unless the store works again.
-    pub(crate) async fn current(self: &Arc<Self>, store: &Arc<dyn Store>) -> Option<StoreError> {
+    pub(crate) async fn probe_if_failed(self: &Arc<Self>, store: &Arc<dyn Store>) -> Option<StoreError> {
         self.latest.lock().as_ref()?;
         let (this, store) = (Arc::clone(self), Arc::clone(store));
         let probe = async {
@@ -80,8 +80,8 @@ mod tests {
         let failures = Failures::default();
         let error = |n: usize| StoreError::Refused(n.to_string());
         for _ in 0..2 {
-            assert!(failures.may_log(&error(0)) && !failures.may_log(&error(0)));
-            let others = (1..100).filter(|n| failures.may_log(&error(*n)));
+            assert!(failures.try_reserve_log(&error(0)) && !failures.try_reserve_log(&error(0)));
+            let others = (1..100).filter(|n| failures.try_reserve_log(&error(*n)));
             assert_eq!(others.count(), MAX_LOGS_PER_INTERVAL - 1);
             tokio::time::advance(LOG_INTERVAL).await;
         }

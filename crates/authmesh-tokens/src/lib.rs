@@ -1,4 +1,4 @@
-//! Token records for authmesh: API keys, links and codes, refresh tokens and signing keys in one table of your database.
+//! Token records for authmesh: API keys, links, codes, refresh tokens and signing keys in one table of your database.
 //!
 //! ```no_run
 //! # #[cfg(feature = "sql")] mod doc {
@@ -34,7 +34,7 @@
 //! | revoke (`end`) | every node rejects the token, and another node updates its record |
 //! | replace a compromised key | all nodes can still sign and verify; repeat the call |
 //!
-//! Nothing that is stored in the table or in Redis can be used as a token. Revocations go to the mesh first, then to
+//! Nothing that is stored in the table or in Redis can be used as a token. Revocations go to all nodes first, then to
 //! the database. See `docs/token-records.md`.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]

@@ -1,6 +1,7 @@
 //! OpenTelemetry metrics, and a store wrapper that times each call and reports its error.
 
 use std::fmt;
+use std::slice::from_ref;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -25,10 +26,11 @@ const DURATION_BUCKETS: [f64; 13] = [
 pub(crate) struct Metrics(OnceLock<Instruments>);
 
 struct Instruments {
-    node: KeyValue,
+    node_label: KeyValue,
     calls: Counter<u64>,
-    queries: Histogram<f64>,
-    token_reuses: Counter<u64>,
+    query_times: Histogram<f64>,
+    /// Refresh tokens that were presented again after their successor was used.
+    reuses: Counter<u64>,
     deletions: Counter<u64>,
 }
 
@@ -47,29 +49,26 @@ impl Metrics {
         };
         let counter = |name: &'static str| {
             let (unit, description) = describe(name);
-            meter
-                .u64_counter(name)
-                .with_unit(unit)
-                .with_description(description)
-                .build()
+            let builder = meter.u64_counter(name).with_unit(unit);
+            builder.with_description(description).build()
         };
         let (unit, description) = describe("authmesh.tokens.database.duration");
-        let queries = meter
+        let query_times = meter
             .f64_histogram("authmesh.tokens.database.duration")
             .with_unit(unit)
             .with_description(description)
             .with_boundaries(DURATION_BUCKETS.to_vec());
         let node = KeyValue::new("node", node.to_owned());
         let instruments = Instruments {
-            node: node.clone(),
+            node_label: node.clone(),
             calls: counter("authmesh.tokens.calls"),
-            queries: queries.build(),
-            token_reuses: counter("authmesh.tokens.copied"),
+            query_times: query_times.build(),
+            reuses: counter("authmesh.tokens.copied"),
             deletions: counter("authmesh.tokens.swept"),
         };
         // Export an initial zero, so that the first increase is visible.
-        instruments.token_reuses.add(0, std::slice::from_ref(&instruments.node));
-        instruments.deletions.add(0, std::slice::from_ref(&instruments.node));
+        instruments.reuses.add(0, from_ref(&instruments.node_label));
+        instruments.deletions.add(0, from_ref(&instruments.node_label));
         if self.0.set(instruments).is_err() {
             return;
         }
@@ -79,13 +78,14 @@ impl Metrics {
             .with_unit(unit)
             .with_description(description)
             .with_callback(move |observer| {
-                if let Some(age) = signing.upgrade().and_then(|signing| signing.age()) {
-                    observer.observe(age, std::slice::from_ref(&node));
+                if let Some(age) = signing.upgrade().and_then(|signing| signing.signer_age_secs()) {
+                    observer.observe(age, from_ref(&node));
                 }
             })
             .build();
     }
 
+    /// Counts one call of [`Tokens`](crate::Tokens). `operation` and `kind` become labels.
     pub(crate) fn record_call<T>(&self, operation: &'static str, kind: &'static str, result: &Result<T, Error>) {
         let Some(instruments) = self.0.get() else { return };
         let result = match result {
@@ -96,7 +96,7 @@ impl Metrics {
             Err(Error::Unavailable { .. }) => "unavailable",
         };
         let labels = [
-            instruments.node.clone(),
+            instruments.node_label.clone(),
             KeyValue::new("operation", operation),
             KeyValue::new("kind", kind),
             KeyValue::new("result", result),
@@ -106,19 +106,19 @@ impl Metrics {
 
     pub(crate) fn record_reuse(&self) {
         if let Some(instruments) = self.0.get() {
-            instruments.token_reuses.add(1, std::slice::from_ref(&instruments.node));
+            instruments.reuses.add(1, from_ref(&instruments.node_label));
         }
     }
 
     pub(crate) fn record_sweep(&self, rows: u64) {
         if let Some(instruments) = self.0.get() {
-            instruments.deletions.add(rows, std::slice::from_ref(&instruments.node));
+            instruments.deletions.add(rows, from_ref(&instruments.node_label));
         }
     }
 
     fn record_query<T>(&self, operation: &'static str, start: Instant, result: &Result<T, StoreError>) {
         let Some(instruments) = self.0.get() else { return };
-        let mut labels = vec![instruments.node.clone(), KeyValue::new("operation", operation)];
+        let mut labels = vec![instruments.node_label.clone(), KeyValue::new("operation", operation)];
         if let Err(error) = result {
             let fault = match error {
                 StoreError::Unavailable(_) => "unavailable",
@@ -127,10 +127,11 @@ impl Metrics {
             };
             labels.push(KeyValue::new("error.type", fault));
         }
-        instruments.queries.record(start.elapsed().as_secs_f64(), &labels);
+        instruments.query_times.record(start.elapsed().as_secs_f64(), &labels);
     }
 }
 
+/// Wraps a store to measure each call and to report its errors.
 #[derive(Debug)]
 pub(crate) struct TimedStore {
     pub(crate) inner: Box<dyn Store>,

@@ -46,8 +46,11 @@ impl TokenType {
 pub struct New {
     pub(crate) token_type: TokenType,
     pub(crate) owner: String,
+    /// The `kind` column: `api-key`, `session`, or the purpose of a link or code.
     pub(crate) kind: String,
+    /// `None` means that the token never expires.
     pub(crate) lifetime: Option<Duration>,
+    /// See [`New::retry_for`].
     pub(crate) retry_for: Option<Duration>,
     pub(crate) row_data: RowData,
 }
@@ -136,7 +139,7 @@ impl New {
         self
     }
 
-    /// Validates the token, and builds its row without the secret.
+    /// Validates the token, and builds its row without the secret. `random` becomes part of the row's ID.
     pub(crate) fn to_row(&self, now: Unix, random: [u8; 10]) -> Result<Row, Error> {
         let reject = |problem: String| Err(Error::Invalid(problem));
         check_owner(&self.owner)?;
@@ -147,16 +150,11 @@ impl New {
             check_kind(revoked_kind)?;
         }
         check_scopes(&self.row_data.scopes)?;
-        if self
-            .row_data
-            .label
-            .as_ref()
-            .is_some_and(|label| label.len() > MAX_LABEL_BYTES)
-        {
+        if self.row_data.label.as_deref().map_or(0, str::len) > MAX_LABEL_BYTES {
             return reject(format!("a label may have at most {MAX_LABEL_BYTES} bytes"));
         }
         let data = serde_json::to_string(&self.row_data).map_err(|error| Error::Invalid(error.to_string()))?;
-        // The scopes have a limit of their own.
+        // This limit covers only the caller's data. The scopes and the label were checked above.
         if self.row_data.data.to_string().len() > MAX_DATA_BYTES {
             return reject(format!(
                 "the data of a token may have at most {MAX_DATA_BYTES} bytes of JSON"
@@ -174,15 +172,15 @@ impl New {
             let max = max.map_or(String::new(), |max| format!(" and at most {} h", max.as_secs() / 3600));
             return reject(format!("the lifetime must be at least 1 s{max}"));
         }
-        let end = self
-            .lifetime
-            .map(|lifetime| now.saturating_add(lifetime.as_secs()).min(NEVER));
+        let lifetime_secs = self.lifetime.map(|lifetime| lifetime.as_secs());
+        let deadline = lifetime_secs.map(|secs| now.saturating_add(secs).min(NEVER));
         let expires_at = match self.token_type {
-            TokenType::Session => end.map(|end| end.min(now + SESSION_IDLE_TIMEOUT.as_secs())),
-            _ => end,
+            TokenType::Session => deadline.map(|at| at.min(now + SESSION_IDLE_TIMEOUT.as_secs())),
+            _ => deadline,
         };
+        let delete_after = deadline.map(|at| at.saturating_add(EXPIRED_RETENTION.as_secs()));
         Ok(Row {
-            id: TokenId::new(end.map(|end| end.saturating_add(EXPIRED_RETENTION.as_secs())), random),
+            id: TokenId::new(delete_after, random),
             owner: self.owner.clone(),
             kind: self.kind.clone(),
             version: 1,
@@ -197,10 +195,9 @@ impl New {
 }
 
 /// The time at which a session expires even if it is refreshed.
-pub(crate) fn end_of_session(row: &Row) -> Unix {
-    row.id
-        .delete_after()
-        .map_or(row.expires_at, |at| at.saturating_sub(EXPIRED_RETENTION.as_secs()))
+pub(crate) fn session_deadline(row: &Row) -> Unix {
+    let delete_after = row.id.delete_after();
+    delete_after.map_or(row.expires_at, |at| at.saturating_sub(EXPIRED_RETENTION.as_secs()))
 }
 
 pub(crate) fn check_owner(owner: &str) -> Result<(), Error> {
@@ -211,7 +208,7 @@ pub(crate) fn check_owner(owner: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// RFC 6749 section 3.3.
+/// Checks the number of scopes, and their syntax (RFC 6749 section 3.3).
 pub(crate) fn check_scopes(scopes: &[String]) -> Result<(), Error> {
     let is_scope = |scope: &String| {
         let is_allowed = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\');
@@ -224,7 +221,7 @@ pub(crate) fn check_scopes(scopes: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Validates a kind whose tokens can be revoked together. Signing keys are not such a kind.
+/// Checks that `kind` is `api-key`, `session` or a valid purpose. Signing keys cannot be revoked by their kind.
 pub(crate) fn check_kind(kind: &str) -> Result<(), Error> {
     match [API_KEY, SESSION].contains(&kind) {
         true => Ok(()),

@@ -66,7 +66,7 @@ impl fmt::Debug for Record {
     }
 }
 
-/// The JSON field of [`ReplacedTokens`] in the `data` column. Older nodes preserve it, and its entries expire.
+/// The JSON field of [`ReplacedTokens`] in the `data` column. Nodes of older releases leave it unchanged.
 pub(crate) const REPLACED_TOKENS_FIELD: &str = "former";
 
 /// The refresh tokens of a session that were replaced recently.
@@ -86,7 +86,7 @@ pub(crate) fn with_json_field(data: &str, name: &str, value: impl Serialize) -> 
     }
 }
 
-/// The content of the `data` column.
+/// The content of the `data` column. Fields without a comment are the same as in [`Record`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RowData {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -98,7 +98,8 @@ pub(crate) struct RowData {
     pub(crate) ends: Option<String>,
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) data: Json,
-    /// When an imported key was revoked. Its row must stay, and rows with the `ended_at` column set are deleted.
+    /// When an imported key was revoked. It replaces the `ended_at` column, with which the row would be deleted, so
+    /// that a repeated import cannot revive the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended_at: Option<Unix>,
     /// The settings of a session's latest access token. `None` if the Rust SDK or an older release signs its tokens.
@@ -137,12 +138,10 @@ pub(crate) enum Secret {
     /// SHA-256 of the value of an API key or link.
     Digest([u8; 32]),
     /// The number of guesses at a code so far, and the code's MAC.
-    Code {
-        guesses: u8,
-        mac: [u8; 32],
-    },
+    Code { guesses: u8, mac: [u8; 32] },
     /// The state of a session's refresh tokens.
     Session(Chain),
+    /// The private part of a signing key, encrypted with the table's key ring.
     Key(Vec<u8>),
 }
 

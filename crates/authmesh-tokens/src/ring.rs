@@ -1,4 +1,4 @@
-//! The table's key ring, for processes that sign, refresh or check codes.
+//! The token table's own key ring, which authenticates refresh tokens and codes, and encrypts signing keys.
 
 use std::sync::Arc;
 
@@ -8,20 +8,20 @@ use parking_lot::RwLock;
 use crate::error::Error;
 use crate::value::{TokenId, constant_time_eq, random};
 
-/// Takes the place of the cluster name that envelopes are bound to.
+/// [`Sealer`] binds each ciphertext to a cluster name. The table belongs to no cluster, so it uses this constant.
 const DOMAIN: &str = "authmesh tokens";
 
 /// Creates and verifies MACs, and encrypts private keys.
 #[derive(Debug)]
-pub(crate) struct Ring(RwLock<Arc<Keys>>);
+pub(crate) struct Ring(RwLock<Arc<RingKeys>>);
 
 #[derive(Debug)]
-struct Keys {
+struct RingKeys {
     ring: KeyRing,
     sealer: Sealer,
 }
 
-impl From<KeyRing> for Keys {
+impl From<KeyRing> for RingKeys {
     fn from(ring: KeyRing) -> Self {
         Self {
             sealer: Sealer::new(&ring, DOMAIN),
@@ -35,12 +35,12 @@ impl Ring {
         Self(RwLock::new(Arc::new(ring.into())))
     }
 
-    fn keys(&self) -> Arc<Keys> {
+    fn keys(&self) -> Arc<RingKeys> {
         Arc::clone(&self.0.read())
     }
 
     /// Switches to a newer version of the ring. Returns `false`, and changes nothing, if `ring` is a different ring.
-    pub(crate) fn set(&self, ring: &KeyRing) -> bool {
+    pub(crate) fn update(&self, ring: &KeyRing) -> bool {
         let mut keys = self.0.write();
         let is_same_ring = keys.ring.naming_id() == ring.naming_id();
         if is_same_ring {
@@ -49,7 +49,8 @@ impl Ring {
         is_same_ring
     }
 
-    /// Computes a MAC with the first key. Also returns that key's ID.
+    /// Computes a MAC with the first (current) key, and also returns that key's ID. `purpose` separates the uses of a
+    /// key, so that a MAC for a code is never valid for a refresh token.
     pub(crate) fn mac(&self, purpose: &str, parts: &[&[u8]]) -> Result<([u8; 32], SealKeyId), Error> {
         let keys = self.keys();
         let mac = keys.ring.macs(purpose, parts).next().map(|mac| *mac);
@@ -72,6 +73,7 @@ impl Ring {
         Ok(self.keys().sealer.seal(Kind::KeySet, &context, random()?, secret))
     }
 
+    /// Decrypts the result of [`Ring::seal`].
     pub(crate) fn open(&self, id: TokenId, sealed: &[u8]) -> Result<Vec<u8>, Error> {
         let context = Context::new().name(id.as_bytes());
         let plaintext = self.keys().sealer.open(Kind::KeySet, &context, sealed);

@@ -1,4 +1,4 @@
-//! Adapts the table to the mesh's ports: a token source for API keys, and a JWKS source.
+//! Lets a node's verifier use the table like a provider: API keys are introspected, and signing keys form a JWKS.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,18 +17,20 @@ use crate::record::{API_KEY, RowData, Secret};
 use crate::signing::SigningKeys;
 use crate::store::{Row, Store, StoreError};
 use crate::tokens::TokensHandle;
-use crate::value::{Brand, TokenId, ValueKind, constant_time_eq, digest, key_id};
+use crate::value::{Brand, TokenId, ValueKind, api_key_id, constant_time_eq, digest};
 
 /// The last use of a key is written at most once per interval.
 const TOUCH_INTERVAL: Duration = HOUR;
 
+/// Answers introspection requests for API keys from the table.
 #[derive(Debug)]
 pub(crate) struct ApiKeys {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<TableClock>,
+    /// The prefix of this table's token values.
     pub(crate) brand: Brand,
-    /// Whether keys of another system were imported.
-    pub(crate) imported: bool,
+    /// Whether to accept keys that were imported from another system, and so may have any format.
+    pub(crate) accepts_imported: bool,
     /// This node's audiences. Every key of the table is valid for them.
     pub(crate) audiences: Vec<String>,
     pub(crate) tokens_handle: Arc<TokensHandle>,
@@ -57,14 +59,14 @@ pub(crate) fn key_claims(row: &Row, row_data: &RowData, audiences: &[String]) ->
 impl ApiKeys {
     /// Finds the row of a token. Skips the database if the token has no known format.
     async fn find_row(&self, token: &str, digest: &[u8; 32]) -> Result<Option<Row>, StoreError> {
-        let row = match key_id(token) {
+        let row = match api_key_id(token) {
             Some(id) => self.store.get(id).await?,
             None => None,
         };
         // An imported key may come from another authmesh table, and so have a valid format.
         let has_own_prefix = token.starts_with(&self.brand.prefix(ValueKind::Key));
         match row {
-            None if self.imported && !has_own_prefix => self.store.get(imported_id(digest)).await,
+            None if self.accepts_imported && !has_own_prefix => self.store.get(imported_id(digest)).await,
             row => Ok(row),
         }
     }
@@ -80,8 +82,8 @@ impl ApiKeys {
         if row.kind != API_KEY || !is_genuine || !row.is_live(now) {
             return Ok(TokenState::Inactive);
         }
-        // The response has the current time as `iat`, so the verifier would treat the key as issued after the
-        // revocation.
+        // Check revocations here. The response has the current time as `iat`, so the verifier would treat the key as
+        // newer than any revocation.
         if let Some(tokens) = self.tokens_handle.get()
             && tokens.covering_revocation(&row).is_some()
         {
@@ -95,8 +97,8 @@ impl ApiKeys {
         Ok(TokenState::Active(Box::new(self.to_active_token(row, now))))
     }
 
-    /// A key may live for years, but this response expires within a day, and then the table is queried again. Its times
-    /// are uncorrected, because the verifier uses the node's own clock.
+    /// Builds the introspection response. A key may live for years, but the response expires within a day. Its times
+    /// come from the node's uncorrected clock, which the verifier uses too.
     fn to_active_token(&self, row: Row, now: u64) -> ActiveToken {
         let row_data = RowData::from_row(&row);
         let remaining = row.expires_at.saturating_sub(now).min(DAY.as_secs());

@@ -8,7 +8,7 @@ use authmesh::clock::SystemClock;
 #[cfg(feature = "sql")]
 use authmesh::keyring;
 use authmesh::ports::Clock;
-use authmesh::{AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
+use authmesh::{API_KEYS_SUFFIX, AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
 use opentelemetry::metrics::Meter;
 
 use crate::clock::TableClock;
@@ -24,19 +24,19 @@ use crate::store::SqlStore;
 use crate::store::Store;
 use crate::tokens::{Tokens, TokensHandle};
 use crate::uses::KeyUses;
-use crate::value::{Brand, ValueKind, key_id};
-
-pub(crate) const API_KEYS_SUFFIX: &str = authmesh::API_KEYS_SUFFIX;
+use crate::value::{Brand, ValueKind, api_key_id};
 
 /// The table of token records, with its settings. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Table {
     pub(crate) store: Arc<dyn Store>,
+    /// The table's own key ring. Without it, this process can neither sign nor handle codes and refresh tokens.
     pub(crate) ring: Option<Arc<Ring>>,
     pub(crate) clock: Arc<TableClock>,
+    /// The prefix of new token values.
     pub(crate) brand: Brand,
     signature: Signature,
-    imported: bool,
+    accepts_imported: bool,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) failures: Arc<Failures>,
     meter: Option<Meter>,
@@ -97,7 +97,7 @@ impl Table {
             clock: Arc::new(TableClock::new(Arc::new(SystemClock))),
             brand: Brand::default(),
             signature: Signature::default(),
-            imported: false,
+            accepts_imported: false,
             metrics,
             failures,
             meter: None,
@@ -136,7 +136,7 @@ impl Table {
     /// every opaque token that matches no other issuer of the policy. Default: off.
     #[must_use]
     pub const fn with_imported(mut self) -> Self {
-        self.imported = true;
+        self.accepts_imported = true;
         self
     }
 
@@ -175,28 +175,21 @@ impl Table {
     /// # Errors
     /// When the database is unavailable.
     pub async fn key_uses(&self) -> Result<KeyUses, Error> {
-        KeyUses::read(&*self.store, self.clock.earliest(&*self.store).await?).await
+        let now = self.clock.earlier_of_local_and_database(&*self.store).await?;
+        KeyUses::read(&*self.store, now).await
     }
 
-    fn signing_for(&self, issuer: &str) -> Result<Arc<SigningKeys>, BuildError> {
+    /// Returns the table's signing keys, and binds the table to `issuer` on the first call.
+    fn signing_keys_for(&self, issuer: &str) -> Result<Arc<SigningKeys>, BuildError> {
         let signing = self.signing.get_or_init(|| {
             let (store, clock) = (Arc::clone(&self.store), Arc::clone(&self.clock));
-            Arc::new(SigningKeys::new(
-                store,
-                self.ring.clone(),
-                clock,
-                issuer.to_owned(),
-                self.signature,
-            ))
+            let (ring, issuer) = (self.ring.clone(), issuer.to_owned());
+            Arc::new(SigningKeys::new(store, ring, clock, issuer, self.signature))
         });
-        if signing.issuer() != issuer {
-            return Err(BuildError::new(
-                "tokens",
-                format!(
-                    "the table already belongs to {}, and can have only one issuer",
-                    signing.issuer()
-                ),
-            ));
+        let bound_issuer = signing.issuer();
+        if bound_issuer != issuer {
+            let problem = format!("the table already belongs to {bound_issuer}, and can have only one issuer");
+            return Err(BuildError::new("tokens", problem));
         }
         Ok(Arc::clone(signing))
     }
@@ -242,28 +235,26 @@ impl WithTokens for Builder {
     fn tokens(self, table: &Table, issuer: impl Into<String>, audiences: impl Into<Audiences>) -> Self {
         let (table, issuer, Audiences(audiences)) = (table.clone(), issuer.into(), audiences.into());
         self.at_start(move |builder| {
-            let keys = table.signing_for(&issuer)?;
+            let keys = table.signing_keys_for(&issuer)?;
             table.audiences.get_or_init(|| audiences.clone());
             let rules = Rules::for_audiences(&audiences);
             let prefix = table.brand.prefix(ValueKind::Key);
-            let key_rules = rules.clone().opaque_prefix(prefix).opaque(table.imported);
+            let key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);
             // Also match keys that were created with an earlier prefix.
-            let key_rules =
-                key_rules.opaque_form(|token| std::str::from_utf8(token).is_ok_and(|token| key_id(token).is_some()));
+            let key_rules = key_rules
+                .opaque_form(|token| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some()));
             let mut upstream = UpstreamRules::new(key_rules);
             upstream.lifetime = HOUR;
             let source = ApiKeys {
                 store: Arc::clone(&table.store),
                 clock: Arc::clone(&table.clock),
                 brand: table.brand.clone(),
-                imported: table.imported,
+                accepts_imported: table.accepts_imported,
                 audiences,
                 tokens_handle: Arc::clone(&table.tokens_handle),
             };
-            let api_keys = api_key_issuer(&issuer);
-            Ok(builder
-                .issuer(issuer, keys, rules)
-                .upstream(api_keys, Arc::new(source), upstream))
+            let builder = builder.issuer(issuer.clone(), keys, rules);
+            Ok(builder.upstream(api_key_issuer(&issuer), Arc::new(source), upstream))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Which keys of the table's ring are still needed.
+//! Finds out which keys of the table's key ring are still needed, so that an operator can remove the others.
 //!
 //! The MAC of a refresh token or a code does not show which key created it, so each row lists the IDs of those keys.
 
@@ -16,14 +16,16 @@ use crate::store::{Row, Store};
 use crate::value::TokenId;
 use crate::views::MAX_ROWS;
 
-/// The key of [`MacKeys`] in the `data` column. Nodes that do not know the key preserve it.
+/// The JSON field of [`MacKeys`] in the `data` column. Nodes of older releases leave it unchanged.
 pub(crate) const MAC_KEYS_FIELD: &str = "made_by";
 
 /// The ring keys that created the MACs of a row's tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MacKeys {
-    /// The row's version when this was written. It is stale after a refresh by a node that does not track keys.
+    /// The row's version when this list was written. If the versions differ, an older release has refreshed the
+    /// session, and the list is out of date.
     version: u32,
+    /// The key IDs in hexadecimal.
     keys: Vec<String>,
 }
 
@@ -70,14 +72,14 @@ impl KeyUse {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyUses {
-    /// By the key's ID.
+    /// The uses of each key, by the key's ID.
     pub keys: BTreeMap<SealKeyId, KeyUse>,
     /// Live sessions whose key is unknown, because an older release created or refreshed them. They may need any key.
     pub untold: u64,
 }
 
 impl KeyUses {
-    fn add(&mut self, row: &Row, now: Unix) {
+    fn add_session_or_code(&mut self, row: &Row, now: Unix) {
         let secret = Secret::from_row(row).filter(|_| row.is_live(now));
         let mac_keys = match secret {
             Some(Secret::Session(_)) if row.kind == SESSION => MacKeys::from_row(row),
@@ -128,7 +130,7 @@ impl KeyUses {
             let rows = store.page(after, MAX_ROWS as u32).await?;
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
             for row in rows {
-                uses.add(&row, now);
+                uses.add_session_or_code(&row, now);
                 if row.kind == SIGNING_KEY && row.ended_at.is_none() {
                     signing_keys.push(row);
                 }

@@ -1,7 +1,7 @@
 //! Token values: the secret strings that holders present.
 //!
 //! ```text
-//! acme_key_ | base62 of (row ID, secret) | base62 of the CRC32 of all that is before it
+//! acme_key_ | base62 of (row ID, secret) | base62 of the CRC32 of the preceding characters
 //! ```
 //!
 //! Secret scanners find a value by its prefix and confirm it by its checksum. Both parts have a fixed width, so a value
@@ -28,12 +28,13 @@ const NEVER_MILLIS: u64 = (1 << 48) - 1;
 pub struct TokenId([u8; 16]);
 
 impl TokenId {
-    /// An ID for a row that can be deleted after `end`, or never if `end` is `None`.
-    pub(crate) fn new(end: Option<Unix>, random: [u8; 10]) -> Self {
-        let end = end.map_or(NEVER_MILLIS, |end| end.saturating_mul(1000).min(NEVER_MILLIS - 1));
+    /// An ID for a row that can be deleted after the given time, or never if that is `None`.
+    pub(crate) fn new(delete_after: Option<Unix>, random: [u8; 10]) -> Self {
+        let millis = delete_after.map_or(NEVER_MILLIS, |secs| secs.saturating_mul(1000).min(NEVER_MILLIS - 1));
         let mut id = [0; 16];
-        id[..6].copy_from_slice(&end.to_be_bytes()[2..]);
+        id[..6].copy_from_slice(&millis.to_be_bytes()[2..]);
         id[6..].copy_from_slice(&random);
+        // The UUID's version and variant bits.
         id[6] = 0x80 | (id[6] & 0x0f);
         id[8] = 0x80 | (id[8] & 0x3f);
         Self(id)
@@ -51,19 +52,17 @@ impl TokenId {
         Self::new(None, random)
     }
 
-    /// A lower bound for the IDs of all rows whose deletion time is `end` or later.
-    pub(crate) fn lower_bound(end: Unix) -> Self {
+    /// A lower bound for the IDs of all rows whose deletion time is `time` or later.
+    pub(crate) fn lower_bound(time: Unix) -> Self {
         let mut id = [0; 16];
-        id[..6].copy_from_slice(&end.saturating_mul(1000).min(NEVER_MILLIS).to_be_bytes()[2..]);
+        id[..6].copy_from_slice(&time.saturating_mul(1000).min(NEVER_MILLIS).to_be_bytes()[2..]);
         Self(id)
     }
 
     /// When the row can be deleted, in seconds since 1970. `None` means never.
     pub(crate) fn delete_after(self) -> Option<Unix> {
-        let mut end = [0; 8];
-        end[2..].copy_from_slice(&self.0[..6]);
-        let end = u64::from_be_bytes(end);
-        (end != NEVER_MILLIS).then_some(end / 1000)
+        let millis = (u128::from_be_bytes(self.0) >> 80) as u64;
+        (millis != NEVER_MILLIS).then_some(millis / 1000)
     }
 
     pub(crate) const fn from_bytes(bytes: [u8; 16]) -> Self {
@@ -183,7 +182,7 @@ impl ValueKind {
     }
 }
 
-/// The prefix of all values of a table.
+/// The first word of a table's token values, such as `acme` in `acme_key_..`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Brand(String);
 
@@ -194,7 +193,7 @@ impl Default for Brand {
 }
 
 impl Brand {
-    /// 1 to 20 lower-case letters and digits.
+    /// Returns `None` unless `text` has 1 to 20 lower-case letters and digits.
     pub(crate) fn new(text: &str) -> Option<Self> {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         ((1..=20).contains(&text.len()) && text.bytes().all(is_allowed)).then(|| Self(text.to_owned()))
@@ -204,17 +203,17 @@ impl Brand {
         format!("{}_{}_", self.0, kind.as_str())
     }
 
-    /// The value of an API key or a link.
-    pub(crate) fn value(&self, kind: ValueKind, id: TokenId, secret: &[u8; SECRET_BYTES]) -> Value {
+    /// Builds the value of an API key or a link.
+    pub(crate) fn encode_secret(&self, kind: ValueKind, id: TokenId, secret: &[u8; SECRET_BYTES]) -> Value {
         let mut bytes = Zeroizing::new([0; 16 + SECRET_BYTES]);
         bytes[..16].copy_from_slice(&id.0);
         bytes[16..].copy_from_slice(secret);
-        self.write(kind, &*bytes)
+        self.encode(kind, &*bytes)
     }
 
     /// Extracts the ID from the value of an API key or a link.
     pub(crate) fn parse_id(&self, kind: ValueKind, value: &str) -> Option<TokenId> {
-        let bytes = self.read::<{ 16 + SECRET_BYTES }>(kind, value)?;
+        let bytes = self.decode::<{ 16 + SECRET_BYTES }>(kind, value)?;
         let mut id = [0; 16];
         id.copy_from_slice(&bytes[..16]);
         Some(TokenId(id))
@@ -226,18 +225,19 @@ impl Brand {
         Self::new(value.split_once('_')?.0)
     }
 
-    pub(crate) fn write(&self, kind: ValueKind, bytes: &[u8]) -> Value {
+    /// Builds a value from the prefix, `bytes` and a checksum.
+    pub(crate) fn encode(&self, kind: ValueKind, bytes: &[u8]) -> Value {
         let prefix = self.prefix(kind);
         let mut text = String::with_capacity(prefix.len() + digit_count(bytes.len()) + CHECKSUM_DIGITS);
         text.push_str(&prefix);
-        encode(bytes, &mut text);
+        encode_base62(bytes, &mut text);
         let checksum = crc32fast::hash(text.as_bytes());
-        encode(&checksum.to_be_bytes(), &mut text);
+        encode_base62(&checksum.to_be_bytes(), &mut text);
         Value::new(text)
     }
 
     /// Decodes a value. Returns `None` if its prefix, length or checksum is wrong.
-    pub(crate) fn read<const N: usize>(&self, kind: ValueKind, value: &str) -> Option<Zeroizing<[u8; N]>> {
+    pub(crate) fn decode<const N: usize>(&self, kind: ValueKind, value: &str) -> Option<Zeroizing<[u8; N]>> {
         let digits = value.strip_prefix(&*self.0)?.strip_prefix('_')?;
         let digits = digits.strip_prefix(kind.as_str())?.strip_prefix('_')?;
         if digits.len() != digit_count(N) + CHECKSUM_DIGITS || !digits.is_ascii() {
@@ -245,16 +245,16 @@ impl Brand {
         }
         let (body, checksum) = digits.split_at(digit_count(N));
         let checked_text = &value[..value.len() - CHECKSUM_DIGITS];
-        let checksum = decode::<4>(checksum)?;
+        let checksum = decode_base62::<4>(checksum)?;
         if u32::from_be_bytes(*checksum) != crc32fast::hash(checked_text.as_bytes()) {
             return None;
         }
-        decode(body)
+        decode_base62(body)
     }
 }
 
 /// Extracts the ID from an API key of any brand. The checksum distinguishes API keys from other tokens.
-pub(crate) fn key_id(value: &str) -> Option<TokenId> {
+pub(crate) fn api_key_id(value: &str) -> Option<TokenId> {
     Brand::from_value(value)?.parse_id(ValueKind::Key, value)
 }
 
@@ -278,7 +278,7 @@ const fn digit_count(bytes: usize) -> usize {
     (bytes * 8000).div_ceil(5954)
 }
 
-fn encode(bytes: &[u8], text: &mut String) {
+fn encode_base62(bytes: &[u8], text: &mut String) {
     let mut number = Zeroizing::new(bytes.to_vec());
     let mut digits = Zeroizing::new(vec![0; digit_count(bytes.len())]);
     for digit in digits.iter_mut().rev() {
@@ -294,7 +294,7 @@ fn encode(bytes: &[u8], text: &mut String) {
 }
 
 /// Returns `None` for a character that is not base62, or a number that does not fit into `N` bytes.
-fn decode<const N: usize>(digits: &str) -> Option<Zeroizing<[u8; N]>> {
+fn decode_base62<const N: usize>(digits: &str) -> Option<Zeroizing<[u8; N]>> {
     let mut number = Zeroizing::new([0; N]);
     for digit in digits.bytes() {
         let mut carry: u32 = match digit {
@@ -327,7 +327,7 @@ mod tests {
         #[test]
         fn a_value_is_read_as_it_was_written(id: [u8; 16], secret: [u8; SECRET_BYTES]) {
             let brand = Brand::new("acme").unwrap();
-            let value = brand.value(ValueKind::Key, TokenId(id), &secret);
+            let value = brand.encode_secret(ValueKind::Key, TokenId(id), &secret);
             prop_assert_eq!(value.len(), "acme_key_".len() + 49 + 6);
             prop_assert_eq!(brand.parse_id(ValueKind::Key, &value), Some(TokenId(id)));
         }
@@ -335,7 +335,7 @@ mod tests {
         #[test]
         fn a_changed_value_is_refused(secret: [u8; SECRET_BYTES], at in 0_usize..64, other in "[0-9A-Za-z_é]") {
             let brand = Brand::new("acme").unwrap();
-            let value = brand.value(ValueKind::Link, TokenId([7; 16]), &secret);
+            let value = brand.encode_secret(ValueKind::Link, TokenId([7; 16]), &secret);
             let mut changed = value.to_string();
             changed.replace_range(at..=at, &other);
             prop_assert_eq!(brand.parse_id(ValueKind::Link, &changed).is_some(), changed == *value);
@@ -346,11 +346,11 @@ mod tests {
     #[test]
     fn other_values_are_refused() {
         let brand = Brand::new("acme").unwrap();
-        let value = brand.value(ValueKind::Key, TokenId([0xff; 16]), &[0xff; SECRET_BYTES]);
+        let value = brand.encode_secret(ValueKind::Key, TokenId([0xff; 16]), &[0xff; SECRET_BYTES]);
         assert_eq!(brand.parse_id(ValueKind::Link, &value), None);
         assert_eq!(Brand::new("other").unwrap().parse_id(ValueKind::Key, &value), None);
         assert_eq!(
-            decode::<4>("zzzzzz"),
+            decode_base62::<4>("zzzzzz"),
             None,
             "a number that is too large has no second spelling"
         );

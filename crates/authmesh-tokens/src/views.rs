@@ -1,4 +1,5 @@
-//! Cached reads. All records of an owner are one cache entry, so each write invalidates exactly one entry.
+//! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
+//! entry.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 
@@ -23,9 +24,10 @@ use crate::value::{TokenId, constant_time_eq};
 pub(crate) const MAX_ROWS: usize = 1000;
 #[cfg(feature = "sql")]
 /// How long an owner's records stay out of the caches during a caller's transaction.
-const TRANSACTION_HOLD: Duration = Duration::from_secs(10);
+const TRANSACTION_CACHE_PAUSE: Duration = Duration::from_secs(10);
 
-/// A record, with the digest that its value must have. Codes, refresh tokens and signing keys have none here.
+/// A record as it is cached. `digest` is the SHA-256 of an API key's or link's value in base64url, and otherwise
+/// `None`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct View {
     #[serde(flatten)]
@@ -65,8 +67,8 @@ enum LoadError {
 #[derive(Debug)]
 pub(crate) struct Views {
     store: Arc<dyn Store>,
-    owners: Cache<Vec<View>>,
-    ids: Cache<String>,
+    records_by_owner: Cache<Vec<View>>,
+    owner_by_id: Cache<String>,
     /// Cluster-wide locks for periodic jobs that only one node needs to run.
     job_locks: Cache<()>,
 }
@@ -75,7 +77,8 @@ fn job_locks(mesh: &AuthMesh) -> Result<Cache<()>, BuildError> {
     mesh.own_cache(Namespace::new("authmesh-tokens/turns").lifetime(DAY))
 }
 
-/// The cache key that announces a table. It changes every half day and lives for a day, so announcements overlap.
+/// The L2 key whose presence tells other nodes that the issuer has a table. The key changes every 12 hours and lives
+/// for a day, so announcements overlap.
 fn announcement_key(issuer: &str, now: Unix) -> String {
     format!("table of {issuer} in {}", now / (DAY.as_secs() / 2))
 }
@@ -97,21 +100,22 @@ impl Views {
     pub(crate) fn new(mesh: &AuthMesh, store: Arc<dyn Store>) -> Result<Self, BuildError> {
         Ok(Self {
             store,
-            owners: mesh.own_cache(Namespace::new("authmesh-tokens/owners").lifetime(HOUR))?,
-            ids: mesh.own_cache(Namespace::new("authmesh-tokens/ids").lifetime(DAY))?,
+            records_by_owner: mesh.own_cache(Namespace::new("authmesh-tokens/owners").lifetime(HOUR))?,
+            owner_by_id: mesh.own_cache(Namespace::new("authmesh-tokens/ids").lifetime(DAY))?,
             job_locks: job_locks(mesh)?,
         })
     }
 
     /// The newest records of an owner.
     pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<View>>, Error> {
-        let (store, name) = (Arc::clone(&self.store), owner.to_owned());
+        let (store, owner_id) = (Arc::clone(&self.store), owner.to_owned());
         let load = move || async move {
-            let rows = store.list(&name, None, MAX_ROWS as u32).await?;
+            let rows = store.list(&owner_id, None, MAX_ROWS as u32).await?;
             let token_rows = rows.into_iter().filter(|row| row.kind != SIGNING_KEY);
             Ok::<_, StoreError>(token_rows.map(View::from).collect::<Vec<_>>())
         };
-        self.owners.get_or_load(owner, load).await.map_err(|error| match error {
+        let views = self.records_by_owner.get_or_load(owner, load).await;
+        views.map_err(|error| match error {
             CacheError::Load(error) => error.into(),
             other => Error::unavailable(other.to_string()),
         })
@@ -123,7 +127,7 @@ impl Views {
             let row = store.get(id).await?;
             row.map(|row| row.owner).ok_or(LoadError::Missing)
         };
-        let owner = match self.ids.get_or_load(id.as_bytes(), load).await {
+        let owner = match self.owner_by_id.get_or_load(id.as_bytes(), load).await {
             Ok(owner) => owner,
             Err(CacheError::Load(LoadError::Missing)) => return Ok(None),
             Err(CacheError::Load(LoadError::Failed(error))) => return Err(error.into()),
@@ -141,19 +145,19 @@ impl Views {
 
     /// Looks a record up in L1 only.
     pub(crate) fn cached_by_id(&self, id: TokenId) -> Option<View> {
-        let owner = self.ids.try_hit(id.as_bytes())?;
-        let views = self.owners.try_hit(&*owner)?;
+        let owner = self.owner_by_id.try_hit(id.as_bytes())?;
+        let views = self.records_by_owner.try_hit(&*owner)?;
         views.iter().find(|view| view.record.id == id).cloned()
     }
 
     /// Whether L1 has a valid entry for the owner.
     pub(crate) fn is_cached(&self, owner: &str) -> bool {
-        self.owners.try_hit(owner).is_some()
+        self.records_by_owner.try_hit(owner).is_some()
     }
 
     /// Invalidates the owner's entry on every node. If that fails, the entry stays until it expires.
     pub(crate) async fn invalidate_owner(&self, owner: &str) {
-        if let Err(error) = self.owners.remove(owner).await {
+        if let Err(error) = self.records_by_owner.remove(owner).await {
             tracing::warn!(target: "authmesh::tokens", %error, "could not invalidate cached token records; other nodes see the change when their cache entries expire");
         }
     }
@@ -161,14 +165,14 @@ impl Views {
     /// Runs a write to the table, and invalidates the owner's entry on every node.
     ///
     /// Returns as soon as the database has responded. The invalidation continues in the background. Until it completes,
-    /// the owner is on hold, and reads go to the table.
+    /// the owner's records are not cached, and reads go to the table.
     pub(crate) async fn write<T, F>(&self, owner: &str, change: F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (sender, mut result) = oneshot::channel();
-        let write = self.owners.write([owner], || async move {
+        let write = self.records_by_owner.write([owner], || async move {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);
         });
@@ -185,9 +189,9 @@ impl Views {
 
     /// Keeps the owner's records out of all caches for 10 s, while the caller's transaction runs.
     #[cfg(feature = "sql")]
-    pub(crate) async fn hold(&self, owner: &str) -> Result<(), Error> {
-        let rules = WriteRules::default().linger(TRANSACTION_HOLD);
-        self.owners.write_with(rules, [owner], || async {}).await?;
+    pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
+        let rules = WriteRules::default().linger(TRANSACTION_CACHE_PAUSE);
+        self.records_by_owner.write_with(rules, [owner], || async {}).await?;
         Ok(())
     }
 
@@ -197,7 +201,7 @@ impl Views {
         let _ = self.try_lock_job(&announcement_key(issuer, now), DAY).await;
     }
 
-    /// Whether this node should run a job that one node runs per period.
+    /// Takes the cluster-wide lock for `job`, which lasts for `period`. Returns whether this node got the lock.
     pub(crate) async fn claim_job(&self, job: &str, period: Duration) -> bool {
         // While L2 is unavailable the work can wait.
         self.try_lock_job(job, period).await.unwrap_or(false)

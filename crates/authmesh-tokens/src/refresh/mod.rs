@@ -28,7 +28,7 @@ fn successor_tag(parent: Tag, mut random: Tag) -> Tag {
     random
 }
 
-/// The tokens of a session that were replaced within the last two minutes, with the time of replacement, newest last.
+/// The tokens of a session that were replaced in the last two minutes, as (tag, time of replacement), newest last.
 ///
 /// A browser that restores many tabs sends their requests in any order. One request may arrive after another tab has
 /// already used the successor.
@@ -39,8 +39,8 @@ impl ReplacedTokens {
     /// A browser's tabs replace fewer tokens than this in two minutes.
     const MAX_ENTRIES: usize = 32;
 
-    /// Like [`Chain::advance`], but a recently replaced token gets the current successor. Also returns the updated
-    /// list.
+    /// Like [`Chain::advance`], but a recently replaced token does not count as reused, and leaves the chain unchanged.
+    /// Also returns the updated list.
     pub(crate) fn advance(mut self, chain: Chain, tags: Tags, now: Unix, random: Tag) -> Option<(Chain, Self)> {
         self.0.retain(|(_, at)| now.abs_diff(*at) < GRACE_SECS);
         let Some(new_chain) = chain.advance(tags, now, random) else {
@@ -49,10 +49,10 @@ impl ReplacedTokens {
             return is_late.then_some((chain, self));
         };
         if new_chain.current != chain.current {
-            // An entry lasts for `GRACE_SECS`, so an earlier time makes it expire when `retry_for` does.
-            let has_limit = chain.retry_for != 0 && chain.next_issued_at != 0 && tags.parent == chain.current;
+            // An entry lasts for `GRACE_SECS`. Backdate it if `retry_for` ends earlier, so that both expire together.
+            let has_retry_limit = chain.retry_for != 0 && chain.next_issued_at != 0 && tags.parent == chain.current;
             let valid_until = chain.exchanged_at.saturating_add(chain.retry_for.into());
-            let at = match has_limit {
+            let at = match has_retry_limit {
                 true => now.min(valid_until.saturating_sub(GRACE_SECS)),
                 false => now,
             };
@@ -75,12 +75,13 @@ pub(crate) struct Tags {
 /// The state of a session's refresh tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chain {
+    /// The newest token that the client is known to have received.
     pub(crate) current: Tag,
     /// The latest successor of the current token.
     pub(crate) next: Tag,
     /// When `next` was issued, or 0 if there is no successor yet.
     pub(crate) next_issued_at: Unix,
-    /// When the first successor was issued.
+    /// When the first successor of the current token was issued.
     pub(crate) exchanged_at: Unix,
     /// For how many seconds after `exchanged_at` the current token stays valid. 0 means until a successor is used.
     pub(crate) retry_for: u32,
@@ -109,7 +110,7 @@ impl Chain {
     /// randomness for a new successor's tag.
     pub(crate) fn advance(self, tags: Tags, now: Unix, random: Tag) -> Option<Self> {
         let has_next = self.next_issued_at != 0;
-        let random = successor_tag(tags.own, random);
+        let next = successor_tag(tags.own, random);
         if tags.own == self.current {
             // `abs_diff` also covers a clock that was set back.
             let is_too_late = self.retry_for != 0 && now.abs_diff(self.exchanged_at) >= u64::from(self.retry_for);
@@ -120,7 +121,7 @@ impl Chain {
                 return Some(self);
             }
             return Some(Self {
-                next: random,
+                next,
                 next_issued_at: now,
                 exchanged_at: if has_next { self.exchanged_at } else { now },
                 ..self
@@ -133,7 +134,7 @@ impl Chain {
         if tags.parent == self.current || (has_next && parent_is_successor) {
             return Some(Self {
                 current: tags.own,
-                next: random,
+                next,
                 next_issued_at: now,
                 exchanged_at: now,
                 ..self

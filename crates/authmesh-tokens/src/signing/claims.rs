@@ -12,7 +12,7 @@ use crate::value::{TokenId, random};
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(600);
 const MAX_AUDIENCE_BYTES: usize = 1024;
 /// Claims that have their own setter, or that the issuer sets.
-const RESERVED: [&str; 10] = ["iss", "sub", "aud", "exp", "iat", "nbf", "jti", "sid", "scope", "cnf"];
+const RESERVED_CLAIMS: [&str; 10] = ["iss", "sub", "aud", "exp", "iat", "nbf", "jti", "sid", "scope", "cnf"];
 
 /// The claims of an access token (RFC 9068). `iss`, `iat`, `exp` and `jti` are added.
 #[derive(Clone)]
@@ -23,6 +23,7 @@ pub struct Claims {
     session: Option<TokenId>,
     client: Option<String>,
     scopes: Vec<String>,
+    /// The `iat` claim. `None` means the time of signing.
     issued_at: Option<Unix>,
     lifetime: Duration,
     custom: Map<String, Json>,
@@ -75,7 +76,7 @@ impl Claims {
         self
     }
 
-    /// Binds the token to a session, so that it is revoked with the session. Revocations are compared with `issued_at`.
+    /// Sets `sid`, so that the token is revoked with its session, and `iat`, which revocations are compared with.
     pub(crate) fn for_session(mut self, session: TokenId, issued_at: Unix) -> Self {
         self.session = Some(session);
         self.issued_at = Some(issued_at);
@@ -93,7 +94,7 @@ impl Claims {
             let problem = format!("the audience of a signed token must have 1 to {MAX_AUDIENCE_BYTES} bytes");
             return Err(Error::Invalid(problem));
         }
-        if let Some(name) = self.custom.keys().find(|name| RESERVED.contains(&&***name)) {
+        if let Some(name) = self.custom.keys().find(|name| RESERVED_CLAIMS.contains(&&***name)) {
             return Err(Error::Invalid(format!(
                 "the claim {name} is set by authmesh: use another name"
             )));
@@ -114,7 +115,7 @@ impl Claims {
         self.check()?;
         let issued_at = self.issued_at.unwrap_or(now);
         let id = TokenId::new(Some(issued_at + self.lifetime.as_secs()), random()?);
-        let mut claims = self.lasting_claims(issuer);
+        let mut claims = self.constant_claims(issuer);
         claims.extend([
             ("iat".to_owned(), issued_at.into()),
             ("exp".to_owned(), (issued_at + self.lifetime.as_secs()).into()),
@@ -124,7 +125,7 @@ impl Claims {
     }
 
     /// The claims that stay the same from one token to the next.
-    pub(crate) fn lasting_claims(&self, issuer: &str) -> Map<String, Json> {
+    pub(crate) fn constant_claims(&self, issuer: &str) -> Map<String, Json> {
         let mut claims = self.custom.clone();
         claims.extend([
             ("iss".to_owned(), issuer.into()),

@@ -1,4 +1,6 @@
-//! Signing keys: published before they sign, and kept until the last token that they signed has expired.
+//! The keys that sign access tokens. Each is in the JWKS before it signs, and until its last token has expired.
+//!
+//! Private keys are stored in the table, encrypted with the table's key ring. A process without the ring cannot sign.
 
 mod claims;
 mod plan;
@@ -68,24 +70,26 @@ impl Key {
     }
 }
 
+/// The result of [`SigningKeys::rotate`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rotation {
-    pub(crate) kid: String,
+    pub(crate) replaced_kid: String,
     /// When the next key starts to sign.
     pub(crate) signs_at: Unix,
 }
 
 /// The keys as last read from the table.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct KeySnapshot {
     /// The `kid` and key pair that this process signs with. `None` without the ring.
     signer: Option<(String, Arc<KeyPair>)>,
     /// When the issuer's current key started to sign.
     signing_since: Option<Unix>,
-    document: Arc<str>,
+    jwks: Arc<str>,
     read_at: Instant,
 }
 
+/// Creates and rotates an issuer's signing keys, and signs with the current key.
 #[derive(Debug)]
 pub(crate) struct SigningKeys {
     store: Arc<dyn Store>,
@@ -124,7 +128,7 @@ impl SigningKeys {
 
     /// The JWKS as last read, or `None` before the first read.
     pub(crate) fn document(&self) -> Option<Arc<str>> {
-        self.snapshot().map(|snapshot| Arc::clone(&snapshot.document))
+        self.snapshot().map(|snapshot| Arc::clone(&snapshot.jwks))
     }
 
     pub(crate) fn signer_kid(&self) -> Option<String> {
@@ -139,19 +143,17 @@ impl SigningKeys {
         {
             *snapshot = Some(Arc::new(KeySnapshot {
                 signer: None,
-                signing_since: current.signing_since,
-                document: Arc::clone(&current.document),
-                read_at: current.read_at,
+                ..KeySnapshot::clone(current)
             }));
         }
     }
 
-    pub(crate) fn is_older_than(&self, age: Duration) -> bool {
+    pub(crate) fn is_snapshot_older_than(&self, age: Duration) -> bool {
         self.snapshot().is_some_and(|snapshot| snapshot.read_at.elapsed() > age)
     }
 
-    /// For how many seconds the current key has been signing.
-    pub(crate) fn age(&self) -> Option<Unix> {
+    /// How long the issuer's current key has been signing.
+    pub(crate) fn signer_age_secs(&self) -> Option<Unix> {
         let signing_since = self.snapshot()?.signing_since?;
         Some(self.clock.now().wall.saturating_sub(signing_since))
     }
@@ -169,14 +171,13 @@ impl SigningKeys {
 
     async fn read_keys(&self) -> Result<Vec<Key>, Error> {
         let rows = self.store.list(&self.issuer, Some(SIGNING_KEY), MAX_KEYS).await?;
-        let signer = self.snapshot();
-        let signer = signer.iter().filter_map(|snapshot| snapshot.signer.as_ref());
+        let signer_kid = self.signer_kid();
         let key = |row: Row| {
             let public: PublicKeyInfo = serde_json::from_str(&row.data).ok()?;
             let pair = |ring| Key::decrypt(ring, &row, &public);
             Some(Key {
                 is_decryptable: row.ended_at.is_none() && self.ring.as_deref().is_some_and(|ring| pair(ring).is_ok()),
-                is_in_use: signer.clone().any(|(kid, _)| *kid == public.kid),
+                is_in_use: signer_kid.as_ref() == Some(&public.kid),
                 row,
                 public,
             })
@@ -188,7 +189,7 @@ impl SigningKeys {
     /// key was added, promoted or removed.
     pub(crate) async fn load(&self) -> Result<(Arc<str>, bool), Error> {
         let mut has_changed = false;
-        let mut rounds = 1..MAX_ATTEMPTS;
+        let mut retries = 1..MAX_ATTEMPTS;
         loop {
             let now = self.clock.key_schedule_time(&*self.store).await?;
             let keys = self.read_keys().await?;
@@ -200,7 +201,7 @@ impl SigningKeys {
             let error = match self.run_step(ring, step, &keys, now).await {
                 Ok(is_applied) => {
                     has_changed |= is_applied;
-                    if rounds.next().is_some() {
+                    if retries.next().is_some() {
                         continue;
                     }
                     Error::unavailable("too many concurrent changes to the signing keys")
@@ -216,18 +217,18 @@ impl SigningKeys {
         }
     }
 
+    /// Returns `false` if another node changed the keys first.
     async fn run_step(&self, ring: &Ring, step: Step<'_>, keys: &[Key], now: Unix) -> Result<bool, Error> {
         match step {
             Step::Add { signs_at } => {
-                let row = self
-                    .generate(ring, plan::next_id(&self.issuer, keys, now), signs_at, now)
-                    .await?;
-                Ok(self.store.insert(&row).await?)
+                let id = plan::next_id(&self.issuer, keys, now);
+                self.add_key(ring, id, signs_at, now).await
             }
-            Step::End(key) => Ok(self.update(key, Some(now), key.public.signs_at).await?),
+            Step::Remove(key) => self.update(key, Some(now), key.public.signs_at).await,
         }
     }
 
+    /// Changes a key's row. With `ended_at`, the key leaves the JWKS. Returns `false` if the row has changed meanwhile.
     async fn update(&self, key: &Key, ended_at: Option<Unix>, signs_at: Unix) -> Result<bool, Error> {
         let public = PublicKeyInfo {
             signs_at,
@@ -242,7 +243,8 @@ impl SigningKeys {
         Ok(self.store.swap(&row).await?)
     }
 
-    async fn generate(&self, ring: &Ring, id: TokenId, signs_at: Unix, now: Unix) -> Result<Row, Error> {
+    /// Generates and stores a key. Returns `false` if another node has already stored a key with this ID.
+    async fn add_key(&self, ring: &Ring, id: TokenId, signs_at: Unix, now: Unix) -> Result<bool, Error> {
         let algorithm = self.signature.algorithm();
         let pair = tokio::task::spawn_blocking(move || KeyPair::generate(algorithm)).await;
         let pair = pair.map_err(|_| Error::unavailable("the process is shutting down"))??;
@@ -253,7 +255,7 @@ impl SigningKeys {
             alg: algorithm.name().to_owned(),
             signs_at,
         };
-        Ok(Row {
+        let row = Row {
             id,
             owner: self.issuer.clone(),
             kind: SIGNING_KEY.into(),
@@ -264,7 +266,8 @@ impl SigningKeys {
             ended_at: None,
             secret: Secret::Key(ring.seal(id, &Zeroizing::new(pair.to_pkcs8()?))?).to_bytes(),
             data: json!(public).to_string(),
-        })
+        };
+        Ok(self.store.insert(&row).await?)
     }
 
     /// Caches the keys for `sign` and `document`. Keys that cannot be decrypted are published too, because other nodes
@@ -285,7 +288,7 @@ impl SigningKeys {
         let snapshot = KeySnapshot {
             signer,
             signing_since: plan::signer(live(keys), now).map(|key| key.public.signs_at),
-            document: Arc::clone(&document),
+            jwks: Arc::clone(&document),
             read_at: Instant::now(),
         };
         *self.snapshot.write() = Some(Arc::new(snapshot));
@@ -322,7 +325,7 @@ impl SigningKeys {
             };
             let mut signs_at = now;
             let is_scheduled = match successor {
-                // Still report success: an earlier caller may have crashed before it notified the nodes.
+                // No successor is needed. Report success, because an earlier caller may not have notified the nodes.
                 _ if old_key.row.ended_at.is_some() || !is_signer => true,
                 Some(successor) => {
                     signs_at = start_time(successor.row.created_at).min(successor.public.signs_at);
@@ -331,9 +334,7 @@ impl SigningKeys {
                 None => {
                     signs_at = start_time(now);
                     let id = plan::next_id(&self.issuer, &keys, now);
-                    self.store
-                        .insert(&self.generate(ring, id, signs_at, now).await?)
-                        .await?
+                    self.add_key(ring, id, signs_at, now).await?
                 }
             };
             let must_withdraw = compromised.is_some() && old_key.row.ended_at.is_none();
@@ -342,7 +343,7 @@ impl SigningKeys {
             }
             self.load().await?;
             return Ok(Some(Rotation {
-                kid: kid.clone(),
+                replaced_kid: kid.clone(),
                 signs_at,
             }));
         }
@@ -362,7 +363,7 @@ impl SigningKeys {
             let keys = self.read_keys().await?;
             let Some(id) = new_id else {
                 let id = plan::next_id(&self.issuer, &keys, now);
-                let is_new = self.store.insert(&self.generate(ring, id, now, now).await?).await?;
+                let is_new = self.add_key(ring, id, now, now).await?;
                 new_id = is_new.then_some(id);
                 continue;
             };

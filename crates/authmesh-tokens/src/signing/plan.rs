@@ -17,16 +17,19 @@ const MIN_PUBLISH_LEAD_TIME: Duration = Duration::from_secs(300 + 60);
 /// How long a key stays in the JWKS after its successor starts to sign: the longest token lifetime, plus an hour.
 const RETENTION: Duration = Duration::from_secs(DAY.as_secs() + HOUR.as_secs());
 
+/// A change to the keys that is due. `Add` creates a key, and `Remove` takes one out of the JWKS.
 #[derive(Debug)]
 pub(super) enum Step<'a> {
     Add { signs_at: Unix },
-    End(&'a Key),
+    Remove(&'a Key),
 }
 
+/// The keys that are in the JWKS.
 pub(super) fn live(keys: &[Key]) -> impl Iterator<Item = &Key> + Clone {
     keys.iter().filter(|key| key.row.ended_at.is_none())
 }
 
+/// Returns `None` if no change is due.
 pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
     if !live(keys).any(|key| key.is_decryptable) {
         // The first key signs immediately, because no verifier has a JWKS yet. A node that still has a private key in
@@ -45,7 +48,7 @@ pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
     let signer = signer(live(keys), now)?;
     let is_due = signer.public.signs_at.saturating_add(RETENTION.as_secs()) <= now;
     let retired_key = live(keys).find(|key| is_due && key.public.signs_at < signer.public.signs_at);
-    retired_key.map(Step::End)
+    retired_key.map(Step::Remove)
 }
 
 /// Whether a key was created by a node whose clock was ahead. The key signs when its time comes, but does not delay the
@@ -59,7 +62,7 @@ pub(super) fn earliest_start(created_at: Unix, now: Unix) -> Unix {
     now.max(created_at.min(now) + MIN_PUBLISH_LEAD_TIME.as_secs())
 }
 
-/// The key that signs now: the latest whose time has come.
+/// The key that signs now: the one with the latest `signs_at` that is not in the future.
 pub(super) fn signer<'a>(live: impl Iterator<Item = &'a Key> + Clone, now: Unix) -> Option<&'a Key> {
     let active_keys = live.clone().filter(|key| key.public.signs_at <= now);
     let latest = active_keys.max_by_key(|key| (key.public.signs_at, &key.public.kid));

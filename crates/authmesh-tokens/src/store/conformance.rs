@@ -46,10 +46,14 @@ pub async fn suite(store: Arc<dyn Store>) -> Result<(), Broken> {
     old_rows_are_swept(&*store).await
 }
 
-/// A row of an owner that no other check uses.
-fn row(name: &str) -> Result<Row, Broken> {
+fn random_id(delete_after: Unix) -> Result<TokenId, Broken> {
     let random = random().map_err(|error| Broken(error.to_string()))?;
-    let id = TokenId::new(Some(NOW + 86_400), random);
+    Ok(TokenId::new(Some(delete_after), random))
+}
+
+/// A row with a unique owner. The owner contains characters that are easy to mishandle in SQL.
+fn new_row(name: &str) -> Result<Row, Broken> {
+    let id = random_id(NOW + 86_400)?;
     Ok(Row {
         id,
         owner: format!("{name} \u{1f511} ' \"; -- \\ %s $1 \u{202e}\u{e9} {id}"),
@@ -64,32 +68,26 @@ fn row(name: &str) -> Result<Row, Broken> {
     })
 }
 
-fn sibling(base: &Row) -> Result<Row, Broken> {
-    let id = row("")?.id;
+fn with_new_id(base: &Row) -> Result<Row, Broken> {
+    let id = random_id(NOW + 86_400)?;
     Ok(Row { id, ..base.clone() })
 }
 
-async fn delete(store: &dyn Store, owner: &str) -> Result<(), Broken> {
+async fn delete_owner(store: &dyn Store, owner: &str) -> Result<(), Broken> {
     while store.sweep(Sweep::Owner(owner), 1000).await? > 0 {}
-    check(
-        store.list(owner, None, 1).await?.is_empty(),
-        "sweep deletes all rows of an owner",
-    )
+    let rows = store.list(owner, None, 1).await?;
+    check(rows.is_empty(), "sweep deletes all rows of an owner")
 }
 
 async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), Broken> {
-    let mut first = row("kept")?;
-    check(
-        store.get(first.id).await?.is_none(),
-        "get finds no row that was not inserted",
-    )?;
+    let mut first = new_row("kept")?;
+    let stored = store.get(first.id).await?;
+    check(stored.is_none(), "get finds no row that was not inserted")?;
     check(!store.swap(&first).await?, "swap changes no row that is missing")?;
     store.touch(first.id, NOW).await?;
     check(store.insert(&first).await?, "insert accepts a new row")?;
-    check(
-        store.get(first.id).await? == Some(first.clone()),
-        "get returns the inserted row",
-    )?;
+    let stored = store.get(first.id).await?;
+    check(stored == Some(first.clone()), "get returns the inserted row")?;
     let duplicate = Row {
         owner: "another".into(),
         ..first.clone()
@@ -97,30 +95,28 @@ async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), Broken> {
     check(!store.insert(&duplicate).await?, "insert refuses an ID that exists")?;
     store.touch(first.id, NOW + 7).await?;
     first.used_at = NOW + 7;
-    check(
-        store.get(first.id).await? == Some(first.clone()),
-        "touch changes only the time of use",
-    )?;
+    let stored = store.get(first.id).await?;
+    check(stored == Some(first.clone()), "touch changes only the time of use")?;
     let max = Row {
         expires_at: NEVER,
         ended_at: Some(NOW),
         version: i32::MAX as u32,
-        ..sibling(&first)?
+        ..with_new_id(&first)?
     };
     store.insert(&max).await?;
     check(store.get(max.id).await? == Some(max), "the largest values are kept")?;
-    delete(store, &first.owner).await
+    delete_owner(store, &first.owner).await
 }
 
 async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
-    let first = row("lists")?;
+    let first = new_row("lists")?;
     let mut rows = Vec::new();
     for n in 0..6 {
         let row = Row {
             created_at: NOW + n * 7 % 6,
             kind: if n % 2 == 0 { "session" } else { "api-key" }.into(),
             ended_at: (n == 3).then_some(NOW),
-            ..sibling(&first)?
+            ..with_new_id(&first)?
         };
         store.insert(&row).await?;
         rows.push(row);
@@ -133,17 +129,16 @@ async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
     rows.retain(|row| row.kind == "session");
     let listed = store.list(&first.owner, Some("session"), 100).await?;
     check(listed == rows, "list returns the rows of one kind")?;
-    delete(store, &first.owner).await
+    delete_owner(store, &first.owner).await
 }
 
 async fn pages_follow_each_other(store: &dyn Store) -> Result<(), Broken> {
-    let first = row("pages")?;
+    let first = new_row("pages")?;
     let mut rows = Vec::new();
-    // Long before all other rows of a shared table.
+    // These deletion times make the IDs sort before all real rows in the table.
     for second in [40, 10, 30, 20] {
-        let random = random().map_err(|error| Broken(error.to_string()))?;
         rows.push(Row {
-            id: TokenId::new(Some(second), random),
+            id: random_id(second)?,
             owner: format!("{second} {}", first.owner),
             ..first.clone()
         });
@@ -157,13 +152,13 @@ async fn pages_follow_each_other(store: &dyn Store) -> Result<(), Broken> {
     let page = store.page(rows[1].id, 2).await?;
     check(page == rows[2..], "page begins after the ID that it was given")?;
     for row in rows {
-        delete(store, &row.owner).await?;
+        delete_owner(store, &row.owner).await?;
     }
     Ok(())
 }
 
 async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), Broken> {
-    let first = row("swap")?;
+    let first = new_row("swap")?;
     store.insert(&first).await?;
     let mut tasks = JoinSet::new();
     for n in 0..CONCURRENT_CALLERS {
@@ -197,34 +192,34 @@ async fn one_swap_of_a_version_succeeds(store: &Arc<dyn Store>) -> Result<(), Br
         actual == expected,
         "a swap keeps the owner, the kind and the time of creation",
     )?;
-    delete(&**store, &first.owner).await
+    delete_owner(&**store, &first.owner).await
 }
 
 async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
     let first = Row {
         kind: "reset".into(),
-        ..row("end")?
+        ..new_row("end")?
     };
     let session = Row {
         kind: "session".into(),
-        ..sibling(&first)?
+        ..with_new_id(&first)?
     };
     let others = [
         Row {
             kind: "phone".into(),
-            ..sibling(&first)?
+            ..with_new_id(&first)?
         },
         Row {
             expires_at: NOW,
-            ..sibling(&first)?
+            ..with_new_id(&first)?
         },
         Row {
             ended_at: Some(NOW - 1),
-            ..sibling(&first)?
+            ..with_new_id(&first)?
         },
         Row {
             owner: format!("{}.", first.owner),
-            ..sibling(&first)?
+            ..with_new_id(&first)?
         },
     ];
     let mut live_ids = BTreeSet::from([first.id, session.id]);
@@ -232,7 +227,7 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
         store.insert(row).await?;
     }
     for _ in 0..20 {
-        let row = sibling(&first)?;
+        let row = with_new_id(&first)?;
         store.insert(&row).await?;
         live_ids.insert(row.id);
     }
@@ -260,33 +255,32 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
     for row in others {
         check(store.get(row.id).await? == Some(row), "end changes no other row")?;
     }
-    delete(&**store, &format!("{}.", first.owner)).await?;
-    delete(&**store, &first.owner).await
+    delete_owner(&**store, &format!("{}.", first.owner)).await?;
+    delete_owner(&**store, &first.owner).await
 }
 
 async fn old_rows_are_swept(store: &dyn Store) -> Result<(), Broken> {
-    let first = row("sweep")?;
-    // Far older than all other rows, so that a shared table loses nothing.
-    let old = |second| Ok::<_, Broken>(TokenId::new(Some(second), random().map_err(|e| Broken(e.to_string()))?));
+    let first = new_row("sweep")?;
+    // These times are all in 1970, so that the sweep deletes no real row from the table.
     let mut due_rows = Vec::new();
     for second in [10, 20, 99] {
         due_rows.push(Row {
-            id: old(second)?,
+            id: random_id(second)?,
             ..first.clone()
         });
     }
     due_rows.push(Row {
         ended_at: Some(49),
-        ..sibling(&first)?
+        ..with_new_id(&first)?
     });
     let surviving_rows = [
         Row {
-            id: old(100)?,
+            id: random_id(100)?,
             ..first.clone()
         },
         Row {
             ended_at: Some(50),
-            ..sibling(&first)?
+            ..with_new_id(&first)?
         },
         first.clone(),
     ];
@@ -297,17 +291,13 @@ async fn old_rows_are_swept(store: &dyn Store) -> Result<(), Broken> {
         life_before: 100,
         ended_before: 50,
     };
-    check(
-        store.sweep(filter, 2).await? == 2,
-        "sweep deletes at most as many as asked",
-    )?;
-    check(
-        store.sweep(filter, 100).await? == 2,
-        "sweep deletes rows by their life and by their end",
-    )?;
+    let deleted = store.sweep(filter, 2).await?;
+    check(deleted == 2, "sweep deletes at most as many as asked")?;
+    let deleted = store.sweep(filter, 100).await?;
+    check(deleted == 2, "sweep deletes rows by their life and by their end")?;
     check(store.sweep(filter, 100).await? == 0, "sweep deletes each row once")?;
     for row in surviving_rows {
         check(store.get(row.id).await? == Some(row), "sweep keeps all other rows")?;
     }
-    delete(store, &first.owner).await
+    delete_owner(store, &first.owner).await
 }

@@ -1,4 +1,4 @@
-//! A table in memory, for tests and for development.
+//! A token table in memory, for tests and for development.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use crate::value::TokenId;
 #[derive(Debug, Default)]
 pub struct MemoryStore(Mutex<BTreeMap<TokenId, Row>>);
 
-// Users may pass it to `catch_unwind`, and `parking_lot` does not implement this marker.
+// Users may pass the store to `catch_unwind`, and the mutex of `parking_lot` does not implement this marker.
 impl std::panic::RefUnwindSafe for MemoryStore {}
 
 fn ready<'a, T: Send + 'a>(value: T) -> BoxFuture<'a, Result<T, StoreError>> {
@@ -73,8 +73,8 @@ impl Store for MemoryStore {
         now: Unix,
     ) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
         let mut rows = self.0.lock();
-        let is_live = |row: &&mut Row| row.owner == owner && kinds.contains(&&*row.kind) && row.is_live(now);
-        let ended_ids = rows.values_mut().filter(is_live).map(|row| {
+        let matches = |row: &&mut Row| row.owner == owner && kinds.contains(&&*row.kind) && row.is_live(now);
+        let ended_ids = rows.values_mut().filter(matches).map(|row| {
             row.ended_at = Some(now);
             row.version += 1;
             row.id
@@ -98,12 +98,8 @@ impl Store for MemoryStore {
             } => row.id < TokenId::lower_bound(life_before) || row.ended_at.is_some_and(|at| at < ended_before),
             Sweep::Owner(owner) => row.owner == owner,
         };
-        let due_ids: Vec<_> = rows
-            .values()
-            .filter(is_due)
-            .map(|row| row.id)
-            .take(limit as usize)
-            .collect();
+        let due_rows = rows.values().filter(is_due).take(limit as usize);
+        let due_ids: Vec<_> = due_rows.map(|row| row.id).collect();
         for id in &due_ids {
             rows.remove(id);
         }

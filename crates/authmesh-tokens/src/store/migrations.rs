@@ -13,10 +13,10 @@ use super::{StoreError, privileges};
 /// Not sqlx's default table, because crates that share that table reject each other's migrations.
 const MIGRATIONS_TABLE: &str = "authmesh_tokens_migrations";
 pub(super) const LATEST_MIGRATION: &str = "SELECT max(version) FROM authmesh_tokens_migrations WHERE success";
-/// The number of the first migration. This release needs no later one.
+/// The number of the first migration. This release also works with a table that lacks the later migrations.
 const FIRST_VERSION: i64 = 100;
 
-const POSTGRES: &str = "
+const CREATE_POSTGRES: &str = "
 CREATE TABLE authmesh_tokens (
   id uuid PRIMARY KEY,
   owner text NOT NULL,
@@ -33,7 +33,7 @@ CREATE INDEX authmesh_tokens_owner ON authmesh_tokens (owner, kind);
 CREATE INDEX authmesh_tokens_ended ON authmesh_tokens (ended_at) WHERE ended_at IS NOT NULL;
 ";
 
-const SQLITE: &str = "
+const CREATE_SQLITE: &str = "
 CREATE TABLE authmesh_tokens (
   id blob PRIMARY KEY,
   owner text NOT NULL,
@@ -50,8 +50,8 @@ CREATE INDEX authmesh_tokens_owner ON authmesh_tokens (owner, kind);
 CREATE INDEX authmesh_tokens_ended ON authmesh_tokens (ended_at) WHERE ended_at IS NOT NULL;
 ";
 
-/// Makes text compare bytewise. Other collations change with the system's libraries, and then an index misses rows. All
-/// users of the table queue behind this migration while it waits for its lock, so the lock timeout is short.
+/// The number and SQL of the migration that makes strings compare bytewise. Other collations change with the system's
+/// libraries, and then an index misses rows. The lock timeout is short, because the waiting migration blocks the table.
 const BYTEWISE: (i64, &str) = (
     101,
     "
@@ -65,8 +65,8 @@ const LOCK_MIGRATIONS: &str = "SET LOCAL statement_timeout = 0; SET LOCAL lock_t
 const RECORD_MIGRATION: &str = "INSERT INTO authmesh_tokens_migrations (version, description, success, checksum, execution_time) \
     VALUES ($1, $2, TRUE, $3, -1)";
 
-/// Migrates like sqlx's migrator and writes the same records, but also works through a pooler: it uses one transaction,
-/// and no named statements.
+/// Migrates like sqlx's migrator and writes the same records, but also works through a connection pooler: it uses one
+/// transaction, and no named statements.
 pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(), MigrateError> {
     let mut transaction = connection.begin().await?;
     sqlx::raw_sql(LOCK_MIGRATIONS).execute(&mut *transaction).await?;
@@ -82,7 +82,7 @@ pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(),
         }
         checksums.insert(version, row.try_get::<Vec<u8>, _>(2)?);
     }
-    for migration in postgres().iter() {
+    for migration in postgres_migrator().iter() {
         match checksums.get(&migration.version) {
             Some(checksum) if **checksum == *migration.checksum => {}
             Some(_) => return Err(MigrateError::VersionMismatch(migration.version)),
@@ -94,21 +94,21 @@ pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(),
             }
         }
     }
-    // At every run, because restoring a dump applies the default privileges again.
+    // Do this at every run, because restoring a dump applies the default privileges again.
     privileges::revoke_from_api_roles(&mut transaction).await?;
     Ok(transaction.commit().await?)
 }
 
-fn postgres() -> Migrator {
+fn postgres_migrator() -> Migrator {
     let (version, sql) = BYTEWISE;
     migrator(vec![
-        migration(FIRST_VERSION, "token records", POSTGRES),
+        migration(FIRST_VERSION, "token records", CREATE_POSTGRES),
         migration(version, "text is compared bytewise", sql),
     ])
 }
 
-pub(super) fn sqlite() -> Migrator {
-    migrator(vec![migration(FIRST_VERSION, "token records", SQLITE)])
+pub(super) fn sqlite_migrator() -> Migrator {
+    migrator(vec![migration(FIRST_VERSION, "token records", CREATE_SQLITE)])
 }
 
 fn migration(version: i64, name: &'static str, sql: &'static str) -> Migration {
@@ -125,7 +125,7 @@ fn migrator(migrations: Vec<Migration>) -> Migrator {
 
 const ADVICE: &str = "run `authmesh tokens migrate`, or call Table::migrate";
 
-pub(super) fn missing() -> StoreError {
+pub(super) fn missing_table_error() -> StoreError {
     StoreError::Table(format!(
         "the database has no table for token records. To create it, {ADVICE}"
     ))
@@ -134,7 +134,7 @@ pub(super) fn missing() -> StoreError {
 /// Checks that this release supports a table whose latest migration is `latest_version`.
 pub(super) fn check(latest_version: Option<i64>) -> Result<(), StoreError> {
     match latest_version {
-        None => Err(missing()),
+        None => Err(missing_table_error()),
         Some(version) if version < FIRST_VERSION => Err(StoreError::Table(format!(
             "the table for token records is from an older version of authmesh. To upgrade it, {ADVICE}"
         ))),
@@ -168,11 +168,11 @@ mod tests {
         let server = Postgres::start().await;
         let mut connection = PgConnection::connect(&server.url()).await.unwrap();
         run_on_postgres(&mut connection).await.unwrap();
-        postgres().run(&mut connection).await.unwrap();
+        postgres_migrator().run(&mut connection).await.unwrap();
         let ours = records(&mut connection).await;
         let reset = "DROP TABLE authmesh_tokens, authmesh_tokens_migrations";
         sqlx::raw_sql(reset).execute(&mut connection).await.unwrap();
-        postgres().run(&mut connection).await.unwrap();
+        postgres_migrator().run(&mut connection).await.unwrap();
         run_on_postgres(&mut connection).await.unwrap();
         assert_eq!(records(&mut connection).await, ours);
     }
@@ -186,8 +186,8 @@ mod tests {
             all.collect::<Vec<(i64, String)>>()
         };
         let first = |checksum: &str| (100, checksum.to_owned());
-        assert_eq!(released(sqlite()), [first("543b772773204e3e")]);
+        assert_eq!(released(sqlite_migrator()), [first("543b772773204e3e")]);
         let second = (101, "385155eb48352dfe".to_owned());
-        assert_eq!(released(postgres()), [first("dbf0b55760dadc2f"), second]);
+        assert_eq!(released(postgres_migrator()), [first("dbf0b55760dadc2f"), second]);
     }
 }

@@ -1,4 +1,4 @@
-//! The storage interface for the table, and its implementations.
+//! Storage for the token table. A row has "ended" when its token was consumed or revoked, and a sweep deletes old rows.
 
 pub mod conformance;
 mod memory;
@@ -31,7 +31,7 @@ use crate::value::TokenId;
 
 pub use memory::MemoryStore;
 #[cfg(feature = "sql")]
-pub(crate) use sql::explain;
+pub(crate) use sql::to_store_error;
 #[cfg(feature = "sql")]
 pub use sql::{Connection, SqlStore};
 pub use url::PostgresUrl;
@@ -49,17 +49,17 @@ pub struct Row {
     pub owner: String,
     /// `api-key`, `session`, `signing-key`, or the purpose of a link or code.
     pub kind: String,
-    /// Incremented by every change.
+    /// Incremented by every change except [`Store::touch`], for the compare-and-swap of [`Store::swap`].
     pub version: u32,
     /// The creation time, in seconds since 1970.
     pub created_at: Unix,
     /// When the token expires, or [`NEVER`].
     pub expires_at: Unix,
-    /// When the token was last used, accurate to an hour.
+    /// When the token was last used, accurate to an hour. 0 if it was never used.
     pub used_at: Unix,
     /// When the token was consumed or revoked.
     pub ended_at: Option<Unix>,
-    /// A digest or an encrypted private key. It cannot be used as a token.
+    /// A digest, a MAC, the state of a session, or an encrypted private key. It cannot be used as a token.
     pub secret: Vec<u8>,
     /// JSON: scopes, label, and the caller's own data.
     pub data: String,
@@ -138,7 +138,8 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Deletes at most `limit` rows, and returns how many. Several nodes may do so at once.
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>>;
 
-    /// The database's time, in seconds since 1970. The default, `None`, means that it uses this machine's clock.
+    /// The database's time, in seconds since 1970. The default, `None`, means that the database has no clock of its
+    /// own.
     fn now(&self) -> BoxFuture<'_, Result<Option<Unix>, StoreError>> {
         Box::pin(std::future::ready(Ok(None)))
     }

@@ -11,13 +11,14 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::StoreError;
 use super::postgres::try_to_connect;
-use super::sql::{Pool, SqlStore, explain};
+use super::sql::{Pool, SqlStore, to_store_error};
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 /// The breaker's state, shared by all callers of a table.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
+    /// Counts the database's responses, so that a caller can tell whether any arrived while it waited.
     responses: AtomicU64,
     /// Why the database is down, or `None` if it is not known to be down.
     reason: watch::Sender<Option<String>>,
@@ -26,10 +27,6 @@ pub(super) struct Outage {
 impl Outage {
     pub(super) fn record_response(&self) {
         self.responses.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn responses(&self) -> u64 {
-        self.responses.load(Ordering::Relaxed)
     }
 
     /// Waits until the database is known to be down, and returns the reason.
@@ -46,12 +43,12 @@ impl Outage {
 
 impl SqlStore {
     /// Waits for a connection until the deadline, or until the database is known to be down.
-    pub(super) async fn connection<C>(
+    pub(super) async fn wait_for_connection<C>(
         &self,
         deadline: Instant,
         acquire: impl Future<Output = Result<C, StoreError>>,
     ) -> Result<C, StoreError> {
-        let responses = self.outage.responses();
+        let responses_before = self.outage.responses.load(Ordering::Relaxed);
         tokio::select! {
             biased;
             reason = self.outage.wait_until_down() => Err(StoreError::Unavailable(reason)),
@@ -65,7 +62,7 @@ impl SqlStore {
                         is_unreachable = pool.is_unreachable();
                         reason.extend(pool.last_error_message().map(|error| format!(": {error}")));
                     }
-                    if is_unreachable && self.outage.responses() == responses {
+                    if is_unreachable && self.outage.responses.load(Ordering::Relaxed) == responses_before {
                         self.mark_down(&reason);
                     }
                     Err(StoreError::Unavailable(reason))
@@ -110,16 +107,16 @@ impl SqlStore {
 }
 
 impl Pool {
-    /// Bypasses sqlx's pool, which backs off exponentially. The error says why calls would wait for a connection.
+    /// Connects without sqlx's pool, which would back off exponentially. Fails only if the database is unavailable.
     async fn try_to_connect(&self) -> Result<(), String> {
         let result = match self {
             Self::Postgres(pool) => pool.try_to_connect().await,
-            Self::External(pool) => try_to_connect(pool).await.map_err(|error| explain(&error)),
-            Self::Sqlite(pool) => pool.acquire().await.map(drop).map_err(|error| explain(&error)),
+            Self::External(pool) => try_to_connect(pool).await.map_err(|error| to_store_error(&error)),
+            Self::Sqlite(pool) => pool.acquire().await.map(drop).map_err(|error| to_store_error(&error)),
         };
         match result {
             Err(StoreError::Unavailable(reason)) => Err(reason),
-            // Other errors do not make calls wait, so the calls can report those errors themselves.
+            // Other errors are immediate, so calls do not need the breaker, and can report those errors themselves.
             _ => Ok(()),
         }
     }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::StoreError;
 use super::postgres::{is_standby, statement_timeout};
 use super::server::{NewConnection, Password, Server};
-use super::sql::{explain, is_broken};
+use super::sql::{is_broken, to_store_error};
 
 const PING_AFTER_IDLE: Duration = Duration::from_secs(1);
 /// Timeout for a ping or a close.
@@ -39,7 +39,7 @@ const SHORTAGE_LIFETIME: Duration = Duration::from_secs(1);
 /// The lifetime and idle timeout while the server is out of connections and no caller is waiting. Also the minimum time
 /// between two recycled connections.
 const SHORTAGE_IDLE: Duration = Duration::from_millis(200);
-/// How long the server counts as out of connections after it has said so.
+/// How long a shortage lasts after the server has reported that it is out of connections.
 const SHORTAGE_DURATION: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -61,13 +61,17 @@ struct PoolInner {
 struct State {
     /// Ordered by last use, most recent last.
     idle: Vec<PooledConnection>,
+    /// The number of callers that are waiting for a connection.
     waiters: usize,
+    /// The number of running [`ConnectTask`]s.
     connect_tasks: usize,
     /// When `connect_tasks` last rose from zero.
     connect_start: Option<Instant>,
+    /// Whether the [`IdleReaper`] is running.
     has_reaper: bool,
     /// Until when the server counts as out of connections.
     shortage_until: Option<Instant>,
+    /// When a connection was last closed because of its age.
     recycled_at: Option<Instant>,
     is_closed: bool,
 }
@@ -80,19 +84,21 @@ impl State {
 
 struct PooledConnection {
     connection: PgConnection,
+    /// Whether the connection leads to PostgreSQL itself, and not to a pooler such as PgBouncer.
     is_direct: bool,
-    /// The `statement_timeout` that is set on the connection, without its margin.
+    /// The caller's timeout from which the connection's `statement_timeout` was set. `None` if it was not set yet.
     timeout: Option<Duration>,
     opened_at: Instant,
     used_at: Instant,
     _slot: OwnedSemaphorePermit,
 }
 
-/// A borrowed connection. Unless it has recorded a successful response, it is pinged before it returns to the pool.
-pub(super) struct Lease {
+/// A borrowed connection. Unless a statement has succeeded on it, it is pinged before it returns to the pool.
+pub(super) struct Checkout {
     pool: ConnectionPool,
+    /// `None` if the connection was discarded.
     entry: Option<PooledConnection>,
-    has_response: bool,
+    has_succeeded: bool,
 }
 
 impl ConnectionPool {
@@ -108,6 +114,7 @@ impl ConnectionPool {
         }))
     }
 
+    /// A new, empty pool for the same database. `None` keeps a setting.
     pub(super) fn rebuild(&self, capacity: Option<u32>, password: Option<Password>) -> Self {
         Self::new(self.0.server.rebuild(password), capacity.unwrap_or(self.0.capacity))
     }
@@ -132,30 +139,30 @@ impl ConnectionPool {
     }
 
     /// Waits for a working connection. Fails only if the pool has none, and waiting would not help.
-    pub(super) async fn acquire(&self) -> Result<Lease, StoreError> {
+    pub(super) async fn acquire(&self) -> Result<Checkout, StoreError> {
         loop {
-            let mut lease = self.next_lease().await?;
-            let Some(entry) = &mut lease.entry else { continue };
+            let mut checkout = self.next_checkout().await?;
+            let Some(entry) = &mut checkout.entry else { continue };
             if entry.used_at.elapsed() < PING_AFTER_IDLE {
-                return Ok(lease);
+                return Ok(checkout);
             }
             // The server may be gone, or may have become a standby.
             if let Ok(Ok(false)) = timeout(PING_TIMEOUT, is_standby(&mut entry.connection)).await {
-                return Ok(lease);
+                return Ok(checkout);
             }
-            lease.entry = None;
+            checkout.entry = None;
             self.drop_idle();
         }
     }
 
-    async fn next_lease(&self) -> Result<Lease, StoreError> {
+    async fn next_checkout(&self) -> Result<Checkout, StoreError> {
         let closed = || StoreError::Unavailable("the store was closed".into());
         if self.state().is_closed {
             return Err(closed());
         }
         if let Ok(permit) = self.0.ready.try_acquire() {
             permit.forget();
-            return Ok(self.lease(self.state().idle.pop()));
+            return Ok(self.check_out(self.state().idle.pop()));
         }
         let mut last_error = self.0.last_error.subscribe();
         let _guard = WaitGuard::new(self);
@@ -165,7 +172,7 @@ impl ConnectionPool {
                 biased;
                 permit = &mut ready => {
                     permit.map_err(|_| closed())?.forget();
-                    return Ok(self.lease(self.state().idle.pop()));
+                    return Ok(self.check_out(self.state().idle.pop()));
                 }
                 // Cannot fail, because `self` owns the sender.
                 _ = last_error.changed() => {
@@ -178,11 +185,11 @@ impl ConnectionPool {
         }
     }
 
-    fn lease(&self, entry: Option<PooledConnection>) -> Lease {
-        Lease {
+    fn check_out(&self, entry: Option<PooledConnection>) -> Checkout {
+        Checkout {
             pool: self.clone(),
             entry,
-            has_response: false,
+            has_succeeded: false,
         }
     }
 
@@ -215,7 +222,7 @@ impl ConnectionPool {
     /// Connects once, for the task that detects the end of an outage.
     pub(super) async fn try_to_connect(&self) -> Result<(), StoreError> {
         let new_connection = self.0.server.open().await;
-        let new_connection = new_connection.map_err(|error| explain(&error))?;
+        let new_connection = new_connection.map_err(|error| to_store_error(&error))?;
         self.clear_error();
         if let Ok(slot) = Arc::clone(&self.0.slots).try_acquire_owned() {
             self.put(PooledConnection::new(new_connection, slot));
@@ -243,13 +250,13 @@ impl ConnectionPool {
         let now = Instant::now();
         entry.used_at = now;
         let mut state = self.state();
-        let (lifetime, pause) = match (state.has_shortage(), state.waiters) {
+        let (lifetime, min_interval) = match (state.has_shortage(), state.waiters) {
             (false, _) => (MAX_LIFETIME, SHORTAGE_IDLE),
             (true, 0) => (SHORTAGE_IDLE, Duration::ZERO),
             (true, _) => (SHORTAGE_LIFETIME, SHORTAGE_IDLE),
         };
         let is_due =
-            entry.opened_at.elapsed() > lifetime && state.recycled_at.is_none_or(|last| last.elapsed() >= pause);
+            entry.opened_at.elapsed() > lifetime && state.recycled_at.is_none_or(|last| last.elapsed() >= min_interval);
         if is_due {
             state.recycled_at = Some(now);
         }
@@ -320,7 +327,7 @@ impl PooledConnection {
     }
 }
 
-/// Counts a caller in `State::waiting` until it is dropped.
+/// Counts a caller in [`State::waiters`] until the guard is dropped.
 struct WaitGuard<'a>(&'a ConnectionPool);
 
 impl<'a> WaitGuard<'a> {
@@ -337,7 +344,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-/// Opens a connection. Decrements `State::opening` on drop, because the task may be cancelled with its runtime.
+/// Opens a connection. Decrements [`State::connect_tasks`] on drop, because the task may be cancelled with its runtime.
 struct ConnectTask(ConnectionPool);
 
 impl Drop for ConnectTask {
@@ -361,7 +368,7 @@ impl ConnectTask {
             if is_shortage_error(&error) {
                 pool.state().shortage_until = Some(Instant::now() + SHORTAGE_DURATION);
             }
-            let error = explain(&error);
+            let error = to_store_error(&error);
             let pause = match error {
                 StoreError::Unavailable(_) => RECONNECT_DELAY,
                 _ => REJECTED_RECONNECT_DELAY,
@@ -416,10 +423,9 @@ impl IdleReaper {
                 self.0 = None;
                 return;
             }
-            pause = if state.has_shortage() {
-                SHORTAGE_IDLE
-            } else {
-                SHORTAGE_LIFETIME
+            pause = match state.has_shortage() {
+                true => SHORTAGE_IDLE,
+                false => SHORTAGE_LIFETIME,
             };
         }
     }
@@ -434,14 +440,15 @@ fn is_idle_too_long(state: &State, entry: &PooledConnection) -> bool {
     entry.used_at.elapsed() > idle_timeout
 }
 
-/// Without a runtime, the task is dropped without running.
+/// Like `tokio::spawn`, but drops the task if there is no runtime. `Drop` implementations call this, and must not
+/// panic.
 fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = Handle::try_current() {
         runtime.spawn(task);
     }
 }
 
-impl Lease {
+impl Checkout {
     /// Whether the connection can keep prepared statements.
     pub(super) fn is_direct(&self) -> bool {
         self.entry.as_ref().is_some_and(|entry| entry.is_direct)
@@ -460,7 +467,7 @@ impl Lease {
     }
 
     /// Closes a connection that has rejected a write as read-only, unless it is new. Returns whether it was closed. A
-    /// session keeps the `default_transaction_read_only` with which it began, so a new one may accept the write.
+    /// connection keeps the `default_transaction_read_only` with which it began, so a new one may accept the write.
     pub(super) fn close_read_only(&mut self) -> bool {
         let entry = self
             .entry
@@ -471,7 +478,7 @@ impl Lease {
     /// Records the result of a statement, and discards the connection if it broke or timed out.
     pub(super) fn record_result<T>(&mut self, result: &Result<Result<T, sqlx::Error>, Elapsed>) {
         match result {
-            Ok(Ok(_)) => self.has_response = true,
+            Ok(Ok(_)) => self.has_succeeded = true,
             Ok(Err(error)) if !is_broken(error) => {}
             // The idle connections may be broken too.
             _ => {
@@ -482,13 +489,13 @@ impl Lease {
     }
 }
 
-impl Drop for Lease {
+impl Drop for Checkout {
     fn drop(&mut self) {
         let pool = self.pool.clone();
         match self.entry.take() {
             // The connection was discarded, so its slot is free.
             None => pool.open_for_waiters(),
-            Some(entry) if self.has_response => pool.release(entry),
+            Some(entry) if self.has_succeeded => pool.release(entry),
             Some(mut entry) => spawn(async move {
                 match timeout(PING_TIMEOUT, entry.connection.ping()).await {
                     Ok(Ok(())) => pool.release(entry),

@@ -1,7 +1,7 @@
 //! Runs statements through a pooler, such as PgBouncer, and on the caller's connections.
 //!
-//! Each statement is unnamed and runs in a transaction, because sqlx sends it in two parts that must reach the same
-//! server connection.
+//! Each statement is an unnamed prepared statement. It runs in a transaction, because sqlx sends it in two parts, and
+//! a pooler must pass both to the same server connection.
 
 use std::fmt;
 use std::io;
@@ -11,13 +11,13 @@ use authmesh_proto::time::Unix;
 use sqlx::{ConnectOptions as _, Connection as _, PgConnection, PgPool, Row as _, Transaction};
 
 use super::Row;
-use super::statements::{OfCaller, PgSession, SqlFuture, Statements as _};
+use super::statements::{CallerStatements, PgSession, SqlFuture, Statements as _};
 use crate::value::TokenId;
 
 /// How much longer the server's statement timeout is than the caller's timeout.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
-/// Selects the `BEGIN` statement of a transaction.
+/// Selects how a transaction begins, so that it fails on a standby (a read replica).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Begin {
     /// `BEGIN READ WRITE`, which a standby rejects. A standby may still have rows that were ended on the primary.
@@ -38,7 +38,7 @@ impl fmt::Display for StandbyError {
 
 impl std::error::Error for StandbyError {}
 
-pub(super) fn standby() -> sqlx::Error {
+pub(super) fn standby_error() -> sqlx::Error {
     sqlx::Error::Io(io::Error::other(StandbyError))
 }
 
@@ -47,7 +47,7 @@ pub(super) fn is_from_standby(error: &sqlx::Error) -> bool {
     matches!(error, sqlx::Error::Io(error) if error.get_ref().is_some_and(|error| error.is::<StandbyError>()))
 }
 
-/// Uses a single message, so that any server connection of a pooler can handle it.
+/// Whether the server is a standby. The query is a single message, so it works through any pooler.
 pub(super) async fn is_standby(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
     let result = sqlx::raw_sql("SELECT pg_is_in_recovery()").fetch_one(connection);
     result.await?.try_get(0)
@@ -60,7 +60,7 @@ pub(super) async fn detect_standby<T>(
 ) -> Result<T, sqlx::Error> {
     match result {
         // read_only_sql_transaction
-        Err(error) if has_code(&error, "25006") && is_standby(connection).await? => Err(standby()),
+        Err(error) if has_code(&error, "25006") && is_standby(connection).await? => Err(standby_error()),
         result => result,
     }
 }
@@ -73,7 +73,7 @@ fn has_code(error: &sqlx::Error, code: &str) -> bool {
 pub(super) async fn try_to_connect(pool: &PgPool) -> Result<(), sqlx::Error> {
     let mut connection = pool.connect_options().connect().await?;
     match is_standby(&mut connection).await? {
-        true => Err(standby()),
+        true => Err(standby_error()),
         false => Ok(()),
     }
 }
@@ -99,11 +99,12 @@ pub(super) async fn begin(
     let result = connection.begin_with(sqlx::AssertSqlSafe(begin)).await;
     result.map_err(|error| match has_code(&error, "0A000") {
         // feature_not_supported
-        true => standby(),
+        true => standby_error(),
         false => error,
     })
 }
 
+/// Runs one method of `Statements` in a new transaction, and commits it.
 macro_rules! in_own_transaction {
     ($connection:expr, $begin:expr, $timeout:expr, $statement:ident ( $($argument:expr),* )) => {
         async {
@@ -116,7 +117,7 @@ macro_rules! in_own_transaction {
 }
 pub(super) use in_own_transaction;
 
-/// Whether the caller has begun a transaction, by sqlx or by a statement.
+/// Whether the caller has begun a transaction, through sqlx or with its own `BEGIN`, which sqlx does not track.
 async fn is_in_transaction(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
     if connection.is_in_transaction() {
         return Ok(true);
@@ -125,12 +126,12 @@ async fn is_in_transaction(connection: &mut PgConnection) -> Result<bool, sqlx::
     match result {
         Ok(_) => Ok(true),
         // no_active_sql_transaction
-        Err(sqlx::Error::Database(error)) if error.code().is_some_and(|code| code == "25P01") => Ok(false),
+        Err(error) if has_code(&error, "25P01") => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-impl OfCaller for PgConnection {
+impl CallerStatements for PgConnection {
     fn row(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>> {
         Box::pin(async move {
             if is_in_transaction(self).await? {

@@ -1,7 +1,8 @@
 //! Keeps other database roles from writing to the table, with which they could create API keys.
 //!
-//! Supabase and other hosts of PostgREST serve tables over HTTP, and grant their API roles all privileges on each new table. Row-level
-//! security would also hide all rows from nodes that do not log in as the table's owner, so those privileges are revoked instead.
+//! Supabase and other hosts of PostgREST serve tables over HTTP, and grant their API roles all privileges on each new
+//! table. Row-level security would also hide all rows from nodes that do not log in as the table's owner, so those
+//! privileges are revoked instead.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 
@@ -12,8 +13,8 @@ macro_rules! api_roles {
     };
 }
 
-/// One `REVOKE` for each grant that reaches an API role, directly or through `PUBLIC`.
-const REVOKES: &str = concat!(
+/// Returns one `REVOKE` statement for each grant that reaches an API role, directly or through `PUBLIC`.
+const LIST_REVOKES: &str = concat!(
     "SELECT DISTINCT format('REVOKE ALL ON %s FROM %s', c.oid::regclass, coalesce(quote_ident(r.rolname), 'PUBLIC')) \
      FROM pg_class c CROSS JOIN aclexplode(c.relacl) a LEFT JOIN pg_roles r ON r.oid = a.grantee \
      WHERE c.oid IN ('authmesh_tokens'::regclass, 'authmesh_tokens_migrations'::regclass) \
@@ -26,7 +27,7 @@ const REVOKES: &str = concat!(
 /// Lists the roles that can write to the table and probably serve an API: `PUBLIC`, the known API roles, and roles that
 /// cannot log in and that this connection does not use. Roles that bypass row-level security are meant to have full
 /// access.
-pub(super) const WRITERS: &str = concat!(
+pub(super) const LIST_OTHER_WRITERS: &str = concat!(
     "SELECT string_agg(DISTINCT coalesce(r.rolname::text, 'PUBLIC'), ', ') \
      FROM pg_class c CROSS JOIN aclexplode(c.relacl) a LEFT JOIN pg_roles r ON r.oid = a.grantee \
      WHERE c.oid = 'authmesh_tokens'::regclass AND NOT c.relrowsecurity AND a.privilege_type IN ('INSERT', 'UPDATE') \
@@ -36,7 +37,7 @@ pub(super) const WRITERS: &str = concat!(
 );
 
 pub(super) async fn revoke_from_api_roles(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
-    for row in sqlx::raw_sql(REVOKES).fetch_all(&mut *connection).await? {
+    for row in sqlx::raw_sql(LIST_REVOKES).fetch_all(&mut *connection).await? {
         // The database has quoted the names.
         let revoke = AssertSqlSafe(row.try_get::<String, _>(0)?);
         sqlx::raw_sql(revoke).execute(&mut *connection).await?;
@@ -61,7 +62,10 @@ mod tests {
         let setup = "CREATE ROLE anon; CREATE ROLE visitor; CREATE ROLE nodes LOGIN; \
             GRANT ALL ON authmesh_tokens TO anon, visitor, nodes; SET ROLE nodes";
         sqlx::raw_sql(setup).execute(&mut connection).await.unwrap();
-        let writers: Option<String> = sqlx::query_scalar(WRITERS).fetch_one(&mut connection).await.unwrap();
+        let writers: Option<String> = sqlx::query_scalar(LIST_OTHER_WRITERS)
+            .fetch_one(&mut connection)
+            .await
+            .unwrap();
         assert_eq!(writers.as_deref(), Some("anon, visitor"));
         assert!(store.other_writers().await.unwrap().contains("anon"));
         store.migrate().await.unwrap();

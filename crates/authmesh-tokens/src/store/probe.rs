@@ -14,11 +14,12 @@ const LACKS_STANDBY: &str = "SELECT current_setting('synchronous_standby_names')
 /// The outer error is that of a statement. The inner error is a fault for which the database reports no error.
 type ProbeResult = Result<Result<(), StoreError>, sqlx::Error>;
 
+/// Runs the main statements with `row`, and rolls them back. The nested result is that of [`ProbeResult`].
 pub(super) trait Probe {
     fn probe<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, Result<(), StoreError>>;
 }
 
-/// A row that is no token: it has expired, and has no secret.
+/// A row that cannot be used as a token: it has expired, and has no secret. `random` becomes part of its ID.
 pub(super) fn probe_row(random: [u8; 10]) -> Row {
     let id = TokenId::new(Some(1), random);
     Row {

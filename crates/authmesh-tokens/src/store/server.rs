@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::postgres::standby;
+use super::postgres::standby_error;
 use super::url::PostgresUrl;
 
 /// After this long without a response, another attempt starts in parallel. It may reach another address or host.
@@ -34,7 +34,7 @@ const MAX_PASSWORD_BYTES: u64 = 4096;
 /// table has no floating-point column. No other client uses this value.
 const MARKER_SETTING: &str = "extra_float_digits";
 const MARKER_VALUE: i8 = -11;
-/// Queries whether the server is a standby, is direct and accepts writes. A single message works through any pooler.
+/// Queries whether the server is a standby, the marker has arrived, and writes are allowed. Works through any pooler.
 const DESCRIBE_SERVER: &str = "SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_settings \
     WHERE name = 'extra_float_digits' AND setting = '-11' AND source = 'client'), \
     current_setting('transaction_read_only') = 'off'";
@@ -56,8 +56,10 @@ pub(super) struct Server {
     preferred_host: AtomicUsize,
     /// The last usable content of the password file. It is used while the file is unusable.
     last_password: Mutex<Option<Zeroizing<String>>>,
+    /// Whether a connection was rejected because of [`MARKER_SETTING`]. Later connections omit the setting.
     rejects_marker: AtomicBool,
-    is_pooled: AtomicBool,
+    /// Whether a pooler was detected before, so that this is logged only once.
+    has_seen_pooler: AtomicBool,
 }
 
 /// A new connection to a server that is not a standby.
@@ -74,25 +76,22 @@ impl Server {
         for host in 0..url.host_count() {
             PgConnectOptions::from_str(&url.host_url(host))?;
         }
-        Ok(Self {
+        Ok(Self::with_valid_url(url, password))
+    }
+
+    /// The same database, with a new password if one is given.
+    pub(super) fn rebuild(&self, password: Option<Password>) -> Self {
+        Self::with_valid_url(self.url.clone(), password.unwrap_or_else(|| self.password.clone()))
+    }
+
+    fn with_valid_url(url: PostgresUrl, password: Password) -> Self {
+        Self {
             url,
             password,
             preferred_host: AtomicUsize::new(0),
             last_password: Mutex::default(),
             rejects_marker: AtomicBool::new(false),
-            is_pooled: AtomicBool::new(false),
-        })
-    }
-
-    /// The same database with other settings.
-    pub(super) fn rebuild(&self, password: Option<Password>) -> Self {
-        Self {
-            url: self.url.clone(),
-            password: password.unwrap_or_else(|| self.password.clone()),
-            preferred_host: AtomicUsize::new(0),
-            last_password: Mutex::default(),
-            rejects_marker: AtomicBool::new(false),
-            is_pooled: AtomicBool::new(false),
+            has_seen_pooler: AtomicBool::new(false),
         }
     }
 
@@ -145,10 +144,10 @@ impl Server {
         };
         let description = sqlx::raw_sql(DESCRIBE_SERVER).fetch_one(&mut connection).await?;
         if description.try_get(0)? {
-            return Err(standby());
+            return Err(standby_error());
         }
         let is_direct: bool = description.try_get(1)?;
-        if !is_direct && !self.is_pooled.swap(true, Ordering::Relaxed) {
+        if !is_direct && !self.has_seen_pooler.swap(true, Ordering::Relaxed) {
             let message =
                 "the token records database is behind a connection pooler: each statement runs in its own transaction";
             tracing::info!(target: "authmesh::tokens", "{message}");
@@ -160,12 +159,12 @@ impl Server {
         })
     }
 
-    /// Reads all files again, because they may have been replaced.
+    /// The options for the host with this index. Reads the files again, because they may have been replaced.
     fn options(&self, host: usize) -> Result<PgConnectOptions, sqlx::Error> {
         for (parameter, path) in self.url.files() {
-            // The driver's error would not name the file.
+            // Check the file here, because the driver's error would not name it. The value may also be inline PEM.
             if !path.starts_with("-----BEGIN") {
-                File::open(path).map_err(|error| unusable(format!("{parameter}: {path}: {error}")))?;
+                File::open(path).map_err(|error| configuration_error(format!("{parameter}: {path}: {error}")))?;
             }
         }
         let options = PgConnectOptions::from_str(&self.url.host_url(host))?.application_name("authmesh");
@@ -176,7 +175,7 @@ impl Server {
                 let mut last_password = self.last_password.lock();
                 match read_password(path).map_err(|reason| format!("{}: {reason}", path.display())) {
                     Ok(password) => *last_password = Some(password),
-                    Err(reason) if last_password.is_none() => return Err(unusable(reason)),
+                    Err(reason) if last_password.is_none() => return Err(configuration_error(reason)),
                     Err(error) => {
                         tracing::warn!(target: "authmesh::tokens", error, "cannot read the database password file; using the previous password");
                     }
@@ -197,7 +196,7 @@ fn read_password(path: &Path) -> Result<Zeroizing<String>, String> {
     line.ok_or_else(|| "it must contain one line, the password".to_owned())
 }
 
-fn unusable(problem: String) -> sqlx::Error {
+fn configuration_error(problem: String) -> sqlx::Error {
     sqlx::Error::Configuration(problem.into())
 }
 

@@ -1,4 +1,4 @@
-//! The table in PostgreSQL or SQLite.
+//! The token table in PostgreSQL or SQLite, with timeouts and retries.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -21,14 +21,14 @@ use super::pool::ConnectionPool;
 use super::postgres::{Begin, detect_standby, in_own_transaction, is_from_standby};
 use super::probe::{Probe as _, probe_row};
 use super::server::{Password, Server};
-use super::statements::{OfCaller, PgSession, Statements as _};
+use super::statements::{CallerStatements, PgSession, Statements as _};
 use super::url::PostgresUrl;
 use super::{Row, Store, StoreError, Sweep, migrations};
 use crate::value::{TokenId, random};
 
 /// Default timeout for a statement, including the wait for a connection.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The acquire timeout of sqlx's pool, and the maximum statement timeout, so that the statement timeout fires first.
+/// The upper limit for the statement timeout. sqlx's pool waits this long too, so that it never times out first.
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a migration waits for a database that is starting.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,8 +42,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub struct SqlStore {
     pub(super) pool: Pool,
     pub(super) timeout: Duration,
+    /// The circuit breaker, which makes calls fail immediately while the database is down.
     pub(super) outage: Arc<Outage>,
-    /// Whether the store may reopen its SQLite file. The connections of a caller's pool may have their own settings.
+    /// Whether the store may reopen a read-only SQLite connection. `false` for a caller's pool, whose connections may
+    /// have their own settings.
     may_reopen: bool,
 }
 
@@ -80,7 +82,7 @@ impl From<SqlitePool> for SqlStore {
 }
 
 /// Your own connection, which may be inside a transaction: `&mut *tx`.
-pub trait Connection: OfCaller + Send {}
+pub trait Connection: CallerStatements + Send {}
 
 impl Connection for PgConnection {}
 impl Connection for SqliteConnection {}
@@ -91,7 +93,7 @@ impl Connection for SqliteConnection {}
 /// tells from the result whether the retry changed anything. If it did not, the first attempt may have made the change.
 ///
 /// A connection can stay read-only after the database has become writable again, so it is replaced when it rejects a
-/// write.
+/// write. Of the short forms, the one with `$has_changed` is for writes, and the one without it is for reads.
 macro_rules! run_statement {
     ($store:ident, $begin:expr, $statement:ident ( $($argument:expr),* ), $has_changed:expr) => {
         Box::pin(async move {
@@ -101,10 +103,10 @@ macro_rules! run_statement {
             loop {
                 let result = match &$store.pool {
                     Pool::Postgres(pool) => {
-                        let mut lease = $store.connection(deadline, pool.acquire()).await?;
+                        let mut checkout = $store.wait_for_connection(deadline, pool.acquire()).await?;
                         let query = async {
-                            let is_direct = lease.is_direct();
-                            let connection = lease.connection_with_timeout($store.timeout).await?;
+                            let is_direct = checkout.is_direct();
+                            let connection = checkout.connection_with_timeout($store.timeout).await?;
                             let result = match is_direct {
                                 true => PgSession::named(connection).$statement($($argument),*).await,
                                 false => {
@@ -115,15 +117,15 @@ macro_rules! run_statement {
                             detect_standby(connection, result).await
                         };
                         let result = timeout_at(deadline, query).await;
-                        lease.record_result(&result);
-                        if matches!(&result, Ok(Err(error)) if is_read_only(error)) && lease.close_read_only() {
+                        checkout.record_result(&result);
+                        if matches!(&result, Ok(Err(error)) if is_read_only(error)) && checkout.close_read_only() {
                             continue;
                         }
                         result
                     }
                     Pool::External(pool) => {
-                        let acquire = async { pool.acquire().await.map_err(|error| explain(&error)) };
-                        let mut connection = $store.connection(deadline, acquire).await?;
+                        let acquire = async { pool.acquire().await.map_err(|error| to_store_error(&error)) };
+                        let mut connection = $store.wait_for_connection(deadline, acquire).await?;
                         let query = async {
                             let timeout = Some($store.timeout);
                             let result = in_own_transaction!(&mut connection, $begin, timeout, $statement($($argument),*)).await;
@@ -137,8 +139,8 @@ macro_rules! run_statement {
                         result
                     }
                     Pool::Sqlite(pool) => {
-                        let acquire = async { pool.acquire().await.map_err(|error| explain(&error)) };
-                        let mut connection = $store.connection(deadline, acquire).await?;
+                        let acquire = async { pool.acquire().await.map_err(|error| to_store_error(&error)) };
+                        let mut connection = $store.wait_for_connection(deadline, acquire).await?;
                         let result = timeout_at(deadline, connection.$statement($($argument),*)).await;
                         if may_reopen && matches!(&result, Ok(Err(error)) if is_read_only(error)) {
                             may_reopen = false;
@@ -158,7 +160,7 @@ macro_rules! run_statement {
                         is_uncertain |= !is_from_standby(&error);
                         let pause = if broken_count > $store.pool.max_broken_connections() { RETRY_DELAY } else { Duration::ZERO };
                         if Instant::now() + pause >= deadline {
-                            return Err(explain(&error));
+                            return Err(to_store_error(&error));
                         }
                         sleep(pause).await;
                     }
@@ -168,7 +170,7 @@ macro_rules! run_statement {
                     }
                     result => {
                         $store.outage.record_response();
-                        return result.map_err(|error| explain(&error));
+                        return result.map_err(|error| to_store_error(&error));
                     }
                 }
             }
@@ -235,20 +237,15 @@ impl SqlStore {
                 None => Password::External,
             };
             let server = Server::new(url, password).map_err(|error| invalid(one_line(&error)))?;
-            return Ok(Self::from_pool(Pool::Postgres(ConnectionPool::new(
-                server,
-                DEFAULT_POOL_SIZE,
-            ))));
+            let pool = ConnectionPool::new(server, DEFAULT_POOL_SIZE);
+            return Ok(Self::from_pool(Pool::Postgres(pool)));
         }
         if !url.starts_with("sqlite:") {
             return Err(invalid("it must begin with postgres:// or sqlite://".into()));
         }
         let options = SqliteConnectOptions::from_str(url).map_err(|error| invalid(one_line(&error)))?;
-        let folder = options
-            .get_filename()
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty());
-        if let Some(folder) = folder.filter(|folder| !Path::is_dir(folder)) {
+        let folder = options.get_filename().parent();
+        if let Some(folder) = folder.filter(|folder| !folder.as_os_str().is_empty() && !Path::is_dir(folder)) {
             return Err(invalid(format!("there is no directory {}", folder.display())));
         }
         let options = options
@@ -295,10 +292,9 @@ impl SqlStore {
         let result = match &self.pool {
             Pool::Postgres(pool) => {
                 let store = self.clone().patience(MIGRATION_TIMEOUT);
-                let mut lease = store
-                    .connection(Instant::now() + MIGRATION_TIMEOUT, pool.acquire())
-                    .await?;
-                match lease.connection_with_timeout(MIGRATION_TIMEOUT).await {
+                let deadline = Instant::now() + MIGRATION_TIMEOUT;
+                let mut checkout = store.wait_for_connection(deadline, pool.acquire()).await?;
+                match checkout.connection_with_timeout(MIGRATION_TIMEOUT).await {
                     Ok(connection) => migrations::run_on_postgres(connection).await,
                     Err(error) => Err(error.into()),
                 }
@@ -307,10 +303,10 @@ impl SqlStore {
                 Ok(mut connection) => migrations::run_on_postgres(&mut connection).await,
                 Err(error) => Err(error.into()),
             },
-            Pool::Sqlite(pool) => migrations::sqlite().run(pool).await,
+            Pool::Sqlite(pool) => migrations::sqlite_migrator().run(pool).await,
         };
         result.map_err(|error| match error {
-            MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => explain(&error),
+            MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => to_store_error(&error),
             other => StoreError::Table(format!("the table could not be created: {other}")),
         })
     }
@@ -337,7 +333,7 @@ impl SqlStore {
         if let Pool::Sqlite(pool) = &self.pool
             && matches!(pool.connect_options().get_filename().try_exists(), Ok(false))
         {
-            return Err(migrations::missing());
+            return Err(migrations::missing_table_error());
         }
         let mut warnings = self.check_schema().await?;
         self.probe().await?;
@@ -350,7 +346,7 @@ impl SqlStore {
         Ok(warnings)
     }
 
-    /// Returns warnings about the table.
+    /// Fails if this release cannot use the table. Otherwise returns warnings about the table.
     async fn check_schema(&self) -> Result<Vec<String>, StoreError> {
         let latest_version: Result<_, StoreError> = run_statement!(self, latest_migration()).await;
         let latest_version = latest_version?;
@@ -370,7 +366,7 @@ impl SqlStore {
         Ok(warnings)
     }
 
-    /// Returns `None` if the query fails, because that must not stop a node.
+    /// Other roles that can write to the table. Also `None` if the query fails, because that must not stop a node.
     pub(super) async fn other_writers(&self) -> Option<String> {
         let roles: Result<_, StoreError> = run_statement!(self, other_writers()).await;
         roles.ok().flatten()
@@ -465,13 +461,13 @@ fn is_read_only(error: &sqlx::Error) -> bool {
     code.is_some_and(|code| ["25006", "8"].contains(&&*code))
 }
 
-/// PgBouncer reports this with the code of a broken connection, so only the message identifies it.
+/// Whether PgBouncer is in statement mode. It sends the code of a broken connection, so only the message shows this.
 fn refuses_transactions(error: &dyn DatabaseError) -> bool {
     error.message().contains("statement pooling mode")
 }
 
 /// Converts a database error to a [`StoreError`] with a message that an operator can act on.
-pub(crate) fn explain(error: &sqlx::Error) -> StoreError {
+pub(crate) fn to_store_error(error: &sqlx::Error) -> StoreError {
     let sqlx::Error::Database(db_error) = error else {
         return match error {
             sqlx::Error::ColumnDecode { .. } | sqlx::Error::Encode(_) | sqlx::Error::InvalidArgument(_) => {
@@ -485,30 +481,23 @@ pub(crate) fn explain(error: &sqlx::Error) -> StoreError {
     let message = one_line(&db_error.message());
     match &*code {
         // PostgreSQL's undefined_table; SQLite has no code of its own for it.
-        "42P01" => migrations::missing(),
-        "1" if message.starts_with("no such table") => migrations::missing(),
+        "42P01" => migrations::missing_table_error(),
+        "1" if message.starts_with("no such table") => migrations::missing_table_error(),
         // lock_not_available
         "55P03" => StoreError::Unavailable("another migration or a long transaction is using the table: try again".into()),
         _ if refuses_transactions(&**db_error) => StoreError::Refused(
             "the connection pooler does not allow transactions: set its pool_mode to transaction, or connect to PostgreSQL directly"
                 .into(),
         ),
-        // PostgreSQL's classes for connection, resources, operator intervention and rollback. SQLite: busy and locked.
-        _ if ["08", "53", "57", "40"]
-            .iter()
-            .any(|class| code.len() == 5 && code.starts_with(class)) =>
-        {
-            StoreError::Unavailable(message)
-        }
+        // PostgreSQL's classes for connection, resources, operator intervention and rollback.
+        _ if matches!((code.len(), code.get(..2)), (5, Some("08" | "53" | "57" | "40"))) => StoreError::Unavailable(message),
+        // SQLite's codes for busy and locked.
         "5" | "6" | "261" | "517" => StoreError::Unavailable(message),
         _ => StoreError::Refused(message),
     }
 }
 
 fn one_line(error: &impl fmt::Display) -> String {
-    let line = error.to_string();
-    line.chars()
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .take(200)
-        .collect()
+    let line = error.to_string().replace(char::is_control, " ");
+    line.chars().take(200).collect()
 }

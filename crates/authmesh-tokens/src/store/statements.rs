@@ -10,7 +10,7 @@ use sqlx::{Database, PgConnection, Row as _, SqliteConnection};
 use uuid::Uuid;
 
 use super::migrations::LATEST_MIGRATION;
-use super::privileges::WRITERS;
+use super::privileges::LIST_OTHER_WRITERS;
 use super::{Row, Sweep};
 use crate::value::TokenId;
 
@@ -44,6 +44,7 @@ const END_POSTGRES: &str = "WITH live AS (\
 const END_SQLITE: &str = "UPDATE authmesh_tokens SET ended_at = $4, version = version + 1 \
     WHERE owner = $1 AND kind IN ($2, $3) AND ended_at IS NULL AND expires_at > $4 RETURNING id";
 
+/// A `DELETE` of at most `$2` rows that match `$condition`. `$lock` is the locking clause, which SQLite lacks.
 macro_rules! sweep {
     ($condition:literal, $lock:literal) => {
         concat!(
@@ -58,7 +59,7 @@ macro_rules! sweep {
 
 pub(super) type SqlFuture<'a, T> = BoxFuture<'a, Result<T, sqlx::Error>>;
 
-/// The methods of [`Store`](super::Store), on one connection.
+/// The methods of [`Store`](super::Store) and two schema checks, on one connection.
 pub(super) trait Statements {
     fn insert<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool>;
     fn get(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>>;
@@ -74,13 +75,13 @@ pub(super) trait Statements {
     fn other_writers(&mut self) -> SqlFuture<'_, Option<String>>;
 }
 
-/// The statements that `consume_in` runs on the caller's connection.
-pub trait OfCaller {
+/// The statements that `Tokens::consume_in` runs on the caller's connection: `Store::get` and `Store::end`.
+pub trait CallerStatements {
     fn row(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>>;
     fn end_rows<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
 }
 
-impl OfCaller for SqliteConnection {
+impl CallerStatements for SqliteConnection {
     fn row(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>> {
         self.get(id)
     }
@@ -115,11 +116,14 @@ impl<'c> PgSession<'c> {
     }
 }
 
-/// A macro, because sqlx has no trait bound that covers what these statements need from a database.
+/// Implements [`Statements`] for one database. This is a macro, because sqlx has no trait bound that fits.
+///
+/// `$named` says whether to use named prepared statements. The arguments after it are the SQL that differs between the
+/// databases. The three sweeps delete rows by their deletion time, by `ended_at`, and by owner.
 macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,
-        $end:expr, $now:literal, $writers:expr, $sweep_life:expr, $sweep_ended:expr, $sweep_owner:expr
+        $end:expr, $now:literal, $writers:expr, $sweep_expired:expr, $sweep_ended:expr, $sweep_owner:expr
     ) => {
         impl Statements for $session {
             fn insert<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool> {
@@ -205,7 +209,7 @@ macro_rules! statements {
                         }
                     };
                     let lower_bound = uuid(TokenId::lower_bound(life_before));
-                    let query = prepare($sweep_life, $named).bind(lower_bound).bind(limit);
+                    let query = prepare($sweep_expired, $named).bind(lower_bound).bind(limit);
                     let deleted = query.execute($connection).await?.rows_affected();
                     let remaining = limit.saturating_sub_unsigned(deleted);
                     let query = prepare($sweep_ended, $named)
@@ -222,20 +226,14 @@ macro_rules! statements {
 
             fn other_writers(&mut self) -> SqlFuture<'_, Option<String>> {
                 let $this = self;
-                Box::pin(
-                    sqlx::query_scalar($writers)
-                        .persistent($named)
-                        .fetch_one($connection),
-                )
+                let query = sqlx::query_scalar($writers).persistent($named);
+                Box::pin(query.fetch_one($connection))
             }
 
             fn latest_migration(&mut self) -> SqlFuture<'_, Option<i64>> {
                 let $this = self;
-                Box::pin(
-                    sqlx::query_scalar(LATEST_MIGRATION)
-                        .persistent($named)
-                        .fetch_one($connection),
-                )
+                let query = sqlx::query_scalar(LATEST_MIGRATION).persistent($named);
+                Box::pin(query.fetch_one($connection))
             }
         }
 
@@ -268,7 +266,7 @@ statements!(
     this.is_named,
     END_POSTGRES,
     "SELECT extract(epoch FROM clock_timestamp())::bigint",
-    WRITERS,
+    LIST_OTHER_WRITERS,
     sweep!("id < $1 ORDER BY id", " FOR UPDATE SKIP LOCKED"),
     sweep!("ended_at < $1", " FOR UPDATE SKIP LOCKED"),
     sweep!("owner = $1 ORDER BY id", " FOR UPDATE")

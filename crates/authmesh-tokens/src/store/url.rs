@@ -22,7 +22,7 @@ const PASSED_THROUGH: [&str; 11] = [
 /// Parameters that are passed on too, and whose value is a file path.
 const FILE_PARAMETERS: [&str; 3] = ["sslcert", "sslkey", "sslrootcert"];
 
-/// `postgres://user@a.example.com:5432,b.example.com/database?sslmode=verify-full`. `Debug` shows no password.
+/// A URL such as `postgres://user@a.example.com:5432,b.example.com/db?sslmode=verify-full`. `Debug` shows no password.
 #[derive(Clone, Default)]
 pub struct PostgresUrl {
     /// The raw user info, which may include a password.
@@ -32,12 +32,15 @@ pub struct PostgresUrl {
     database: String,
     /// The raw `key=value` pairs for the driver.
     parameters: Vec<String>,
+    /// Certificate and key files, as pairs of parameter name and path.
     files: Vec<(String, String)>,
+    /// The names of the parameters that have no effect.
     ignored: Vec<String>,
+    /// Whether `sslmode` is `verify-full`.
     verifies_host: bool,
 }
 
-/// An empty string selects the driver's default.
+/// One host of the URL. `address` is libpq's `hostaddr`. An empty string selects the driver's default.
 #[derive(Clone, Default)]
 struct Host {
     name: String,
@@ -55,9 +58,8 @@ impl PostgresUrl {
     /// Returns `None` if the scheme is not PostgreSQL's. The driver validates the other parts later.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let rest = ["postgres://", "postgresql://"]
-            .iter()
-            .find_map(|scheme| text.strip_prefix(scheme))?;
+        let schemes = ["postgres://", "postgresql://"];
+        let rest = schemes.iter().find_map(|scheme| text.strip_prefix(scheme))?;
         let rest = rest.split('#').next().unwrap_or_default();
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -75,6 +77,7 @@ impl PostgresUrl {
         Some(url)
     }
 
+    /// `pair` is the raw `key=value` string. `key` and `value` are its decoded parts.
     fn add_parameter(&mut self, pair: &str, key: &str, value: &str) {
         match key {
             "host" => {
@@ -124,7 +127,6 @@ impl PostgresUrl {
         self.verifies_host || self.hosts.iter().all(Host::is_local)
     }
 
-    /// The files that the driver reads for each connection, as pairs of parameter name and path.
     #[cfg(feature = "sql")]
     pub(crate) fn files(&self) -> &[(String, String)] {
         &self.files
@@ -182,10 +184,9 @@ impl Host {
     }
 
     fn is_local(&self) -> bool {
-        let host = if self.address.is_empty() {
-            &self.name
-        } else {
-            &self.address
+        let host = match self.address.is_empty() {
+            true => &self.name,
+            false => &self.address,
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let is_socket = host.is_empty() || host.starts_with("%2F") || host.starts_with("%2f");

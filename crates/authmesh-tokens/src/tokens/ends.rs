@@ -8,7 +8,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
 use super::{DELETE_BATCH_ROWS, MAX_SWAP_ATTEMPTS, Tokens};
-use crate::error::{Done, Error, Refusal};
+use crate::error::{Error, Refusal};
 use crate::new::{DAY, check_kind, check_owner};
 use crate::record::{API_KEY, Record, SESSION, SIGNING_KEY};
 use crate::store::{Row, StoreError, Sweep};
@@ -30,7 +30,7 @@ pub struct Ended {
     pub confirmed: bool,
 }
 
-/// Writes the line of the audit trail by which `authmesh tokens restored` revokes the key again after a restore.
+/// Logs the revocation to the audit trail. `authmesh tokens restored` reads this line to repeat it after a restore.
 pub(super) fn audit_key_end(id: TokenId, cause: &'static str) {
     tracing::info!(target: "authmesh::audit", %id, of = API_KEY, cause, "revoked an API key");
 }
@@ -45,34 +45,29 @@ impl Tokens {
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
     /// rejected.
     pub async fn end(&self, id: TokenId) -> Result<Ended, Error> {
-        self.metered("end", "one", self.end_one(id).await)
+        self.count_call("end", "one", self.end_one(id).await)
     }
 
+    /// [`Tokens::end`] without the metric.
     pub(super) async fn end_one(&self, id: TokenId) -> Result<Ended, Error> {
         let kind = self.0.views.cached_by_id(id).map(|view| view.record.kind);
         let (started_at, was_revoked) = (self.now(), self.is_revoked_in_mesh(id));
         // Revoke in the mesh first, so that a stolen token is rejected even while the database is down.
         let confirmed = self.revoke_in_mesh([(id, kind.as_deref())]).await?;
-        let after_revocation = |error: Error| error.with_done(Done::Marked);
-        let row = self
-            .0
-            .table
-            .store
-            .get(id)
-            .await
-            .map_err(|error| after_revocation(error.into()))?;
+        let row = self.store().get(id).await;
+        let row = row.map_err(|error| Error::from(error).after_revocation())?;
         // Signing keys are revoked with `rotate`.
-        let row = row
-            .filter(|row| row.kind != SIGNING_KEY)
-            .ok_or(Error::Refused(Refusal::Unknown))?;
-        // Any node that sees the revocation also updates the row, and may do so first.
-        let is_ended_elsewhere = !was_revoked && row.ended_at.is_none_or(|at| at >= started_at);
-        if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_elsewhere) {
+        let row = row.filter(|row| row.kind != SIGNING_KEY);
+        let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
+        // Another node that has seen this revocation may already have updated the row, which still counts for this
+        // call.
+        let is_ended_by_this_call = !was_revoked && row.ended_at.is_none_or(|at| at >= started_at);
+        if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_end(id, "its ID was revoked");
         }
-        let has_changed = self.write_end(row).await.map_err(after_revocation)?;
+        let has_changed = self.write_end(row).await.map_err(Error::after_revocation)?;
         Ok(Ended {
-            rows: (has_changed || is_ended_elsewhere).into(),
+            rows: (has_changed || is_ended_by_this_call).into(),
             confirmed,
         })
     }
@@ -86,7 +81,7 @@ impl Tokens {
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
     pub(super) async fn write_end(&self, row: Row) -> Result<bool, Error> {
-        let (store, now, owner) = (Arc::clone(&self.0.table.store), self.now(), row.owner.clone());
+        let (store, now, owner) = (Arc::clone(self.store()), self.now(), row.owner.clone());
         let swap = async move {
             let mut row = row;
             for _ in 0..MAX_SWAP_ATTEMPTS {
@@ -115,42 +110,40 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn end_all(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
-        self.metered("end", "all", self.end_kind(owner, kind).await)
+        self.count_call("end", "all", self.end_kind(owner, kind).await)
     }
 
+    /// [`Tokens::end_all`] without the metric.
     pub(super) async fn end_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
         check_owner(owner)?;
         check_kind(kind)?;
         let now = self.now();
-        let may_have_verdicts = |record: &&Record| {
+        // Access tokens and cached verdicts can outlive the end of their record by a day.
+        let may_still_be_accepted = |record: &&Record| {
             let is_recent = |at: Unix| now < at.saturating_add(DAY.as_secs());
             record.kind == kind && record.ended_at.is_none_or(is_recent)
         };
         let views = match self.0.views.by_owner(owner).await {
             Ok(views) => views,
             Err(error) if kind == SESSION => {
-                // The sessions are unknown, but their access tokens name the owner.
+                // The session IDs cannot be read, so revoke the access tokens by their subject, which is the owner.
                 let subject = Subject::exact(self.0.signing.issuer(), owner);
-                self.0
-                    .mesh
-                    .revoke(subject)
-                    .why("the sessions were ended")
-                    .deadline(CONFIRM_TIMEOUT)
-                    .await?;
-                return Err(error.with_done(Done::Marked));
+                let revocation = self.0.mesh.revoke(subject).why("the sessions were ended");
+                revocation.deadline(CONFIRM_TIMEOUT).await?;
+                return Err(error.after_revocation());
             }
             Err(error) => return Err(error),
         };
-        let records = || views.iter().map(|view| &view.record).filter(may_have_verdicts);
+        let records = || views.iter().map(|view| &view.record).filter(may_still_be_accepted);
         let revoked_ids: Vec<TokenId> = records().map(|record| record.id).collect();
         let mut confirmed = self
             .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
             .await?;
-        let (store, name, kinds) = (Arc::clone(&self.0.table.store), owner.to_owned(), kind.to_owned());
-        let end = async move { store.end(&name, [&kinds, &kinds], now).await };
+        let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
+        let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
         let ended_ids = self.0.views.write(owner, end).await;
-        let ended_ids = ended_ids.map_err(|error| error.with_done(Done::Marked))?;
-        // Tokens that were created meanwhile, or that did not fit into the list.
+        let ended_ids = ended_ids.map_err(Error::after_revocation)?;
+        // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
         if kind == API_KEY {
             for id in revoked_ids.iter().chain(missed_ids.clone()) {
@@ -180,15 +173,13 @@ impl Tokens {
         for kind in [API_KEY, SESSION] {
             confirmed &= self.end_kind(owner, kind).await?.confirmed;
         }
-        let tombstones = self
-            .import_tombstones(owner)
-            .await
-            .map_err(|error| error.with_done(Done::Marked))?;
-        let (store, name) = (Arc::clone(&self.0.table.store), owner.to_owned());
+        // Imported keys leave anonymous rows behind, so that a repeated import does not revive them.
+        let tombstones = self.import_tombstones(owner).await.map_err(Error::after_revocation)?;
+        let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
         let delete = async move {
             let mut rows = 0;
             loop {
-                let deleted = store.sweep(Sweep::Owner(&name), DELETE_BATCH_ROWS).await?;
+                let deleted = store.sweep(Sweep::Owner(&owner_id), DELETE_BATCH_ROWS).await?;
                 rows += deleted;
                 if deleted < DELETE_BATCH_ROWS.into() {
                     break;
@@ -199,12 +190,8 @@ impl Tokens {
             }
             Ok(rows)
         };
-        let rows = self
-            .0
-            .views
-            .write(owner, delete)
-            .await
-            .map_err(|error| error.with_done(Done::Marked))?;
+        let rows = self.0.views.write(owner, delete).await;
+        let rows = rows.map_err(Error::after_revocation)?;
         Ok(Ended { rows, confirmed })
     }
 

@@ -1,4 +1,4 @@
-//! Imports API keys from other systems.
+//! Imports API keys from other systems. A revoked key leaves a tombstone: a permanent row that blocks a new import.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::store::{NEVER, Row};
 use crate::value::TokenId;
 use crate::views::MAX_ROWS;
 
-/// The end of the year 9999. This catches timestamps in milliseconds, unless they are before 1979.
+/// The end of the year 9999. This limit catches timestamps in milliseconds, unless they are before 1979.
 const MAX_TIMESTAMP: Unix = 253_402_300_799;
 
-/// The start of the year 2000. This catches 0 for "never", lifetimes, and dates such as 20991231.
+/// The start of the year 2000. This limit catches 0 for "never", durations, and dates written as 20991231.
 const MIN_TIMESTAMP: Unix = 946_684_800;
 
 /// What [`Tokens::import_key`] found or did.
@@ -96,13 +96,13 @@ impl Tokens {
     pub async fn import_key(&self, key: Imported) -> Result<ImportOutcome, Error> {
         let now = self.now();
         let row = key.into_row(now)?;
-        let (store, new_row) = (Arc::clone(&self.0.table.store), row.clone());
+        let (store, new_row) = (Arc::clone(self.store()), row.clone());
         let insert = async move { store.insert(&new_row).await };
         if self.0.views.write(&row.owner, insert).await? {
             let is_expired = !row.is_live(now);
             return Ok(ImportOutcome::New { is_expired });
         }
-        let old_row = self.0.table.store.get(row.id).await?;
+        let old_row = self.store().get(row.id).await?;
         let old_row = old_row.ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
         let (new, old) = (Record::from(row), Record::from(old_row));
         // The tombstone of a deleted user's key has no owner.
@@ -119,9 +119,10 @@ impl Tokens {
     /// Every release deletes a row with `ended_at` after 35 days. A row that is merely expired stays, because the ID of
     /// an imported key has no deletion time.
     pub(super) async fn tombstone_ended_imports(&self) -> Result<(), Error> {
-        let store = &self.0.table.store;
+        let store = self.store();
         let now = self.now();
         let cutoff = now.saturating_sub(DAY.as_secs());
+        // The IDs of imported keys have no deletion time, so they sort last.
         let mut after = TokenId::lower_bound(Unix::MAX);
         loop {
             let started_at = Instant::now();
@@ -145,7 +146,7 @@ impl Tokens {
     /// Builds tombstones for an owner's imported keys. They outlive the owner's deletion, and contain no user data.
     pub(super) async fn import_tombstones(&self, owner: &str) -> Result<Vec<Row>, Error> {
         let now = self.now();
-        let rows = self.0.table.store.list(owner, Some(API_KEY), MAX_ROWS as u32).await?;
+        let rows = self.store().list(owner, Some(API_KEY), MAX_ROWS as u32).await?;
         let anonymize = |row| Row {
             owner: String::new(),
             version: 1,
@@ -156,22 +157,18 @@ impl Tokens {
     }
 }
 
-/// Ignores `created_at`, whose default is the time of the import.
+/// The names of the fields that differ. Ignores `created_at`, whose default is the time of the import.
 fn differing_fields(new: &Record, old: &Record) -> Vec<&'static str> {
+    let scopes_differ = BTreeSet::from_iter(&new.scopes) != BTreeSet::from_iter(&old.scopes);
     let fields = [
         ("owner", new.owner != old.owner),
-        (
-            "scopes",
-            BTreeSet::from_iter(&new.scopes) != BTreeSet::from_iter(&old.scopes),
-        ),
+        ("scopes", scopes_differ),
         ("label", new.label != old.label),
         ("expires_at", new.expires_at != old.expires_at),
         ("data", new.data != old.data),
     ];
-    fields
-        .into_iter()
-        .filter_map(|(name, differs)| differs.then_some(name))
-        .collect()
+    let differing = fields.into_iter().filter(|(_, differs)| *differs);
+    differing.map(|(name, _)| name).collect()
 }
 
 fn is_imported(row: &Row) -> bool {
@@ -179,7 +176,7 @@ fn is_imported(row: &Row) -> bool {
         && matches!(Secret::from_row(row), Some(Secret::Digest(digest)) if row.id == imported_id(&digest))
 }
 
-/// Converts an ended row to an expired row, which is never swept.
+/// Converts the row of a revoked key to an expired row without `ended_at`, which is never deleted.
 fn tombstone(row: Row, now: Unix) -> Row {
     let ended_at = row.ended_at.unwrap_or(now);
     Row {
@@ -228,13 +225,13 @@ impl Imported {
     fn into_row(self, now: Unix) -> Result<Row, Error> {
         // Many tables write 0 for an unknown creation time, which does no harm.
         let created_at = self.created_at.filter(|at| *at != 0);
-        for (name, at, default) in [
+        for (name, at, when_to_omit) in [
             ("created_at", created_at, "if the time is unknown"),
             ("expires_at", self.expires_at, "for a key that never expires"),
         ] {
             if at.is_some_and(|at| at < MIN_TIMESTAMP) {
                 return Err(Error::Invalid(format!(
-                    "`{name}` is before the year 2000: it must be in seconds since 1970. Omit the field {default}"
+                    "`{name}` is before the year 2000: it must be in seconds since 1970. Omit the field {when_to_omit}"
                 )));
             }
             if at.is_some_and(|at| at > MAX_TIMESTAMP && at != NEVER) {

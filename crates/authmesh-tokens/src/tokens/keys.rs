@@ -1,4 +1,4 @@
-//! Signs access tokens, and rotates the signing keys.
+//! Signs access tokens, and rotates the signing keys. A compromised key is "withdrawn": revoked on all nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
 use super::Tokens;
-use super::work::KEY_RELOAD_INTERVAL;
-use crate::error::{Done, Error};
+use super::background::KEY_RELOAD_INTERVAL;
+use crate::error::Error;
 use crate::signing::Claims;
 
 /// How long a node keeps signing while it can neither reread its keys nor learn of their withdrawal.
@@ -40,15 +40,15 @@ impl Tokens {
     /// signing keys are first read, briefly after the current key is withdrawn, and when this node has reached neither
     /// the other nodes nor the database for 2 min.
     pub fn sign(&self, claims: Claims) -> Result<String, Error> {
-        self.metered("sign", "access-token", self.sign_inner(&claims))
+        self.count_call("sign", "access-token", self.sign_inner(&claims))
     }
 
     fn sign_inner(&self, claims: &Claims) -> Result<String, Error> {
         let signing = &self.0.signing;
-        if self.has_withdrawn_key() {
+        if self.stop_signing_if_withdrawn() {
             self.0.key_withdrawn.notify_one();
         }
-        if signing.is_older_than(MAX_UNCONFIRMED_KEY_AGE) && !self.0.mesh.health().coherent {
+        if signing.is_snapshot_older_than(MAX_UNCONFIRMED_KEY_AGE) && !self.0.mesh.health().coherent {
             let what =
                 "the signing key may have been withdrawn: this node can reach neither the other nodes nor the database";
             return Err(Error::unavailable(what));
@@ -56,8 +56,8 @@ impl Tokens {
         signing.sign(claims)
     }
 
-    /// Whether the current signing key was withdrawn. If so, this process stops signing with it.
-    pub(super) fn has_withdrawn_key(&self) -> bool {
+    /// Stops signing with the current key if it was withdrawn. Returns whether it was.
+    pub(super) fn stop_signing_if_withdrawn(&self) -> bool {
         let signing = &self.0.signing;
         let Some(kid) = signing.signer_kid() else { return false };
         let Some(thumbprint) = base64url::decode(kid.as_bytes()) else {
@@ -76,11 +76,11 @@ impl Tokens {
     /// first key creates refresh tokens and codes, and encrypts signing keys. The other keys still verify and decrypt.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if this process has no key ring, or if it is another ring: its naming key never changes.
+    /// [`Error::Invalid`] if this process has no key ring, or if `ring` is a different ring (by its naming key).
     pub fn set_key_ring(&self, ring: &KeyRing) -> Result<(), Error> {
         let problem =
             "has a different naming key than the current key ring, so it is not a newer version of that key ring";
-        match self.ring()?.set(ring) {
+        match self.ring()?.update(ring) {
             true => Ok(()),
             false => Err(Error::Invalid(problem.into())),
         }
@@ -116,18 +116,15 @@ impl Tokens {
             return Ok(None);
         };
         let may_still_sign = match compromised {
-            Some(_) => self.withdraw(&rotation.kid).await?,
+            Some(_) => self.withdraw(&rotation.replaced_kid).await?,
             None => Vec::new(),
         };
         self.announce_key_change().await;
+        let max_secs = MAX_UNCONFIRMED_KEY_AGE.as_secs();
         Ok(Some(Rotated {
-            replaced: rotation.kid,
+            replaced: rotation.replaced_kid,
             signs_at: rotation.signs_at,
-            for_seconds: if may_still_sign.is_empty() {
-                0
-            } else {
-                MAX_UNCONFIRMED_KEY_AGE.as_secs()
-            },
+            for_seconds: if may_still_sign.is_empty() { 0 } else { max_secs },
             may_still_sign,
         }))
     }
@@ -137,7 +134,7 @@ impl Tokens {
         let key = SigningKey::thumbprint(self.0.signing.issuer(), kid);
         let revocation = self.0.mesh.revoke(key).not_before(self.revocation_cutoff());
         let receipt = revocation.why("the signing key was compromised").await;
-        let receipt = receipt.map_err(|error| Error::from(error).with_done(Done::Marked))?;
+        let receipt = receipt.map_err(|error| Error::from(error).after_revocation())?;
         Ok(receipt.missing.into_iter().map(|member| member.node).collect())
     }
 }

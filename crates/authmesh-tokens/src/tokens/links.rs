@@ -1,4 +1,4 @@
-//! Single-use links and codes.
+//! Single-use links and codes. Each has a purpose, such as `reset`, which is stored as the `kind` of its row.
 
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
@@ -11,11 +11,12 @@ use crate::record::{API_KEY, Record, RowData, SESSION, Secret};
 use crate::ring::Ring;
 use crate::store::Row;
 #[cfg(feature = "sql")]
-use crate::store::{Connection, explain};
+use crate::store::{Connection, to_store_error};
 use crate::value::{Brand, TokenId, Value, ValueKind, constant_time_eq, digest, random};
 use crate::views::MAX_ROWS;
 
 const MAX_GUESSES: u8 = 5;
+/// The number of possible six-digit codes.
 const CODE_COUNT: u32 = 1_000_000;
 const MAC_PURPOSE: &str = "code";
 /// The digit zero of each script that keyboards may produce (Unicode category Nd). The digits 1 to 9 follow each zero.
@@ -25,6 +26,7 @@ const ZERO_DIGITS: [u32; 20] = [
 ];
 
 impl Tokens {
+    /// Generates a code. Also returns the secret to store, and the ID of the ring key that created its MAC.
     pub(super) fn new_code(&self, id: TokenId) -> Result<(Value, Secret, SealKeyId), Error> {
         let ring = self.ring()?;
         // The largest multiple of the number of codes, so that all are equally likely.
@@ -42,11 +44,8 @@ impl Tokens {
 
     pub(super) fn ring(&self) -> Result<&Ring, Error> {
         let problem = "this process cannot create or verify codes and refresh tokens: open the table with its key ring";
-        self.0
-            .table
-            .ring
-            .as_deref()
-            .ok_or_else(|| Error::Invalid(problem.into()))
+        let ring = self.0.table.ring.as_deref();
+        ring.ok_or_else(|| Error::Invalid(problem.into()))
     }
 
     /// Returns the ID in a link's value, and the value's digest.
@@ -86,10 +85,10 @@ impl Tokens {
         let attempt = async {
             let (id, digest) = self.parse_link(value)?;
             let now = self.now();
-            let row = validate_link(self.0.table.store.get(id).await?, purpose, &digest, now)?;
+            let row = validate_link(self.store().get(id).await?, purpose, &digest, now)?;
             self.consume_row(row, now).await
         };
-        self.metered("consume", "link", attempt.await)
+        self.count_call("consume", "link", attempt.await)
     }
 
     /// Consumes a link inside your transaction: `consume_in(&mut *tx, ..)`. After a rollback the link can be used
@@ -107,12 +106,12 @@ impl Tokens {
     ) -> Result<Record, Error> {
         let (id, digest) = self.parse_link(value)?;
         let now = self.now();
-        let row = connection.row(id).await.map_err(|error| explain(&error))?;
+        let row = connection.row(id).await.map_err(|error| to_store_error(&error))?;
         let row = validate_link(row, purpose, &digest, now)?;
-        self.0.views.hold(&row.owner).await?;
+        self.0.views.suspend_caching(&row.owner).await?;
         let kinds = kinds_to_end(&row);
         let ended_ids = connection.end_rows(&row.owner, [&kinds[0], &kinds[1]], now).await;
-        let ended_ids = ended_ids.map_err(|error| explain(&error))?;
+        let ended_ids = ended_ids.map_err(|error| to_store_error(&error))?;
         confirm_consumed(row, &ended_ids, now)
     }
 
@@ -122,24 +121,22 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if the code is wrong, used or expired, or there were too many guesses.
     pub async fn consume_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Record, Error> {
-        self.metered("consume", "code", self.check_code(purpose, owner, code).await)
+        self.count_call("consume", "code", self.guess_code(purpose, owner, code).await)
     }
 
-    async fn check_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Record, Error> {
+    async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Record, Error> {
         check_owner(owner)?;
-        let (ring, store) = (self.ring()?, &self.0.table.store);
+        let (ring, store) = (self.ring()?, self.store());
         let code = normalize_code(code);
         for _ in 0..MAX_SWAP_ATTEMPTS {
             let now = self.now();
             let rows = store.list(owner, Some(purpose), 16).await?;
-            let codes = rows.into_iter().filter(|row| row.is_live(now));
-            let latest = codes.filter_map(|row| match Secret::from_row(&row) {
+            let mut live_rows = rows.into_iter().filter(|row| row.is_live(now));
+            let latest_code = live_rows.find_map(|row| match Secret::from_row(&row) {
                 Some(Secret::Code { guesses, mac }) => Some((row, guesses, mac)),
                 _ => None,
             });
-            let Some((row, guesses, mac)) = latest.into_iter().next() else {
-                return Err(Error::Refused(Refusal::Unknown));
-            };
+            let (row, guesses, mac) = latest_code.ok_or(Error::Refused(Refusal::Unknown))?;
             if guesses >= MAX_GUESSES {
                 return Err(Error::Refused(Refusal::Unknown));
             }
@@ -153,21 +150,17 @@ impl Tokens {
             if !store.swap(&updated_row).await? {
                 continue;
             }
-            if ring
-                .verify_mac(MAC_PURPOSE, &[updated_row.id.as_bytes(), code.as_bytes()], &mac)
-                .is_none()
-            {
-                return Err(Error::Refused(Refusal::Unknown));
-            }
+            let key_id = ring.verify_mac(MAC_PURPOSE, &[updated_row.id.as_bytes(), code.as_bytes()], &mac);
+            key_id.ok_or(Error::Refused(Refusal::Unknown))?;
             return self.consume_row(updated_row, now).await;
         }
         // A real user does not make this many concurrent guesses.
         Err(Error::Refused(Refusal::Unknown))
     }
 
-    /// Ends a link or code, all others with its owner and purpose, and the tokens that it revokes.
+    /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
-        let (store, owner, kinds) = (self.0.table.store.clone(), row.owner.clone(), kinds_to_end(&row));
+        let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_end(&row));
         let kind = kinds[1].clone();
         // The statement below returns the IDs of links and keys together, and the audit trail needs those of the keys.
         let links = match kind == API_KEY {
@@ -200,9 +193,11 @@ fn normalize_code(code: &str) -> String {
         value.unwrap_or(c)
     };
     let characters = code.chars().filter(|c| c.is_alphanumeric());
+    // A seventh character is enough to make the code wrong.
     characters.map(digit).take(7).collect()
 }
 
+/// The link's own purpose, and the kind of tokens that it revokes. Without such a kind, the purpose is repeated.
 fn kinds_to_end(row: &Row) -> [String; 2] {
     let ends = RowData::from_row(row).ends;
     [row.kind.clone(), ends.unwrap_or_else(|| row.kind.clone())]

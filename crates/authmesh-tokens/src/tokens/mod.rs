@@ -1,5 +1,6 @@
-//! [`Tokens`], the API that services call.
+//! [`Tokens`], the API that services call to create, read and revoke the tokens of a table.
 
+mod background;
 mod ends;
 mod import;
 mod keys;
@@ -8,7 +9,6 @@ mod restored;
 mod revoked;
 mod sessions;
 mod unused;
-mod work;
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -27,7 +27,7 @@ use crate::new::{HOUR, New, TokenType};
 use crate::record::{Record, SESSION, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
-use crate::store::{Row, StoreError};
+use crate::store::{Row, Store, StoreError};
 use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
@@ -42,7 +42,7 @@ pub use unused::Unused;
 
 /// A session's revocation also covers tokens that are issued up to this many seconds later.
 const REVOCATION_LEAD_SECS: Unix = 240;
-/// The mesh accepts revocations that reach less than 5 minutes ahead of this node's clock.
+/// A node accepts a revocation only if its cutoff is less than 5 minutes ahead of the node's clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
 /// Limit on new links and codes for one owner and purpose.
 const MAX_PER_HOUR: u32 = 5;
@@ -58,6 +58,7 @@ struct Inner {
     table: Table,
     signing: Arc<SigningKeys>,
     mesh: AuthMesh,
+    /// The cache of records. Writes go through it, so that they invalidate it.
     views: Views,
     api_key_issuer: String,
     /// Notified when the current signing key was withdrawn, so that the next key is read immediately.
@@ -100,6 +101,7 @@ pub struct Issued {
     /// The settings of a session's access tokens. For the server's token API.
     #[doc(hidden)]
     pub access: Option<Access>,
+    /// The time of the creation or refresh, which becomes the `iat` of a session's access token.
     issued_at: Unix,
 }
 
@@ -152,7 +154,11 @@ impl Tokens {
     /// the database and waits up to 2 s for the result.
     pub async fn database_error(&self) -> Option<StoreError> {
         let table = &self.0.table;
-        table.failures.current(&table.store).await
+        table.failures.probe_if_failed(&table.store).await
+    }
+
+    fn store(&self) -> &Arc<dyn Store> {
+        &self.0.table.store
     }
 
     fn now(&self) -> Unix {
@@ -160,7 +166,7 @@ impl Tokens {
     }
 
     /// The issue time up to which a revocation covers tokens. It is in the future, so that a concurrent refresh cannot
-    /// escape, but within the limit that the mesh enforces by this node's own clock.
+    /// escape, but no more than [`MAX_REVOCATION_LEAD_SECS`] ahead of this node's uncorrected clock.
     fn revocation_cutoff(&self) -> Unix {
         (self.now() + REVOCATION_LEAD_SECS).min(self.0.table.clock.uncorrected() + MAX_REVOCATION_LEAD_SECS)
     }
@@ -186,16 +192,17 @@ impl Tokens {
     /// and purpose.
     pub async fn create(&self, new: New) -> Result<Issued, Error> {
         let kind = new.token_type.as_str();
-        self.metered("create", kind, self.create_inner(new).await)
+        self.count_call("create", kind, self.create_inner(new).await)
     }
 
-    fn metered<T>(&self, operation: &'static str, kind: &'static str, result: Result<T, Error>) -> Result<T, Error> {
+    /// Counts a call in the metrics, and returns its result unchanged.
+    fn count_call<T>(&self, operation: &'static str, kind: &'static str, result: Result<T, Error>) -> Result<T, Error> {
         self.0.table.metrics.record_call(operation, kind, &result);
         result
     }
 
     async fn create_inner(&self, new: New) -> Result<Issued, Error> {
-        let (store, now) = (&self.0.table.store, self.now());
+        let (store, now) = (self.store(), self.now());
         let mut row = new.to_row(now, random()?)?;
         let (value, secret, key_id) = self.generate_secret(&new, row.id)?;
         row.secret = secret.to_bytes();
@@ -236,31 +243,22 @@ impl Tokens {
     /// Checks that fewer than [`MAX_PER_HOUR`] other links or codes were created for this owner and purpose in the last
     /// hour.
     async fn check_rate(&self, row: &Row, now: Unix) -> Result<(), Error> {
-        let rows = self
-            .0
-            .table
-            .store
-            .list(&row.owner, Some(&row.kind), MAX_PER_HOUR + 1)
-            .await?;
-        let hour = HOUR.as_secs();
-        let recent_rows = rows
-            .iter()
-            .filter(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
-        match recent_rows.clone().count() < MAX_PER_HOUR as usize {
-            true => Ok(()),
-            false => {
-                let oldest_at = recent_rows.map(|other| other.created_at).min().unwrap_or(now);
-                let retry_after = Duration::from_secs((oldest_at + hour).saturating_sub(now));
-                Err(Error::TooMany { retry_after })
-            }
+        let (store, hour) = (self.store(), HOUR.as_secs());
+        let mut rows = store.list(&row.owner, Some(&row.kind), MAX_PER_HOUR + 1).await?;
+        rows.retain(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
+        if rows.len() < MAX_PER_HOUR as usize {
+            return Ok(());
         }
+        let oldest_at = rows.iter().map(|other| other.created_at).min().unwrap_or(now);
+        let retry_after = Duration::from_secs((oldest_at + hour).saturating_sub(now));
+        Err(Error::TooMany { retry_after })
     }
 
     /// Generates a token's value. Also returns the secret to store, and the ID of the ring key if one was used.
     fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
         let brand = &self.0.table.brand;
         let with_digest = |kind| {
-            let value = brand.value(kind, id, &random()?);
+            let value = brand.encode_secret(kind, id, &random()?);
             let digest = digest(&value);
             Ok((value, Secret::Digest(digest), None))
         };
@@ -276,10 +274,10 @@ impl Tokens {
                     parent: [0; 8],
                     own: random()?,
                 };
-                // In a chain, 0 means no limit.
+                // `Chain::retry_for` uses 0 for no limit, so a limit is at least 1 s.
                 let to_seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1);
                 let retry_for = new.retry_for.map_or(0, to_seconds);
-                let (value, key_id) = self.refresh_token(id, tags)?;
+                let (value, key_id) = self.build_refresh_token(id, tags)?;
                 let chain = Chain::new(tags.own, retry_for);
                 Ok((value, Secret::Session(chain), Some(key_id)))
             }

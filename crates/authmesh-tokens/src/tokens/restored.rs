@@ -1,4 +1,4 @@
-//! Recovery after a restore from a backup, which revives the tokens that were revoked since the backup.
+//! Recovery after the table was restored from a backup. A restore revives the tokens that were revoked since then.
 
 use authmesh::{RevocationOrder, SigningKey, WholeIssuer};
 use authmesh_proto::time::Unix;
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::Tokens;
 use super::unused::SCAN_TIME_LIMIT;
-use crate::error::{Done, Error};
+use crate::error::Error;
 use crate::record::{API_KEY, SESSION, SIGNING_KEY};
 use crate::value::TokenId;
 use crate::views::MAX_ROWS;
@@ -15,7 +15,7 @@ use crate::views::MAX_ROWS;
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Restored {
-    /// How many links and codes were ended.
+    /// The number of links and codes that were revoked.
     pub links: u64,
     /// The cursor for the next call, or `None` when the recovery is complete.
     pub next: Option<TokenId>,
@@ -40,7 +40,7 @@ impl Tokens {
     /// Secures a table that was restored from a backup. A new key signs, and all keys from the backup leave the JWKS,
     /// because one of them may have been withdrawn since. All sessions are revoked, without an alert about token reuse.
     /// So are links and codes, which may have been consumed. Call this with `None` first, then with [`Restored::next`]
-    /// until that is `None`. Only then does the table record all of this.
+    /// until that is `None`. Only then are all rows updated.
     ///
     /// API keys stay valid: see [`Tokens::end_again`].
     ///
@@ -66,19 +66,20 @@ impl Tokens {
             let key = RevocationOrder::new(SigningKey::thumbprint(issuer, kid));
             key.not_before(self.revocation_cutoff())
         });
-        // Running nodes reject the sessions from now on, although it takes a while to end all rows.
+        // Running nodes reject the sessions from now on, although updating all rows takes a while.
         let whole_issuer = RevocationOrder::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
         let revocation = self.0.mesh.revoke_all(keys.chain([whole_issuer]));
         let revocation = revocation.why("the table was restored from a backup").await;
-        revocation.map_err(|error| Error::unavailable(error.to_string()).with_done(Done::Marked))?;
+        revocation.map_err(|error| Error::unavailable(error.to_string()).after_revocation())?;
         self.announce_key_change().await;
         Ok(())
     }
 
+    /// Revokes the sessions, links and codes whose IDs follow `after`, for at most [`SCAN_TIME_LIMIT`].
     async fn end_sessions_and_links(&self, mut after: TokenId) -> Result<Restored, Error> {
         let (started_at, now, mut links) = (Instant::now(), self.now(), 0);
         loop {
-            let rows = self.0.table.store.page(after, MAX_ROWS as u32).await?;
+            let rows = self.store().page(after, MAX_ROWS as u32).await?;
             let is_last_page = rows.len() < MAX_ROWS;
             for row in rows {
                 after = row.id;
@@ -97,13 +98,13 @@ impl Tokens {
         }
     }
 
-    /// Revokes API keys again that were revoked after the backup was made. Returns how many were live.
+    /// Repeats a revocation of API keys that the restore has undone. Returns how many of the keys were live.
     /// [`Tokens::restored`] handles sessions and links.
     ///
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn end_again(&self, ended: &EndedEarlier) -> Result<u64, Error> {
-        let (store, now) = (&self.0.table.store, self.now());
+        let (store, now) = (self.store(), self.now());
         let rows = match ended {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {

@@ -1,4 +1,4 @@
-//! Ends the records of revoked tokens. A revocation lasts about a day, so the rows must be updated before it expires.
+//! Ends the records of revoked tokens: sets their `ended_at` before the revocation expires, which takes about a day.
 //!
 //! Every node has all revocations, and a row has every value that a revocation can match. So each node with the table
 //! scans for rows that a revocation covers, and needs no message from the node that revoked them.
@@ -11,18 +11,19 @@ use serde_json::Value as Json;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Tokens;
-use super::work::POLL_INTERVAL;
+use super::background::POLL_INTERVAL;
 use crate::access::Access;
 use crate::error::{Error, Refusal};
 use crate::record::{API_KEY, RowData, SESSION, Secret};
 use crate::signing::Claims;
 use crate::source::{imported_id, key_claims};
 use crate::store::Row;
-use crate::value::{TokenId, digest, key_id};
+use crate::value::{TokenId, api_key_id, digest};
 use crate::views::MAX_ROWS;
 
-/// The minimum and maximum time between two scans of the table. A revocation lasts hours longer than the maximum.
-const SCAN_PAUSE_RANGE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(1800)];
+const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
+/// The longest time between two scans of the table. A revocation lasts hours longer, so no scan misses it.
+const MAX_SCAN_PAUSE: Duration = Duration::from_secs(1800);
 /// The pause after a scan, as a multiple of the scan's duration.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
@@ -46,7 +47,7 @@ pub enum Revoked<'a> {
 pub struct ScanReport {
     /// Number of records that the scan ended.
     pub ended: u64,
-    /// Number of sessions that stay live, and whose claims and client are not recorded.
+    /// Number of live sessions that a revocation by claim or client cannot match, because their rows lack those values.
     pub unknown_sessions: u64,
 }
 
@@ -68,7 +69,7 @@ impl Tokens {
     ///
     /// # Errors
     /// [`Refusal::Unknown`] if the table has no API key with this value. [`Error::Unavailable`] if the database or the
-    /// mesh is unavailable; the nodes keep retrying in the background.
+    /// cluster is unavailable; the nodes keep retrying in the background.
     pub async fn end_revoked(&self, target: Revoked<'_>) -> Result<u64, Error> {
         Ok(self.scan_revoked(target).await?.ended)
     }
@@ -79,11 +80,11 @@ impl Tokens {
     /// As [`Tokens::end_revoked`].
     #[doc(hidden)]
     pub async fn scan_revoked(&self, target: Revoked<'_>) -> Result<ScanReport, Error> {
-        let store = &self.0.table.store;
+        let store = self.store();
         let rows = match target {
             Revoked::Value(value) => {
                 let value = value.trim();
-                let row = match key_id(value) {
+                let row = match api_key_id(value) {
                     Some(id) => store.get(id).await?,
                     None => None,
                 };
@@ -141,24 +142,21 @@ impl Tokens {
             (ScopeKind::Subject, row.owner.as_bytes()),
         ];
         let audiences = inner.table.audiences.get().map_or(&[][..], Vec::as_slice);
-        let claims = || {
-            key_claims(row, &RowData::from_row(row), audiences)
-                .to_string()
-                .into_bytes()
-        };
+        let claims = || Vec::from(key_claims(row, &RowData::from_row(row), audiences).to_string());
         let issuer = &inner.api_key_issuer;
         inner.mesh.revoked_by_claims(issuer, row.created_at, &values, &claims)
     }
 
-    /// The kind of a revocation that would cover an access token with these settings from the session's start.
+    /// If a revocation covers the session, returns its kind. Tests the claims that an access token with the settings
+    /// `access` would have if it had been issued when the session was created.
     pub(super) fn session_revocation(&self, row: &Row, access: Option<&Access>) -> Option<ScopeKind> {
         let (issuer, id) = (self.issuer(), row.id.to_string());
         let audience = access.and_then(|access| access.audience.as_deref());
         let claims = Claims::new(&row.owner, audience.unwrap_or_default()).scopes(RowData::from_row(row).scopes);
         let claims = claims.for_session(row.id, row.created_at);
         let claims = Json::from(match access {
-            Some(access) => access.apply(claims).lasting_claims(issuer),
-            None => claims.lasting_claims(issuer),
+            Some(access) => access.apply(claims).constant_claims(issuer),
+            None => claims.constant_claims(issuer),
         });
         let mut values = vec![
             (ScopeKind::Session, id.as_bytes()),
@@ -167,11 +165,11 @@ impl Tokens {
         let client = access.and(claims["client_id"].as_str());
         values.extend(client.map(|client| (ScopeKind::Client, client.as_bytes())));
         let to_bytes = || claims.to_string().into_bytes();
-        self.0
-            .mesh
-            .revoked_by_claims(issuer, row.created_at, &values, &to_bytes)
+        let mesh = &self.0.mesh;
+        mesh.revoked_by_claims(issuer, row.created_at, &values, &to_bytes)
     }
 
+    /// Ends those of `rows` that an active revocation covers.
     async fn end_covered(&self, rows: Vec<Row>) -> Result<ScanReport, Error> {
         let (now, mut report, mut covered_rows) = (self.now(), ScanReport::default(), Vec::new());
         for row in rows {
@@ -185,12 +183,13 @@ impl Tokens {
         }
         // A node that received the revocation late may have queried the table meanwhile. Its verdict has the time of
         // that query as `iat`, so only a revocation by ID covers it.
-        let keys_by_time = covered_rows
+        let keys_to_revoke_by_id: Vec<_> = covered_rows
             .iter()
-            .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time());
-        let keys_by_time: Vec<_> = keys_by_time.map(|(_, row)| (row.id, Some(API_KEY))).collect();
-        if !keys_by_time.is_empty() {
-            self.revoke_in_mesh(keys_by_time).await?;
+            .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())
+            .map(|(_, row)| (row.id, Some(API_KEY)))
+            .collect();
+        if !keys_to_revoke_by_id.is_empty() {
+            self.revoke_in_mesh(keys_to_revoke_by_id).await?;
         }
         let mut sessions = 0;
         for (kind, row) in covered_rows {
@@ -215,7 +214,7 @@ impl Tokens {
     pub(super) async fn follow_revocations(&self) {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut scanned_revision, mut pause) = (0, SCAN_PAUSE_RANGE[0]);
+        let (mut scanned_revision, mut pause) = (0, MIN_SCAN_PAUSE);
         loop {
             ticks.tick().await;
             // Read the revision first, so that a revocation during the scan triggers another scan.
@@ -230,7 +229,7 @@ impl Tokens {
                     tracing::debug!(target: "authmesh::tokens", %error, "could not update the records of revoked tokens; retrying later");
                 }
             }
-            pause = (started_at.elapsed() * SCAN_PAUSE_FACTOR).clamp(SCAN_PAUSE_RANGE[0], SCAN_PAUSE_RANGE[1]);
+            pause = (started_at.elapsed() * SCAN_PAUSE_FACTOR).clamp(MIN_SCAN_PAUSE, MAX_SCAN_PAUSE);
         }
     }
 
@@ -240,7 +239,7 @@ impl Tokens {
         let (mut after, mut total) = (TokenId::lower_bound(self.now()), ScanReport::default());
         loop {
             let started_at = Instant::now();
-            let mut rows = self.0.table.store.page(after, MAX_ROWS as u32).await?;
+            let mut rows = self.store().page(after, MAX_ROWS as u32).await?;
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
             rows.retain(|row| owner.is_none_or(|owner| row.owner == owner));
             let report = self.end_covered(rows).await?;

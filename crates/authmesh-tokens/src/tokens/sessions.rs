@@ -1,11 +1,11 @@
-//! Issues and exchanges the refresh tokens of sessions.
+//! Issues and exchanges the refresh tokens of sessions. [`crate::refresh`] has the rotation rules, and explains tags.
 
 use authmesh_proto::crypto::SealKeyId;
 
 use super::{Issued, MAX_SWAP_ATTEMPTS, Tokens};
 use crate::access::{ACCESS_FIELD, Access};
 use crate::error::{Error, Refusal};
-use crate::new::{SESSION_IDLE_TIMEOUT, end_of_session};
+use crate::new::{SESSION_IDLE_TIMEOUT, session_deadline};
 use crate::record::{REPLACED_TOKENS_FIELD, RowData, SESSION, Secret, recently_replaced, with_json_field};
 use crate::refresh::Tags;
 use crate::store::Row;
@@ -18,12 +18,11 @@ const REFRESH_TOKEN_BYTES: usize = 16 + 8 + 8 + 16;
 
 impl Tokens {
     /// Builds a refresh token. Also returns the ID of the ring key that created its MAC.
-    pub(super) fn refresh_token(&self, id: TokenId, tags: Tags) -> Result<(Value, SealKeyId), Error> {
-        let (mac, key_id) = self
-            .ring()?
-            .mac(MAC_PURPOSE, &[id.as_bytes(), &tags.parent, &tags.own])?;
+    pub(super) fn build_refresh_token(&self, id: TokenId, tags: Tags) -> Result<(Value, SealKeyId), Error> {
+        let ring = self.ring()?;
+        let (mac, key_id) = ring.mac(MAC_PURPOSE, &[id.as_bytes(), &tags.parent, &tags.own])?;
         let bytes = zeroize::Zeroizing::new([&id.as_bytes()[..], &tags.parent, &tags.own, &mac[..16]].concat());
-        Ok((self.0.table.brand.write(ValueKind::Refresh, &bytes), key_id))
+        Ok((self.0.table.brand.encode(ValueKind::Refresh, &bytes), key_id))
     }
 
     /// Verifies a refresh token. Returns its session, its tags, and the ID of the ring key that created its MAC.
@@ -32,18 +31,15 @@ impl Tokens {
         let refused = || Error::Refused(Refusal::Unknown);
         let value = value.trim();
         let bytes =
-            Brand::from_value(value).and_then(|brand| brand.read::<REFRESH_TOKEN_BYTES>(ValueKind::Refresh, value));
+            Brand::from_value(value).and_then(|brand| brand.decode::<REFRESH_TOKEN_BYTES>(ValueKind::Refresh, value));
         let bytes = bytes.ok_or_else(refused)?;
         let (mut id, mut parent, mut own) = ([0; 16], [0; 8], [0; 8]);
         id.copy_from_slice(&bytes[..16]);
         parent.copy_from_slice(&bytes[16..24]);
         own.copy_from_slice(&bytes[24..32]);
         let key_id = ring.verify_mac(MAC_PURPOSE, &[&id, &parent, &own], &bytes[32..]);
-        Ok((
-            TokenId::from_bytes(id),
-            Tags { parent, own },
-            key_id.ok_or_else(refused)?,
-        ))
+        let key_id = key_id.ok_or_else(refused)?;
+        Ok((TokenId::from_bytes(id), Tags { parent, own }, key_id))
     }
 
     /// Exchanges a refresh token for its successor. The old token stays valid until the successor is used, so a client
@@ -55,7 +51,7 @@ impl Tokens {
     /// # Errors
     /// [`Error::Refused`] means that the user must sign in again. After any other error, retry with the same token.
     pub async fn refresh(&self, value: &str) -> Result<Issued, Error> {
-        self.metered("refresh", "session", self.exchange(value, None).await)
+        self.count_call("refresh", "session", self.exchange(value, None).await)
     }
 
     /// Like [`Tokens::refresh`], and updates the settings of the session's access tokens. For the server's token API.
@@ -64,12 +60,13 @@ impl Tokens {
     /// As [`Tokens::refresh`].
     #[doc(hidden)]
     pub async fn refresh_with(&self, value: &str, changes: Access) -> Result<Issued, Error> {
-        self.metered("refresh", "session", self.exchange(value, Some(changes)).await)
+        self.count_call("refresh", "session", self.exchange(value, Some(changes)).await)
     }
 
+    /// Exchanges the refresh token `value`. `changes` overrides the stored settings of the session's access tokens.
     async fn exchange(&self, value: &str, changes: Option<Access>) -> Result<Issued, Error> {
         let (id, tags, presented_key) = self.read_refresh_token(value)?;
-        let store = &self.0.table.store;
+        let store = self.store();
         for _ in 0..MAX_SWAP_ATTEMPTS {
             // Take the time before reading the row, so that a later revocation covers the access token.
             let now = self.now();
@@ -84,7 +81,7 @@ impl Tokens {
             let old_access = RowData::from_row(&row).access;
             let access = match (changes.clone(), old_access.clone()) {
                 (Some(changes), Some(old_access)) => Some(changes.or(old_access)),
-                // Without an audience, the request says nothing about the access tokens that are signed elsewhere.
+                // Without an audience the server signs no access token, so the changes would not describe any token.
                 (changes, None) => changes.filter(|changes| changes.audience.is_some()),
                 (None, old_access) => old_access,
             };
@@ -97,7 +94,7 @@ impl Tokens {
             let Some(Secret::Session(chain)) = Secret::from_row(&row) else {
                 return Err(Error::unavailable("the row of a session is damaged"));
             };
-            let Some((new_chain, old_tokens)) = recently_replaced(&row).advance(chain, tags, now, random()?) else {
+            let Some((new_chain, replaced)) = recently_replaced(&row).advance(chain, tags, now, random()?) else {
                 tracing::warn!(
                     target: "authmesh::audit",
                     session = %id,
@@ -107,18 +104,18 @@ impl Tokens {
                 self.end_one(id).await?;
                 return Err(Error::Refused(Refusal::Copied));
             };
-            let (value, next_key) = self.refresh_token(id, new_chain.successor())?;
+            let (value, next_key) = self.build_refresh_token(id, new_chain.successor())?;
             let row = match new_chain == chain && access == old_access && MacKeys::contains(&row, next_key) {
                 true => row,
                 false => {
                     let mac_keys = MacKeys::new(row.version + 1, &[presented_key, next_key]);
-                    let mut data = with_json_field(&row.data, REPLACED_TOKENS_FIELD, &old_tokens);
+                    let mut data = with_json_field(&row.data, REPLACED_TOKENS_FIELD, &replaced);
                     if access != old_access {
                         data = with_json_field(&data, ACCESS_FIELD, &access);
                     }
                     let new_row = Row {
                         version: row.version + 1,
-                        expires_at: end_of_session(&row).min(now + SESSION_IDLE_TIMEOUT.as_secs()),
+                        expires_at: session_deadline(&row).min(now + SESSION_IDLE_TIMEOUT.as_secs()),
                         used_at: now,
                         secret: Secret::Session(new_chain).to_bytes(),
                         data: with_json_field(&data, MAC_KEYS_FIELD, mac_keys),

@@ -37,10 +37,10 @@ impl Tokens {
         let cutoff = now.saturating_sub(time.as_secs());
         let is_unused =
             |row: &Row| row.kind != SIGNING_KEY && row.is_live(now) && row.used_at.max(row.created_at) < cutoff;
-        // Rows with smaller IDs have expired.
+        // An ID starts with its row's deletion time, so rows with smaller IDs have expired.
         let mut after = after.unwrap_or_else(|| TokenId::lower_bound(now));
         loop {
-            let rows = self.0.table.store.page(after, MAX_ROWS as u32).await?;
+            let rows = self.store().page(after, MAX_ROWS as u32).await?;
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
             let tokens: Vec<Record> = rows.into_iter().filter(is_unused).map(Record::from).collect();
             match next {

@@ -1,4 +1,4 @@
-//! Background tasks: rotate signing keys on schedule, and delete old rows.
+//! Background tasks: rotate signing keys on schedule, and sweep (delete) old rows.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::store::Sweep;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node rereads the signing keys even without a change.
 pub(super) const KEY_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
-/// One node of the cluster deletes old rows per interval.
+/// How often old rows are deleted. Each time, only one node of the cluster does so.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
-/// How long an ended row is kept. This matches how long keys stay in the ring.
+/// How long the row of a revoked or consumed token is kept. This matches how long keys stay in the key ring.
 const ENDED_RETENTION: Duration = Duration::from_secs(35 * 86_400);
 
 impl Tokens {
@@ -47,17 +47,18 @@ impl Tokens {
         // Without a database clock, nothing detects that this machine's clock is ahead. It may be corrected soon after
         // startup, so the first sweep is delayed.
         let clock = &self.0.table.clock;
-        let has_only_local_clock = matches!(self.0.table.store.now().await, Ok(None));
+        let has_only_local_clock = matches!(self.store().now().await, Ok(None));
         let mut tombstoned_at = None;
         loop {
             let is_withdrawn = tokio::select! {
-                _ = ticks.tick() => self.has_withdrawn_key(),
+                _ = ticks.tick() => self.stop_signing_if_withdrawn(),
                 () = self.0.key_withdrawn.notified() => true,
             };
             let now = Instant::now();
             if is_withdrawn {
                 next_read_at = now;
             }
+            // A node that changes the keys invalidates the issuer's cache entry, to make the other nodes read them.
             if now >= next_read_at || !views.is_cached(issuer) {
                 match self.read_keys().await {
                     Ok(()) => next_read_at = now + KEY_RELOAD_INTERVAL,
@@ -88,7 +89,8 @@ impl Tokens {
         // Cache the issuer's entry before reading the keys, so that a later change invalidates the entry and is
         // noticed.
         views.by_owner(signing.issuer()).await?;
-        if signing.load().await?.1 {
+        let (_, has_changed) = signing.load().await?;
+        if has_changed {
             self.announce_key_change().await;
         }
         Ok(())
@@ -111,12 +113,15 @@ impl Tokens {
         Ok(())
     }
 
+    /// Deletes old rows. Once a day it first turns revoked imported keys into permanent rows (tombstones), and notes
+    /// the time in `tombstoned_at`.
     async fn sweep(&self, tombstoned_at: &mut Option<Instant>) -> Result<(), Error> {
         if tombstoned_at.is_none_or(|at| at.elapsed() >= DAY) {
             self.tombstone_ended_imports().await?;
             *tombstoned_at = Some(Instant::now());
         }
-        let now = self.0.table.clock.earliest(&*self.0.table.store).await?;
+        let clock = &self.0.table.clock;
+        let now = clock.earlier_of_local_and_database(&**self.store()).await?;
         let filter = Sweep::Old {
             life_before: now,
             ended_before: now.saturating_sub(ENDED_RETENTION.as_secs()),
@@ -124,7 +129,7 @@ impl Tokens {
         // Delete in batches. After each batch, leave the database idle for as long as the batch took.
         loop {
             let started_at = Instant::now();
-            let rows = self.0.table.store.sweep(filter, DELETE_BATCH_ROWS).await?;
+            let rows = self.store().sweep(filter, DELETE_BATCH_ROWS).await?;
             self.0.table.metrics.record_sweep(rows);
             if rows < DELETE_BATCH_ROWS.into() {
                 return Ok(());
