@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
+/// The kinds of addresses that are not public. The `Display` implementation describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AddressKind {
     Loopback,
@@ -34,7 +35,7 @@ impl fmt::Display for AddressKind {
     }
 }
 
-/// Azure serves its virtual machines (DHCP, DNS, the agent's secrets) at this address, which lies in the public range.
+/// Azure's virtual machines get DHCP, DNS and secrets from this address, although it lies in the public range.
 const AZURE_WIRE_SERVER: Ipv4Addr = Ipv4Addr::new(168, 63, 129, 16);
 
 /// The IP address in a URL's host, if it is not a name. IPv6 addresses have brackets there.
@@ -116,9 +117,7 @@ type LookupFn = dyn Fn(String) -> LookupFuture + Send + Sync;
 
 /// A resolver that returns only public addresses. The connection uses exactly the addresses that were checked, which
 /// prevents DNS rebinding.
-pub(crate) struct PublicOnlyResolver {
-    look_up: Arc<LookupFn>,
-}
+pub(crate) struct PublicOnlyResolver(Arc<LookupFn>);
 
 impl PublicOnlyResolver {
     pub(crate) fn system() -> Self {
@@ -126,24 +125,21 @@ impl PublicOnlyResolver {
     }
 
     fn with_lookup(look_up: impl Fn(String) -> LookupFuture + Send + Sync + 'static) -> Self {
-        Self {
-            look_up: Arc::new(look_up),
-        }
+        Self(Arc::new(look_up))
     }
 }
 
 impl Resolve for PublicOnlyResolver {
     fn resolve(&self, name: Name) -> Resolving {
         let name = name.as_str().to_owned();
-        let lookup = (self.look_up)(name.clone());
+        let lookup = (self.0)(name.clone());
         Box::pin(async move {
             let addresses = lookup.await?;
             // Reject the name if any address is not public: a mix of public and private addresses suggests an attack.
-            let non_public = addresses
-                .iter()
-                .find_map(|socket| non_public_kind(socket.ip()).map(|kind| (socket.ip(), kind)));
-            if let Some((address, kind)) = non_public {
-                return Err(NonPublicAddress { name, address, kind }.into());
+            for address in addresses.iter().map(SocketAddr::ip) {
+                if let Some(kind) = non_public_kind(address) {
+                    return Err(NonPublicAddress { name, address, kind }.into());
+                }
             }
             let addresses: Addrs = Box::new(addresses.into_iter());
             Ok(addresses)

@@ -38,13 +38,13 @@ impl WithOidc for Builder {
         let issuer = issuer.into();
         self.at_start(move |builder| {
             let http = HttpClient::new().map_err(|error| BuildError::new("oidc", error.to_string()))?;
-            discover(builder, &http, issuer, rules)
+            add_issuer(builder, HttpKeySource::discover(&issuer, &http), issuer, rules)
         })
     }
 
     fn oidc_through(self, http: &HttpClient, issuer: impl Into<String>, rules: Rules) -> Self {
         let (http, issuer) = (http.clone(), issuer.into());
-        self.at_start(move |builder| discover(builder, &http, issuer, rules))
+        self.at_start(move |builder| add_issuer(builder, HttpKeySource::discover(&issuer, &http), issuer, rules))
     }
 
     fn provider(self, http: &HttpClient, provider: Provider) -> Self {
@@ -54,10 +54,6 @@ impl WithOidc for Builder {
             add_issuer(builder, key_source, provider.issuer, provider.rules)
         })
     }
-}
-
-fn discover(builder: Builder, http: &HttpClient, issuer: String, rules: Rules) -> Result<Builder, BuildError> {
-    add_issuer(builder, HttpKeySource::discover(&issuer, http), issuer, rules)
 }
 
 fn add_issuer(

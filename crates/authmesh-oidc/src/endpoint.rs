@@ -8,6 +8,7 @@ use crate::address;
 
 const MAX_URL_BYTES: usize = 2_048;
 
+/// Which URLs the HTTP client may request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct UrlPolicy {
     pub(crate) allow_http: bool,
@@ -15,13 +16,13 @@ pub(crate) struct UrlPolicy {
     pub(crate) public_only: bool,
 }
 
-/// A URL that policy allows. It is shown without its query, which may contain a credential.
+/// A URL that passed a [`UrlPolicy`]. It is shown without its query, which may contain a credential.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) url: Url,
 }
 
-/// Why a URL is rejected. The message omits the URL, which may contain a password.
+/// Why a URL is rejected. The caller puts the URL's role before the message. The URL itself may contain a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UrlError {
     #[error("is not a URL; write it in full, such as https://login.example.com")]
@@ -64,10 +65,8 @@ impl Endpoint {
         if !matches!(url.scheme(), "https" | "http") {
             return Err(UrlError::Scheme);
         }
-        if !text
-            .get(url.scheme().len()..)
-            .is_some_and(|rest| rest.starts_with("://"))
-        {
+        let after_scheme = text.get(url.scheme().len()..).unwrap_or_default();
+        if !after_scheme.starts_with("://") {
             return Err(UrlError::NotAUrl);
         }
         if !url.username().is_empty() || url.password().is_some() {
@@ -81,10 +80,8 @@ impl Endpoint {
         }
         // The parser has already normalized other notations of an address, such as 0x7f.1.
         let ip_address = url.host_str().and_then(address::parse_literal);
-        if let Some(kind) = ip_address
-            .filter(|_| policy.public_only)
-            .and_then(address::non_public_kind)
-        {
+        let non_public_kind = ip_address.and_then(address::non_public_kind);
+        if let Some(kind) = non_public_kind.filter(|_| policy.public_only) {
             return Err(UrlError::NotPublic(kind));
         }
         Ok(Self { url })
@@ -99,7 +96,7 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    /// The target of a `Location` header in a response from this endpoint, if it is a URL.
+    /// Resolves the `Location` header of a redirect, for an error message. The result is not checked against a policy.
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
         let mut url = self.url.join(location).ok()?;
         // This fails only for URLs that cannot have a user name.

@@ -4,20 +4,19 @@ use std::io::Read as _;
 use std::time::{Instant, SystemTime};
 
 use authmesh::jose::json;
-use authmesh::ports::{UpstreamError, UpstreamFault};
 use authmesh::text;
 use flate2::read::MultiGzDecoder;
 use reqwest::header::{ACCEPT, CACHE_CONTROL, HeaderMap, IF_NONE_MATCH, LOCATION};
 use reqwest::{RequestBuilder, Response, StatusCode};
 use tracing::{Instrument as _, Span};
 
-use crate::client::Inner;
+use crate::client::ClientState;
 use crate::endpoint::Endpoint;
-use crate::failure::Failure;
+use crate::failure::{Failure, config_error};
 use crate::headers::{self, Content};
 use crate::trace;
 
-/// The most bytes of an error response to read. Only its error code matters.
+/// Limit on the body of an error response. Only its error code matters.
 pub(crate) const MAX_ERROR_BYTES: usize = 4 * 1024;
 
 /// The kind of response that a request expects.
@@ -34,7 +33,7 @@ pub(crate) enum Document {
 }
 
 impl Document {
-    fn accept(self) -> &'static str {
+    fn accept_header(self) -> &'static str {
         match self {
             Self::KeySet => "application/jwk-set+json, application/json",
             Self::Discovery | Self::Introspection | Self::UserInfo | Self::AccessToken => "application/json",
@@ -42,7 +41,8 @@ impl Document {
         }
     }
 
-    fn limit(self, http: &Inner) -> (usize, &'static str) {
+    /// The maximum size of the body, and the name of the setting that defines it.
+    fn limit(self, http: &ClientState) -> (usize, &'static str) {
         match self {
             Self::KeySet => (http.settings.key_set_limit, "key_set_limit"),
             Self::Discovery => (http.settings.discovery_limit, "discovery_limit"),
@@ -52,7 +52,7 @@ impl Document {
         }
     }
 
-    fn needs_credentials(self) -> bool {
+    fn uses_client_auth(self) -> bool {
         matches!(
             self,
             Self::Introspection | Self::SignedIntrospection | Self::AccessToken
@@ -69,7 +69,7 @@ impl Document {
         }
     }
 
-    fn name(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::KeySet => "a JWKS in JSON",
             Self::Discovery => "a discovery document in JSON",
@@ -87,8 +87,9 @@ pub(crate) struct ValidResponse {
     pub(crate) body: Option<Vec<u8>>,
 }
 
+/// Sends a GET request. `no_cache` bypasses HTTP caches, and `etag` makes the request conditional.
 pub(crate) async fn get(
-    http: &Inner,
+    http: &ClientState,
     endpoint: &Endpoint,
     document: Document,
     no_cache: bool,
@@ -104,32 +105,28 @@ pub(crate) async fn get(
     let settings = &http.settings;
     let is_for_keys = matches!(document, Document::KeySet | Document::Discovery);
     // `public_only` means that the URL may be untrusted, so send no token.
-    if let Some(path) = settings
-        .key_token_file
-        .as_deref()
-        .filter(|_| is_for_keys && !settings.url_policy.public_only)
-    {
+    let may_send_token = is_for_keys && !settings.url_policy.public_only;
+    if let Some(path) = settings.key_token_file.as_deref().filter(|_| may_send_token) {
         let token = http.key_token.read(path, text::token).map_err(|problem| {
-            let message = format!(
-                "the token for JWKS requests, {}, cannot be used: {problem}",
-                path.display()
-            );
-            UpstreamError::new(UpstreamFault::Configuration, message)
+            let path = path.display();
+            config_error(format!(
+                "the token for JWKS requests, {path}, cannot be used: {problem}"
+            ))
         })?;
         request = request.bearer_auth(token.as_str());
     }
     send(http, request, endpoint, document).await
 }
 
-/// Sends a request, and reads the whole response. `request` goes to `endpoint`, and lacks only `Accept`.
+/// Adds the `Accept` header, sends the request, and reads the whole response. `endpoint` is its URL, for messages.
 pub(crate) async fn send(
-    http: &Inner,
+    http: &ClientState,
     request: RequestBuilder,
     endpoint: &Endpoint,
     document: Document,
 ) -> Result<ValidResponse, Failure> {
     let to_failure = |error: &reqwest::Error| Failure::transport(error, endpoint, http);
-    let (client, request) = request.header(ACCEPT, document.accept()).build_split();
+    let (client, request) = request.header(ACCEPT, document.accept_header()).build_split();
     let mut request = request.map_err(|error| to_failure(&error))?;
     let is_conditional = request.headers().contains_key(IF_NONE_MATCH);
     let span = trace::span(request.method(), &endpoint.url, document.trace_name());
@@ -196,13 +193,13 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
         return Failure::bad_response(status, message);
     }
     let code = match headers::bearer_error(response.headers()) {
-        None if document.needs_credentials() => error_code(&mut response).await,
+        None if document.uses_client_auth() => error_code(&mut response).await,
         code => code,
     };
     let shown_code = code.as_ref().map(|code| format!(" ({code})")).unwrap_or_default();
     let message = format!(
         "{endpoint} returned {status}{shown_code} to a request for {}",
-        document.name()
+        document.description()
     );
     let mut failure = Failure::bad_response(status, message);
     failure.code = code;
@@ -213,11 +210,8 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
 /// The `error` of an OAuth error response (RFC 6749 section 5.2), if the body is one. Ignores its other members.
 async fn error_code(response: &mut Response) -> Option<String> {
     let body = read_at_most(response, MAX_ERROR_BYTES).await.ok()??;
-    let error = json::parse_object(&json::document(&body))
-        .ok()?
-        .get("error")?
-        .as_str()?
-        .to_owned();
+    let members = json::parse_object(&json::document(&body)).ok()?;
+    let error = members.get("error")?.as_str()?.to_owned();
     headers::is_error_code(&error).then_some(error)
 }
 
@@ -234,7 +228,7 @@ pub(crate) async fn read_at_most(response: &mut Response, limit: usize) -> reqwe
 }
 
 async fn read_body(
-    http: &Inner,
+    http: &ClientState,
     mut response: Response,
     endpoint: &Endpoint,
     document: Document,
@@ -243,7 +237,7 @@ async fn read_body(
     let content_failure = |description: &str| {
         let message = format!(
             "{endpoint} responded with {description} to a request for {}. Check the address, and any proxy in between",
-            document.name()
+            document.description()
         );
         Failure::bad_response(status, message)
     };
@@ -275,11 +269,8 @@ async fn read_body(
     }
     // The announced length is at most the limit here, so it fits.
     let mut body = Vec::with_capacity(content_length.map_or(0, |bytes| bytes as usize));
-    while let Some(chunk) = response
-        .chunk()
-        .await
-        .map_err(|error| Failure::transport(&error, endpoint, http))?
-    {
+    let transport_failure = |error: reqwest::Error| Failure::transport(&error, endpoint, http);
+    while let Some(chunk) = response.chunk().await.map_err(transport_failure)? {
         if chunk.len() > limit - body.len() {
             return Err(size_failure(None));
         }

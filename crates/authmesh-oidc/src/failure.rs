@@ -6,13 +6,13 @@ use authmesh::ports::{UpstreamError, UpstreamFault};
 use reqwest::StatusCode;
 
 use crate::address::NonPublicAddress;
-use crate::client::Inner;
+use crate::client::ClientState;
 use crate::discovery::EndpointKind;
 use crate::endpoint::Endpoint;
 
 const MAX_QUOTED_CHARS: usize = 160;
 
-/// A request without a usable response, and the status of the response, if there was one.
+/// A request that got no usable response. `status` is `None` if the failure has no HTTP status.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) error: UpstreamError,
@@ -26,10 +26,8 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn bad_response(status: StatusCode, message: String) -> Self {
         Self {
-            error: UpstreamError::new(UpstreamFault::Answer, message),
             status: Some(status),
-            code: None,
-            is_response_timeout: false,
+            ..response_error(message).into()
         }
     }
 
@@ -51,7 +49,7 @@ impl Failure {
     }
 
     /// Describes a transport error: the response is missing or incomplete.
-    pub(crate) fn transport(error: &reqwest::Error, endpoint: &Endpoint, http: &Inner) -> Self {
+    pub(crate) fn transport(error: &reqwest::Error, endpoint: &Endpoint, http: &ClientState) -> Self {
         // The error of `PublicOnlyResolver`, if it rejected the address.
         let non_public: Option<&NonPublicAddress> = causes(error).find_map(|cause| cause.downcast_ref());
         let (fault, message) = if let Some(non_public) = non_public {
@@ -106,6 +104,16 @@ impl From<Failure> for UpstreamError {
     }
 }
 
+/// An error that only a change of the configuration can fix.
+pub(crate) fn config_error(message: String) -> UpstreamError {
+    UpstreamError::new(UpstreamFault::Configuration, message)
+}
+
+/// An error for a response that cannot be used.
+pub(crate) fn response_error(message: String) -> UpstreamError {
+    UpstreamError::new(UpstreamFault::Answer, message)
+}
+
 fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(error.source(), |&cause| cause.source())
 }
@@ -119,10 +127,8 @@ pub(crate) fn root_cause(error: &reqwest::Error) -> String {
 }
 
 fn one_line(text: &str) -> String {
-    text.chars()
-        .take(MAX_QUOTED_CHARS)
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect()
+    let prefix: String = text.chars().take(MAX_QUOTED_CHARS).collect();
+    prefix.replace(char::is_control, " ")
 }
 
 /// Quotes, escapes and truncates untrusted text.

@@ -4,31 +4,29 @@ use std::fmt::Write as _;
 
 use zeroize::Zeroizing;
 
+/// Encodes one name or value.
 pub(crate) fn encode(text: &str) -> Zeroizing<String> {
     // Reserve the maximum length, because a growing buffer would leave copies of the secret in memory.
     let mut out = Zeroizing::new(String::with_capacity(text.len() * 3 + 1));
-    append(&mut out, text);
+    append_encoded(&mut out, text);
     out
 }
 
 pub(crate) fn body(fields: &[(&str, &str)]) -> Zeroizing<String> {
-    let max_len = fields
-        .iter()
-        .map(|(name, value)| (name.len() + value.len()) * 3 + 2)
-        .sum();
-    let mut out = Zeroizing::new(String::with_capacity(max_len));
+    let max_lengths = fields.iter().map(|(name, value)| (name.len() + value.len()) * 3 + 2);
+    let mut out = Zeroizing::new(String::with_capacity(max_lengths.sum()));
     for (name, value) in fields {
         if !out.is_empty() {
             out.push('&');
         }
-        append(&mut out, name);
+        append_encoded(&mut out, name);
         out.push('=');
-        append(&mut out, value);
+        append_encoded(&mut out, value);
     }
     out
 }
 
-fn append(out: &mut String, text: &str) {
+fn append_encoded(out: &mut String, text: &str) {
     for byte in text.bytes() {
         match byte {
             b' ' => out.push('+'),

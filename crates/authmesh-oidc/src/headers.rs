@@ -36,15 +36,15 @@ pub(crate) fn max_age(headers: &HeaderMap) -> Option<Duration> {
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(directives)
-        .filter_map(lifetime)
+        .filter_map(directive_max_age)
         .min()
 }
 
-/// Like [`max_age`], but returns `None` for `no-store` and `no-cache`.
+/// Like [`max_age`], but returns `None` for `no-store`, `no-cache` and `max-age=0`.
 ///
 /// Many providers add these to every response, for HTTP caches. RFC 7662 section 4 lets the resource server decide how
 /// long to use a response.
-pub(crate) fn stated_max_age(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn positive_max_age(headers: &HeaderMap) -> Option<Duration> {
     max_age(headers).filter(|age| !age.is_zero())
 }
 
@@ -81,16 +81,14 @@ fn bearer_error_in(value: &str) -> Option<String> {
     None
 }
 
-/// Whether this looks like an error code of RFC 6749 or RFC 6750, so that messages may repeat it.
+/// Whether this looks like an error code of RFC 6749 or RFC 6750, so that it is safe to quote in a message.
 pub(crate) fn is_error_code(code: &str) -> bool {
-    !code.is_empty()
-        && code.len() <= MAX_ERROR_CODE_BYTES
-        && code
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.'))
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
+    (1..=MAX_ERROR_CODE_BYTES).contains(&code.len()) && code.bytes().all(is_allowed)
 }
 
-fn lifetime(directive: &str) -> Option<Duration> {
+/// The max-age that one `Cache-Control` directive sets, if any.
+fn directive_max_age(directive: &str) -> Option<Duration> {
     let (name, argument) = directive.split_once('=').unwrap_or((directive, ""));
     let name = name.trim();
     if name.eq_ignore_ascii_case("no-store") || name.eq_ignore_ascii_case("no-cache") {
@@ -157,16 +155,16 @@ pub(crate) fn if_none_match(etag: &str) -> Option<HeaderValue> {
 pub(crate) fn retry_delay(status: StatusCode, headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     match status {
         StatusCode::TOO_MANY_REQUESTS => retry_after(headers, now).or_else(|| rate_limit_reset(headers, now)),
-        // Responses of any status may say when the rate limit is reset, so that says nothing about an outage.
+        // Ignore the rate limit headers here. Any response may have them, so they say nothing about an outage.
         StatusCode::SERVICE_UNAVAILABLE => retry_after(headers, now),
         _ => None,
     }
 }
 
-/// The time until the rate limit is reset, at most one hour. Auth0 and Okta send it as a Unix time, and some gateways as
-/// a number of seconds.
+/// The time until the rate limit is reset, at most one hour. Auth0 and Okta send it as a Unix time, and some gateways
+/// as a number of seconds.
 fn rate_limit_reset(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
-    /// In the year 2001. No provider means a wait of 31 years.
+    /// Values from here on are Unix times (after 2001). As a number of seconds, this would be a wait of 31 years.
     const MIN_UNIX_TIME: u64 = 1_000_000_000;
     let names = ["x-ratelimit-reset", "x-rate-limit-reset"].map(HeaderName::from_static);
     let value = names.into_iter().find_map(|name| header_str(headers, name))?;
@@ -204,6 +202,7 @@ pub(crate) enum Content {
     Html,
     /// Compressed with something other than gzip.
     Encoded,
+    /// Another media type, already quoted for a message.
     Other(String),
 }
 
@@ -363,7 +362,7 @@ mod tests {
 
     #[test]
     fn no_store_and_no_cache_are_not_a_stated_max_age() {
-        let of = |value: &str| stated_max_age(&headers(&[(CACHE_CONTROL, value)]));
+        let of = |value: &str| positive_max_age(&headers(&[(CACHE_CONTROL, value)]));
         assert_eq!(of("max-age=60"), Some(Duration::from_secs(60)));
         for value in ["no-store", "no-cache, max-age=60", "max-age=0", "private"] {
             assert_eq!(of(value), None, "{value}");

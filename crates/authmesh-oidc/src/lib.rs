@@ -27,8 +27,8 @@
 //! let staff_keys = staff.key_source(&http)?;
 //!
 //! # let secret = "from a file".to_owned();
-//! let us = ClientAuth::client_secret_basic("orders", secret)?;
-//! let partners = Introspection::discover("https://partners.example.com", us, &http)?;
+//! let auth = ClientAuth::client_secret_basic("orders", secret)?;
+//! let partners = Introspection::discover("https://partners.example.com", auth, &http)?;
 //! # Ok(())
 //! # }
 //! ```
@@ -90,7 +90,7 @@ mod failure;
 mod form;
 mod headers;
 mod introspection;
-mod plain;
+mod members;
 pub mod presets;
 mod sign_out;
 mod source;

@@ -25,7 +25,7 @@ use crate::headers;
 ///
 /// | fault | when |
 /// | --- | --- |
-/// | `Unreachable` | no connection, a TLS error, a connection that broke before the last byte, or no HTTP |
+/// | `Unreachable` | no connection, a TLS error, a connection that broke before the last byte, or a response that is not HTTP |
 /// | `Timeout` | the connect timeout or the request timeout expired |
 /// | `Answer` | any other status, a redirect, a body that is too long or not JSON, another issuer, or an invalid `jwks_uri` |
 /// | `Configuration` | the client does not allow the URL |
@@ -33,8 +33,7 @@ use crate::headers;
 /// `retry_after` is set if a response with 429 or 503 has `Retry-After` (RFC 9110 section 10.2.3), at most one hour.
 pub struct HttpKeySource {
     location: Location,
-    /// The URL of the last valid response, to which the caller's entity tag belongs.
-    /// Locked only for single assignments, never across an await.
+    /// The URL of the last valid response, to which the caller's `ETag` belongs.
     last_url: Mutex<Option<Url>>,
 }
 

@@ -11,17 +11,17 @@ use serde_json::Value;
 
 use crate::client::HttpClient;
 use crate::credentials;
-use crate::discovery::{EndpointKind, Location, configuration};
+use crate::discovery::{EndpointKind, Location};
 use crate::endpoint::Endpoint;
 use crate::exchange::{self, Document};
-use crate::failure::Failure;
+use crate::failure::{Failure, config_error};
 use crate::headers;
-use crate::plain;
+use crate::members;
 
-/// The error codes of a 401 for an inactive token: that of RFC 6750 section 3.1, and that of Ory Hydra 2.3.
+/// The error codes with which a 401 reports an inactive token: the standard code (RFC 6750), and Ory Hydra's.
 const INACTIVE_CODES: [&str; 2] = ["invalid_token", "request_unauthorized"];
 
-/// Validates tokens at an issuer's userinfo endpoint, which it calls with the token itself (OpenID Connect Core 1.0
+/// Validates a token by sending it to the issuer's userinfo endpoint (OpenID Connect Core 1.0
 /// section 5.3).
 ///
 /// Use it for providers with opaque access tokens and no introspection. The response says who the user is, and that the
@@ -78,7 +78,7 @@ impl UserInfo {
     }
 
     async fn validate(&self, token: &str) -> Result<TokenState, Failure> {
-        if !credentials::is_token(token) {
+        if !credentials::is_bearer_token(token) {
             return Ok(TokenState::Inactive);
         }
         let target = self.location.find(false).await?;
@@ -93,8 +93,8 @@ impl UserInfo {
     }
 
     async fn query_endpoint(&self, endpoint: &Endpoint, token: &str) -> Result<TokenState, Failure> {
-        let bearer =
-            credentials::header("Bearer", token).map_err(|error| Failure::from(configuration(error.to_string())))?;
+        let bearer = credentials::authorization_header("Bearer", token);
+        let bearer = bearer.map_err(|error| config_error(error.to_string()))?;
         let http = &self.location.http.inner;
         let request = http.client().get(endpoint.url.clone()).header(AUTHORIZATION, bearer);
         let response = match exchange::send(http, request, endpoint, Document::UserInfo).await {
@@ -105,16 +105,14 @@ impl UserInfo {
             Err(failure) => return Err(failure),
         };
         let invalid_response = |reason: &str| {
-            Failure::from(UpstreamError::new(
-                UpstreamFault::Answer,
-                format!("the response from {endpoint} is not a userinfo response: {reason}"),
-            ))
+            let message = format!("the response from {endpoint} is not a userinfo response: {reason}");
+            Failure::from(UpstreamError::new(UpstreamFault::Answer, message))
         };
         let body = response.body.unwrap_or_default();
         let mut members =
             json::parse_object(&json::document(&body)).map_err(|error| invalid_response(&error.to_string()))?;
-        // By section 5.3.2 providers should omit claims without a value, but some send `null`.
-        plain::normalize(&mut members);
+        // By OpenID Connect Core 1.0 section 5.3.2, providers should omit claims without a value, but some send `null`.
+        members::normalize(&mut members);
         let claims = serde_json::to_vec(&members).map_err(|error| invalid_response(&error.to_string()))?;
         let subject = match members.get("sub") {
             Some(Value::String(subject)) if !subject.is_empty() => subject.clone(),
@@ -123,7 +121,7 @@ impl UserInfo {
         };
         Ok(TokenState::Active(Box::new(ActiveToken {
             subject: Some(subject),
-            max_age: headers::stated_max_age(&response.headers),
+            max_age: headers::positive_max_age(&response.headers),
             claims,
             ..ActiveToken::default()
         })))

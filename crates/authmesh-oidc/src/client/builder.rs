@@ -13,17 +13,17 @@ use reqwest::redirect::Policy;
 use tokio::sync::Mutex;
 
 use super::error::HttpClientError;
-use super::{HttpClient, Inner};
+use super::{ClientState, HttpClient};
 use crate::address::PublicOnlyResolver;
 use crate::credentials::TokenFileCache;
 use crate::endpoint::UrlPolicy;
 
-/// Bounds how long callers wait for a key.
+/// The largest allowed timeout. It bounds how long a request can wait for a JWKS.
 pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// Far above the size of any real JWKS. Bounds the memory that a wrong setting can cost.
 pub(super) const MAX_BODY_LIMIT: usize = 16 * 1024 * 1024;
 
-/// Introspection requests come in bursts, and each new connection costs a handshake.
+/// Keep-alive connections per host. Introspection requests come in bursts, and each new connection costs a handshake.
 pub(super) const MAX_IDLE_PER_HOST: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -31,6 +31,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until build() is called"]
 pub struct HttpClientBuilder {
+    // The setters below document these fields.
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) key_set_limit: usize,
@@ -119,7 +120,7 @@ impl HttpClientBuilder {
         self
     }
 
-    /// Trusts the certificates of a PEM bundle in addition to others. May be called several times.
+    /// Trusts the certificates of a PEM bundle in addition to the system's. May be called several times.
     /// [`HttpClient::set_extra_roots_pem`] replaces them later.
     ///
     /// Default: none.
@@ -141,8 +142,8 @@ impl HttpClientBuilder {
     /// them once, when it is built.
     ///
     /// Default: `true`.
-    pub fn environment_proxy(mut self, obey: bool) -> Self {
-        self.environment_proxy = obey;
+    pub fn environment_proxy(mut self, enabled: bool) -> Self {
+        self.environment_proxy = enabled;
         self
     }
 
@@ -211,7 +212,7 @@ impl HttpClientBuilder {
     pub fn build(mut self) -> Result<HttpClient, HttpClientError> {
         let client = self.build_client(&self.extra_roots, MAX_IDLE_PER_HOST)?;
         Ok(HttpClient {
-            inner: Arc::new(Inner {
+            inner: Arc::new(ClientState {
                 client: RwLock::new(client),
                 pool_created_at: Mutex::new(Instant::now()),
                 unpooled_client: Mutex::default(),

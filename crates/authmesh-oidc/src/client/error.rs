@@ -11,7 +11,7 @@ pub enum HttpClientError {
     /// A timeout is zero or over 60 s.
     #[error("{setting} is {given:?}: set it to more than 0 s and at most {MAX_TIMEOUT:?}")]
     Timeout {
-        /// The builder's method.
+        /// The name of the builder's method that sets the value.
         setting: &'static str,
         /// Its value.
         given: Duration,
@@ -19,7 +19,7 @@ pub enum HttpClientError {
     /// A body limit is zero or over 16 MiB.
     #[error("{setting} is {given} bytes: set it to more than 0 and at most {MAX_BODY_LIMIT}")]
     Limit {
-        /// The builder's method.
+        /// The name of the builder's method that sets the value.
         setting: &'static str,
         /// Its value, in bytes.
         given: usize,
@@ -30,8 +30,8 @@ pub enum HttpClientError {
     /// A bundle of extra root certificates contains no certificate, or an invalid one.
     #[error("extra_roots_pem, bundle {bundle}: no valid certificate. It must contain BEGIN CERTIFICATE blocks in PEM")]
     RootCertificates {
-        /// Which call of [`HttpClientBuilder::extra_roots_pem`](crate::HttpClientBuilder::extra_roots_pem), counted
-        /// from 1.
+        /// The bundle's position among the calls of
+        /// [`extra_roots_pem`](crate::HttpClientBuilder::extra_roots_pem), counted from 1.
         bundle: usize,
     },
     /// System roots are off and there are no extra ones, so every connection would fail.

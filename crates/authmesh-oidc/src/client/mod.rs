@@ -27,15 +27,17 @@ use crate::credentials::TokenFileCache;
 /// After a response times out, the client discards all pooled connections, because they may all lead to a dead server.
 #[derive(Clone)]
 pub struct HttpClient {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClientState>,
 }
 
-pub(crate) struct Inner {
+/// The state that all clones of an [`HttpClient`] share.
+pub(crate) struct ClientState {
     client: RwLock<reqwest::Client>,
+    /// When the connection pool was created or last reset. Locked during a reset, so that only one runs at a time.
     pool_created_at: Mutex<Instant>,
-    /// Built for the first request that needs a new connection.
+    /// For retries, which need a new connection. Built on first use.
     unpooled_client: Mutex<Option<UnpooledClient>>,
-    /// Moved out of `settings`, so that they can be replaced.
+    /// Additional root certificates in PEM. They are kept outside `settings`, because they can be replaced.
     extra_roots: RwLock<Vec<Vec<u8>>>,
     pub(crate) settings: HttpClientBuilder,
     /// The token from [`HttpClientBuilder::key_token_file`].
@@ -87,8 +89,8 @@ impl HttpClient {
         Ok(self.inner.public_only_client.get_or_init(|| public_only_client).clone())
     }
 
-    /// Replaces the certificates of [`HttpClientBuilder::extra_roots_pem`], for this client and all its clones. New requests use
-    /// new connections. Reads the certificates of the operating system, too.
+    /// Replaces the certificates of [`HttpClientBuilder::extra_roots_pem`], for this client and all its clones. New
+    /// requests use new connections. Reads the certificates of the operating system, too.
     ///
     /// # Errors
     /// As [`HttpClientBuilder::build`]. On error, the client is unchanged.
@@ -105,7 +107,7 @@ impl HttpClient {
     }
 }
 
-impl Inner {
+impl ClientState {
     pub(crate) fn client(&self) -> reqwest::Client {
         self.client.read().clone()
     }

@@ -16,7 +16,7 @@ use crate::discovery::Metadata;
 /// Short, because each assertion is for a single request.
 const LIFETIME_SECONDS: u64 = 60;
 
-/// RFC 7521 section 4.2.
+/// The value of `client_assertion_type` (RFC 7521 section 4.2).
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
 /// The `aud` of a client assertion.
@@ -27,7 +27,7 @@ pub enum AssertionAudience {
     Issuer,
     /// The token endpoint from the discovery document, which RFC 7523 section 3 allows and older servers require.
     TokenEndpoint,
-    /// This value.
+    /// The given string.
     Exactly(String),
 }
 
@@ -69,11 +69,13 @@ impl PrivateKeyJwt {
         &self.client_id
     }
 
+    /// Whether the audience is the issuer or its token endpoint, which are known only with discovery.
     pub(super) fn needs_discovery(&self) -> bool {
         !matches!(self.audience, AssertionAudience::Exactly(_))
     }
 
-    pub(super) fn form(
+    /// Signs a new assertion, and returns the form fields that carry it.
+    pub(super) fn form_fields(
         &self,
         issuer: Option<&str>,
         metadata: Option<&Metadata>,
@@ -84,13 +86,9 @@ impl PrivateKeyJwt {
             AssertionAudience::Issuer => issuer,
             AssertionAudience::TokenEndpoint => metadata.and_then(Metadata::token_endpoint),
         };
-        let audience = audience.ok_or_else(|| {
-            CredentialError(
-                "the client assertion has no audience, because the discovery document has no token_endpoint. Set the \
-                 audience of the private_key_jwt"
-                    .to_owned(),
-            )
-        })?;
+        let problem = "the client assertion has no audience, because the discovery document has no token_endpoint. Set \
+            the audience of the private_key_jwt";
+        let audience = audience.ok_or_else(|| CredentialError(problem.to_owned()))?;
         let mut jti = [0; 16];
         SystemRandom::new()
             .fill(&mut jti)

@@ -19,7 +19,7 @@ use authmesh::proto::time::Unix;
 pub use assertion::{AssertionAudience, PrivateKeyJwt};
 pub use signing_key::SigningKey;
 
-use crate::client::Inner;
+use crate::client::ClientState;
 use crate::discovery::Metadata;
 use crate::endpoint::Endpoint;
 use crate::form;
@@ -29,8 +29,8 @@ use crate::form;
 #[error("{0}")]
 pub struct CredentialError(pub(crate) String);
 
-/// How this service authenticates to an introspection endpoint. RFC 7662 section 2.1 requires it, to prevent scans for
-/// tokens.
+/// How this service authenticates to an introspection endpoint. RFC 7662 section 2.1 requires authentication, so that
+/// no one can probe for valid tokens.
 ///
 /// If you keep secrets in files, remove the line break at the end. Secrets are overwritten in memory when the last copy
 /// is dropped, except for copies that the HTTP client makes for a request. `Debug` shows only method and name.
@@ -40,8 +40,8 @@ pub struct ClientAuth(AuthMethod);
 #[derive(Clone)]
 enum AuthMethod {
     None,
-    Basic { client: String, secret: Secret },
-    Post { client: String, secret: Secret },
+    Basic { client_id: String, secret: Secret },
+    Post { client_id: String, secret: Secret },
     PrivateKeyJwt(PrivateKeyJwt),
     Bearer { name: String, token: Secret },
 }
@@ -55,7 +55,7 @@ impl Secret {
     fn new(label: &str, text: String) -> Result<Self, CredentialError> {
         // Wrap the secret before the check, so that an invalid secret is zeroized too.
         let text = Zeroizing::new(text);
-        check(label, &text)?;
+        validate(label, &text)?;
         Ok(Self(Arc::new(text)))
     }
 }
@@ -70,7 +70,7 @@ impl Credentials {
     /// Builds an authenticated POST request with `fields` as its form.
     pub(crate) fn post<'a>(
         &'a self,
-        http: &Inner,
+        http: &ClientState,
         endpoint: &Endpoint,
         mut fields: Vec<(&'a str, &'a str)>,
     ) -> RequestBuilder {
@@ -109,9 +109,9 @@ impl ClientAuth {
         client_id: impl Into<String>,
         secret: impl Into<String>,
     ) -> Result<Self, CredentialError> {
-        let client = validated("the client id", client_id.into())?;
+        let client_id = validated("the client id", client_id.into())?;
         let secret = Secret::new("the client secret", secret.into())?;
-        Ok(Self(AuthMethod::Basic { client, secret }))
+        Ok(Self(AuthMethod::Basic { client_id, secret }))
     }
 
     /// `client_secret_post`: client ID and secret in the body. RFC 6749 section 2.3.1 recommends `client_secret_basic`
@@ -123,9 +123,9 @@ impl ClientAuth {
         client_id: impl Into<String>,
         secret: impl Into<String>,
     ) -> Result<Self, CredentialError> {
-        let client = validated("the client id", client_id.into())?;
+        let client_id = validated("the client id", client_id.into())?;
         let secret = Secret::new("the client secret", secret.into())?;
-        Ok(Self(AuthMethod::Post { client, secret }))
+        Ok(Self(AuthMethod::Post { client_id, secret }))
     }
 
     /// `private_key_jwt`: a signed JWT for each request (RFC 7523 section 2.2). No secret leaves the process.
@@ -142,7 +142,7 @@ impl ClientAuth {
     pub fn bearer(name: impl Into<String>, token: impl Into<String>) -> Result<Self, CredentialError> {
         let name = validated("the name of the bearer", name.into())?;
         let token = Secret::new("the bearer token", token.into())?;
-        if !is_token(&token.0) {
+        if !is_bearer_token(&token.0) {
             return Err(CredentialError(
                 "the bearer token contains characters other than visible ASCII".to_owned(),
             ));
@@ -152,7 +152,7 @@ impl ClientAuth {
 
     pub(crate) fn client_id(&self) -> Option<&str> {
         match &self.0 {
-            AuthMethod::Basic { client, .. } | AuthMethod::Post { client, .. } => Some(client),
+            AuthMethod::Basic { client_id, .. } | AuthMethod::Post { client_id, .. } => Some(client_id),
             AuthMethod::PrivateKeyJwt(assertion) => Some(assertion.client_id()),
             AuthMethod::None | AuthMethod::Bearer { .. } => None,
         }
@@ -181,7 +181,7 @@ impl ClientAuth {
         matches!(&self.0, AuthMethod::PrivateKeyJwt(assertion) if assertion.needs_discovery())
     }
 
-    /// The credentials for a request at `now`. `issuer` and `metadata` may be unknown.
+    /// Builds the credentials for one request. `issuer` and its discovery `metadata` are `None` without discovery.
     pub(crate) fn credentials(
         &self,
         issuer: Option<&str>,
@@ -190,22 +190,19 @@ impl ClientAuth {
     ) -> Result<Credentials, CredentialError> {
         let (authorization, form) = match &self.0 {
             AuthMethod::None => (None, Vec::new()),
-            AuthMethod::Basic { client, secret } => {
-                let mut pair = form::encode(client);
+            AuthMethod::Basic { client_id, secret } => {
+                let mut pair = form::encode(client_id);
                 pair.push(':');
                 pair.push_str(&form::encode(&secret.0));
                 let encoded = Zeroizing::new(STANDARD.encode(pair.as_bytes()));
-                (Some(header("Basic", &encoded)?), Vec::new())
+                (Some(authorization_header("Basic", &encoded)?), Vec::new())
             }
-            AuthMethod::Post { client, secret } => {
-                let client = Zeroizing::new(client.clone());
-                (
-                    None,
-                    vec![("client_id", client), ("client_secret", (*secret.0).clone())],
-                )
+            AuthMethod::Post { client_id, secret } => {
+                let (client_id, secret) = (Zeroizing::new(client_id.clone()), (*secret.0).clone());
+                (None, vec![("client_id", client_id), ("client_secret", secret)])
             }
-            AuthMethod::PrivateKeyJwt(assertion) => (None, assertion.form(issuer, metadata, now)?),
-            AuthMethod::Bearer { token, .. } => (Some(header("Bearer", &token.0)?), Vec::new()),
+            AuthMethod::PrivateKeyJwt(assertion) => (None, assertion.form_fields(issuer, metadata, now)?),
+            AuthMethod::Bearer { token, .. } => (Some(authorization_header("Bearer", &token.0)?), Vec::new()),
         };
         Ok(Credentials { authorization, form })
     }
@@ -245,13 +242,13 @@ impl TokenFileCache {
     }
 }
 
-/// Whether text may be a bearer token. RFC 6750 section 2.1 allows only a part of visible ASCII.
-pub(crate) fn is_token(text: &str) -> bool {
+/// Whether `text` could be a bearer token. Accepts all visible ASCII, which is more than RFC 6750 section 2.1 allows.
+pub(crate) fn is_bearer_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// A header that `Debug` hides and that HTTP/2 does not store in its header table.
-pub(crate) fn header(scheme: &str, credential: &str) -> Result<HeaderValue, CredentialError> {
+/// Builds an `Authorization` value that `Debug` hides, and that HTTP/2 does not store in its header table.
+pub(crate) fn authorization_header(scheme: &str, credential: &str) -> Result<HeaderValue, CredentialError> {
     let text = Zeroizing::new(format!("{scheme} {credential}"));
     let mut value = HeaderValue::from_str(&text)
         .map_err(|_| CredentialError("the credential contains characters that are invalid in a header".to_owned()))?;
@@ -259,12 +256,13 @@ pub(crate) fn header(scheme: &str, credential: &str) -> Result<HeaderValue, Cred
     Ok(value)
 }
 
+/// Returns `text` if it passes [`validate`].
 fn validated(label: &str, text: String) -> Result<String, CredentialError> {
-    check(label, &text)?;
+    validate(label, &text)?;
     Ok(text)
 }
 
-fn check(label: &str, text: &str) -> Result<(), CredentialError> {
+fn validate(label: &str, text: &str) -> Result<(), CredentialError> {
     if text.is_empty() {
         return Err(CredentialError(format!("{label} is empty")));
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use authmesh::ports::UpstreamError;
 use aws_lc_rs::digest::{SHA256, digest};
 
-use super::{Discovery, EndpointKind, Metadata, configuration};
+use super::{Discovery, EndpointKind, Metadata};
 use crate::client::HttpClient;
 use crate::endpoint::Endpoint;
-use crate::failure::Failure;
+use crate::failure::{Failure, config_error};
 
 /// The location of one endpoint, and the client for its requests.
 pub(crate) struct Location {
@@ -24,9 +24,10 @@ enum Source {
     Discovered(Box<Discovery>),
 }
 
+/// The URL to use for one request.
 pub(crate) struct ResolvedEndpoint {
     pub(crate) endpoint: Endpoint,
-    /// `None` without discovery.
+    /// The discovery document, or `None` for a configured URL.
     pub(crate) metadata: Option<Arc<Metadata>>,
     /// Whether discovery ran for this request, so that running it again would return the same endpoint.
     pub(super) is_fresh: bool,
@@ -36,7 +37,7 @@ impl Location {
     /// Uses `url`, without discovery.
     pub(crate) fn at(kind: EndpointKind, url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let endpoint = Endpoint::parse(url, http.inner.settings.url_policy)
-            .map_err(|url_error| configuration(format!("the address of the {} {url_error}", kind.title())))?;
+            .map_err(|url_error| config_error(format!("the address of the {} {url_error}", kind.title())))?;
         Ok(Self {
             http: http.clone(),
             kind,
@@ -65,7 +66,7 @@ impl Location {
         }
     }
 
-    /// `None` without discovery.
+    /// The issuer, or `None` for a configured URL.
     pub(crate) fn issuer(&self) -> Option<&str> {
         match &self.source {
             Source::Direct(_) => None,
@@ -73,7 +74,7 @@ impl Location {
         }
     }
 
-    /// Returns the endpoint from the cache, or runs discovery.
+    /// Returns the endpoint from the cache, or runs discovery. With `no_cache`, only a very recent result is reused.
     pub(crate) async fn find(&self, no_cache: bool) -> Result<ResolvedEndpoint, UpstreamError> {
         match &self.source {
             Source::Direct(endpoint) => Ok(ResolvedEndpoint {
@@ -85,7 +86,7 @@ impl Location {
         }
     }
 
-    /// The new endpoint after a request to `old` failed, or the failure if the endpoint has not moved.
+    /// After a request to `old` has failed, returns the endpoint's new URL, or `failure` if it has not moved.
     pub(crate) async fn relocate(
         &self,
         old: &ResolvedEndpoint,
@@ -101,7 +102,7 @@ impl Location {
     }
 }
 
-/// Used in source identities. Shows a digest of the query, which may be secret but may also distinguish endpoints.
+/// For `TokenSource::identity`. Shows only a digest of the query, which may be secret but distinguishes endpoints.
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let endpoint = match &self.source {

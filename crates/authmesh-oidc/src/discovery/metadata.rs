@@ -1,12 +1,12 @@
-//! Parses and checks an issuer's metadata.
+//! Parses and checks an issuer's metadata: its discovery document.
 
 use serde_json::{Map, Value};
 
 use authmesh::jose::json;
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh::ports::UpstreamError;
 
 use crate::endpoint::{Endpoint, UrlPolicy};
-use crate::failure::{quoted, quoted_url};
+use crate::failure::{quoted, quoted_url, response_error};
 
 /// The endpoints of RFC 8414 section 2, and userinfo (OpenID Connect Discovery 1.0 section 3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) enum EndpointKind {
 }
 
 impl EndpointKind {
-    fn name(self) -> &'static str {
+    fn member_name(self) -> &'static str {
         match self {
             Self::JwksUri => "jwks_uri",
             Self::Introspection => "introspection_endpoint",
@@ -27,6 +27,7 @@ impl EndpointKind {
         }
     }
 
+    /// The endpoint's name in error messages.
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::JwksUri => "JWKS",
@@ -37,10 +38,10 @@ impl EndpointKind {
     }
 }
 
-/// The relevant members of an OpenID Connect Discovery 1.0 or RFC 8414 document, which belongs to the right issuer.
+/// The relevant members of a discovery document (OpenID Connect Discovery 1.0 or RFC 8414) whose issuer was checked.
 #[derive(Debug, Clone)]
 pub(crate) struct Metadata {
-    location: Endpoint,
+    document_url: Endpoint,
     policy: UrlPolicy,
     /// Not validated here, so that an invalid member fails only the requests that need it.
     members: Map<String, Value>,
@@ -72,7 +73,7 @@ impl Metadata {
                  issuer and jwks_uri"
             ))
         };
-        // The parser's errors repeat no text of the document.
+        // The parser's errors quote nothing from the document, so they are safe to show.
         let mut members = json::parse_object(&json::document(body)).map_err(|error| rejection(&error.to_string()))?;
         // Some servers write `null` or an empty string for endpoints that they do not have.
         members.retain(|_, value| !value.is_null() && value.as_str() != Some(""));
@@ -100,14 +101,14 @@ impl Metadata {
         }
         members.retain(|name, _| RETAINED_MEMBERS.contains(&name.as_str()));
         Ok(Self {
-            location: location.clone(),
+            document_url: location.clone(),
             policy,
             members,
         })
     }
 
     pub(crate) fn endpoint(&self, kind: EndpointKind) -> Result<Endpoint, UpstreamError> {
-        let (location, name) = (&self.location, kind.name());
+        let (location, name) = (&self.document_url, kind.member_name());
         let url = match self.members.get(name) {
             Some(Value::String(url)) => url,
             value => {
@@ -115,11 +116,8 @@ impl Metadata {
                     Some(_) => format!("has a {name} that is not a string"),
                     None => format!("has no {name}"),
                 };
-                let caveat = if kind == EndpointKind::JwksUri {
-                    ""
-                } else {
-                    ", if there is one"
-                };
+                let is_required = kind == EndpointKind::JwksUri;
+                let caveat = if is_required { "" } else { ", if there is one" };
                 return Err(response_error(format!(
                     "the discovery document at {location} {problem}. Configure the address of the {} directly{caveat}",
                     kind.title()
@@ -135,8 +133,7 @@ impl Metadata {
         self.members.get("token_endpoint")?.as_str()
     }
 
-    /// Whether the introspection endpoint supports this authentication method. If the document lists none, it may
-    /// support any.
+    /// Whether the introspection endpoint supports this authentication method. `true` if the document has no list.
     pub(crate) fn supports_auth_method(&self, method: &str) -> bool {
         match self.members.get(AUTH_METHODS) {
             Some(Value::Array(methods)) => methods.iter().any(|supported| supported == method),
@@ -151,10 +148,6 @@ impl Metadata {
     }
 }
 
-fn response_error(message: String) -> UpstreamError {
-    UpstreamError::new(UpstreamFault::Answer, message)
-}
-
 /// An issuer identifier without a trailing slash.
 ///
 /// The standards require equal names, byte for byte (OpenID Connect Discovery 1.0 section 4.3, RFC 8414 section 3.3),
@@ -167,6 +160,7 @@ fn without_slash(issuer: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use authmesh::ports::UpstreamFault;
 
     use super::*;
 

@@ -18,6 +18,7 @@ use well_known::WellKnownUrls;
 
 use crate::client::HttpClient;
 use crate::exchange::{self, Document};
+use crate::failure::{config_error, response_error};
 
 /// How long to use known endpoints while the discovery document is unavailable.
 const MAX_STALE_AGE: Duration = Duration::from_secs(86_400);
@@ -25,10 +26,10 @@ const MAX_STALE_AGE: Duration = Duration::from_secs(86_400);
 /// How old known endpoints may be for a request that must bypass caches.
 const NO_CACHE_MAX_AGE: Duration = Duration::from_secs(10);
 
-/// The pause after a failed discovery while there are known endpoints.
+/// After a failed discovery, the cached endpoints are used for this long before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// The metadata of one issuer, found on first use.
+/// Fetches and caches the discovery document of one issuer.
 struct Discovery {
     issuer: String,
     well_known: WellKnownUrls,
@@ -42,6 +43,7 @@ struct Discovery {
 #[derive(Default)]
 struct Cache {
     cached: Option<CachedMetadata>,
+    /// The number of finished discoveries. It tells a caller whether another discovery finished while it waited.
     attempts: u64,
     /// Why the last discovery failed, if it did.
     error: Option<UpstreamError>,
@@ -67,13 +69,14 @@ impl Discovery {
         };
         Ok(Self {
             issuer: issuer.to_owned(),
-            well_known: well_known.map_err(|url_error| configuration(format!("{label} {url_error}")))?,
+            well_known: well_known.map_err(|url_error| config_error(format!("{label} {url_error}")))?,
             rediscover_after: Duration::from_secs(3_600),
             cache: Mutex::default(),
             discovery_lock: tokio::sync::Mutex::default(),
         })
     }
 
+    /// Returns an endpoint. With `no_cache`, runs discovery again unless the cached document is very recent.
     async fn locate(
         &self,
         http: &HttpClient,
@@ -189,14 +192,11 @@ impl Discovery {
             response = exchange::get(&http.inner, url, Document::Discovery, no_cache, None).await;
         }
         let response = response.map_err(|failure| match (failure.status, &self.well_known.oauth) {
-            (Some(StatusCode::NOT_FOUND), Some(oauth)) => UpstreamError::new(
-                UpstreamFault::Answer,
-                format!(
-                    "the issuer has no discovery document: {} and {oauth} returned 404. Check the issuer, or \
-                     configure its endpoints directly",
-                    self.well_known.openid
-                ),
-            ),
+            (Some(StatusCode::NOT_FOUND), Some(oauth)) => response_error(format!(
+                "the issuer has no discovery document: {} and {oauth} returned 404. Check the issuer, or \
+                 configure its endpoints directly",
+                self.well_known.openid
+            )),
             _ => failure.error,
         })?;
         let body = response.body.unwrap_or_default();
@@ -214,8 +214,4 @@ fn resolve_endpoint(
         metadata: Some(metadata),
         is_fresh,
     })
-}
-
-pub(crate) fn configuration(message: String) -> UpstreamError {
-    UpstreamError::new(UpstreamFault::Configuration, message)
 }

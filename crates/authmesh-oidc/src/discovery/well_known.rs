@@ -1,12 +1,12 @@
-//! The addresses of an issuer's metadata.
+//! The two standard URLs of an issuer's discovery document.
 
 use crate::endpoint::{Endpoint, UrlError, UrlPolicy};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WellKnownUrls {
-    /// OpenID Connect Discovery 1.0 section 4: appended to the issuer.
+    /// OpenID Connect Discovery 1.0 section 4: the well-known path follows the issuer.
     pub(crate) openid: Endpoint,
-    /// RFC 8414 section 3: inserted between host and path. `None` if the operator or a preset sets the address.
+    /// RFC 8414 section 3: the well-known path precedes the issuer's path. `None` if the URL is configured.
     pub(crate) oauth: Option<Endpoint>,
 }
 
@@ -19,16 +19,14 @@ impl WellKnownUrls {
         let (origin, path) = issuer.split_at(path_start);
         // Both standards remove a trailing slash before they insert the well-known part.
         let path = path.strip_suffix('/').unwrap_or(path);
+        let oauth_url = format!("{origin}/.well-known/oauth-authorization-server{path}");
         Ok(Self {
             openid: Endpoint::parse(&format!("{origin}{path}/.well-known/openid-configuration"), policy)?,
-            oauth: Some(Endpoint::parse(
-                &format!("{origin}/.well-known/oauth-authorization-server{path}"),
-                policy,
-            )?),
+            oauth: Some(Endpoint::parse(&oauth_url, policy)?),
         })
     }
 
-    /// Only `url`, for an issuer with metadata at another address.
+    /// Uses only `url`, for an issuer whose discovery document has a non-standard URL.
     pub(crate) fn from_url(url: &str, policy: UrlPolicy) -> Result<Self, UrlError> {
         Ok(Self {
             openid: Endpoint::parse(url, policy)?,

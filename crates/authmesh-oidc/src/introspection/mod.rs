@@ -1,6 +1,6 @@
 //! Token introspection (RFC 7662).
 
-mod answer;
+mod response;
 mod signed;
 
 use std::fmt;
@@ -17,9 +17,9 @@ pub use signed::SignedAnswers;
 
 use crate::client::HttpClient;
 use crate::credentials::{self, ClientAuth};
-use crate::discovery::{EndpointKind, Location, Metadata, ResolvedEndpoint, configuration};
+use crate::discovery::{EndpointKind, Location, Metadata, ResolvedEndpoint};
 use crate::exchange::{self, Document};
-use crate::failure::{Failure, quoted};
+use crate::failure::{Failure, config_error, quoted};
 use crate::headers;
 
 /// Queries an issuer's introspection endpoint (RFC 7662).
@@ -49,6 +49,7 @@ use crate::headers;
 pub struct Introspection {
     location: Location,
     auth: RwLock<ClientAuth>,
+    /// Verifies signed responses. `None` means that responses are plain JSON.
     signed: Option<SignedAnswers>,
     honour_no_store: bool,
     clock: Arc<dyn Clock>,
@@ -88,7 +89,7 @@ impl Introspection {
     pub fn at(url: &str, auth: ClientAuth, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::at(EndpointKind::Introspection, url, http)?;
         if auth.needs_discovery() {
-            return Err(configuration(
+            return Err(config_error(
                 "the audience of the client assertion is the issuer or its token endpoint, but only the \
                  introspection endpoint is configured. Set an explicit audience for the private_key_jwt"
                     .to_owned(),
@@ -117,7 +118,7 @@ impl Introspection {
     /// audience and the credentials have no client ID.
     pub fn signed(mut self, mut verifier: SignedAnswers) -> Result<Self, UpstreamError> {
         if self.location.issuer().is_some_and(|issuer| issuer != verifier.issuer) {
-            return Err(configuration(
+            return Err(config_error(
                 "the issuer of the signed introspection responses is not the issuer of the endpoint. Set the same \
                  issuer for both"
                     .to_owned(),
@@ -126,7 +127,7 @@ impl Introspection {
         let client = || self.auth().client_id().map(str::to_owned);
         verifier.audience = verifier.audience.or_else(client);
         if verifier.audience.is_none() {
-            return Err(configuration(
+            return Err(config_error(
                 "signed introspection responses need an audience, and these credentials have no client ID to use for \
                  it. Set the audience of the signed responses"
                     .to_owned(),
@@ -139,7 +140,7 @@ impl Introspection {
     /// Whether `no-store`, `no-cache` and `max-age=0` prevent caching of a response. Many providers add them to every
     /// response, for HTTP caches, which would make this cache useless. A positive `max-age` always applies.
     ///
-    /// Default: `false`. The policy decides how long to use a response, as RFC 7662 section 4 allows.
+    /// Default: `false`. The issuer's rules decide how long to use a response, as RFC 7662 section 4 allows.
     #[must_use]
     pub fn honour_no_store(mut self, honour: bool) -> Self {
         self.honour_no_store = honour;
@@ -176,7 +177,7 @@ impl Introspection {
     }
 
     async fn introspect(&self, token: &str) -> Result<TokenState, UpstreamError> {
-        if !credentials::is_token(token) {
+        if !credentials::is_bearer_token(token) {
             return Ok(TokenState::Inactive);
         }
         let target = self.location.find(false).await?;
@@ -194,7 +195,7 @@ impl Introspection {
         let credentials = self
             .auth()
             .credentials(self.location.issuer(), metadata, self.clock.exactly().wall)
-            .map_err(|error| Failure::from(configuration(error.to_string())))?;
+            .map_err(|error| config_error(error.to_string()))?;
         let http = &self.location.http.inner;
         let fields = vec![("token", token), ("token_type_hint", "access_token")];
         let request = credentials.post(http, endpoint, fields);
@@ -215,13 +216,13 @@ impl Introspection {
         let now = self.clock.exactly();
         let members = match &self.signed {
             None => json::parse_object(&json::document(&body)).map_err(|error| invalid_response(error.to_string()))?,
-            Some(verifier) => verifier.open(&body, endpoint, now).await?,
+            Some(verifier) => verifier.verify(&body, endpoint, now).await?,
         };
-        let mut state = answer::read(members, now.wall).map_err(invalid_response)?;
+        let mut state = response::parse(members, now.wall).map_err(invalid_response)?;
         if let TokenState::Active(token) = &mut state {
             token.max_age = match self.honour_no_store {
                 true => headers::max_age(&response.headers),
-                false => headers::stated_max_age(&response.headers),
+                false => headers::positive_max_age(&response.headers),
             };
         }
         Ok(state)

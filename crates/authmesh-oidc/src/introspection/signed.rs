@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use crate::endpoint::Endpoint;
-use crate::failure::Failure;
+use crate::failure::{Failure, response_error};
 
 /// The `typ` of a signed response (RFC 9701 section 5).
 const JWT_TYPE: &str = "token-introspection+jwt";
@@ -20,10 +20,9 @@ const JWT_TYPE: &str = "token-introspection+jwt";
 /// that is 30 s off, and the duration of the request.
 const MAX_IAT_SKEW_SECONDS: u64 = 60;
 
-const REFRESH_AFTER: Duration = Duration::from_secs(3_600);
-
+const JWKS_REFRESH_AFTER: Duration = Duration::from_secs(3_600);
+/// How long after its last successful fetch the JWKS is still used while fetches fail.
 const MAX_TRUST_AGE: Duration = Duration::from_secs(86_400);
-
 /// Keeps responses with unknown keys from causing a stream of fetches.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -54,6 +53,7 @@ struct JwksCache {
 
 #[derive(Default)]
 struct State {
+    /// The JWKS, and when it was last fetched.
     set: Option<(Arc<KeySet>, Moment)>,
     etag: Option<String>,
     last_fetch: Option<Moment>,
@@ -94,24 +94,28 @@ impl SignedAnswers {
         self
     }
 
+    /// The suffix that signed responses add to `TokenSource::identity`.
     pub(super) fn identity(&self) -> String {
         let audience = self.audience.as_deref().unwrap_or_default();
         format!(" signed by {} for {audience:?}", self.issuer)
     }
 
     /// Verifies a response, and returns the members of `token_introspection`.
-    pub(super) async fn open(&self, body: &[u8], endpoint: &Endpoint, now: Now) -> Result<Map<String, Value>, Failure> {
+    pub(super) async fn verify(
+        &self,
+        body: &[u8],
+        endpoint: &Endpoint,
+        now: Now,
+    ) -> Result<Map<String, Value>, Failure> {
         let rejection = |reason: &str| {
-            Failure::from(UpstreamError::new(
-                UpstreamFault::Answer,
-                format!("the signed response from {endpoint} is rejected: {reason}"),
-            ))
+            let message = format!("the signed response from {endpoint} is rejected: {reason}");
+            Failure::from(response_error(message))
         };
         let text = body.trim_ascii();
-        let mut keys = self.keys.get(now.boot, None).await.map_err(Failure::from)?;
+        let mut keys = self.keys.get(now.boot, None).await?;
         let mut verified = verify_jws(text, &keys, self.algorithms);
         if matches!(verified, Err(JwsError::UnknownKey)) {
-            keys = self.keys.get(now.boot, Some(&keys)).await.map_err(Failure::from)?;
+            keys = self.keys.get(now.boot, Some(&keys)).await?;
             verified = verify_jws(text, &keys, self.algorithms);
         }
         let verified = verified.map_err(|error| {
@@ -123,10 +127,10 @@ impl SignedAnswers {
                 _ => error.to_string(),
             })
         })?;
-        self.check(&verified, now).map_err(rejection)
+        self.check_claims(&verified, now).map_err(rejection)
     }
 
-    fn check(&self, verified: &VerifiedJws, now: Now) -> Result<Map<String, Value>, &'static str> {
+    fn check_claims(&self, verified: &VerifiedJws, now: Now) -> Result<Map<String, Value>, &'static str> {
         if !verified.header().typ_is(JWT_TYPE) {
             return Err("its typ is not token-introspection+jwt: it was signed for another purpose");
         }
@@ -164,24 +168,21 @@ impl SignedAnswers {
 impl JwksCache {
     /// Returns the issuer's JWKS. `outdated` is a set that lacked a needed key, and is replaced if possible.
     async fn get(&self, now: Moment, outdated: Option<&Arc<KeySet>>) -> Result<Arc<KeySet>, UpstreamError> {
-        if let Some(set) = self.usable(now, outdated) {
+        if let Some(set) = self.fresh_set(now, outdated) {
             return Ok(set);
         }
         let _guard = self.fetch_lock.lock().await;
-        if let Some(set) = self.usable(now, outdated) {
+        if let Some(set) = self.fresh_set(now, outdated) {
             return Ok(set);
         }
         let (fallback_set, etag) = {
             let state = self.state.lock();
-            let fallback_set = state
-                .set
-                .as_ref()
-                .filter(|(_, fetched_at)| now.since(*fetched_at) < MAX_TRUST_AGE);
-            let fallback_set = fallback_set.map(|(set, _)| Arc::clone(set));
-            if state
-                .last_fetch
-                .is_some_and(|last| now.since(last) < MIN_FETCH_INTERVAL)
-            {
+            let fallback_set = match &state.set {
+                Some((set, fetched_at)) if now.since(*fetched_at) < MAX_TRUST_AGE => Some(Arc::clone(set)),
+                _ => None,
+            };
+            let since_last_fetch = state.last_fetch.map(|last| now.since(last));
+            if since_last_fetch.is_some_and(|elapsed| elapsed < MIN_FETCH_INTERVAL) {
                 // Return the result of the last fetch, which the caller may have just waited for.
                 let error = state.last_error.clone();
                 return fallback_set.ok_or_else(|| error.unwrap_or_else(rate_limit_error));
@@ -206,11 +207,11 @@ impl JwksCache {
     }
 
     /// The cached JWKS, unless it is due for a refresh or is the same as `outdated`.
-    fn usable(&self, now: Moment, outdated: Option<&Arc<KeySet>>) -> Option<Arc<KeySet>> {
+    fn fresh_set(&self, now: Moment, outdated: Option<&Arc<KeySet>>) -> Option<Arc<KeySet>> {
         let state = self.state.lock();
         let (set, fetched_at) = state.set.as_ref()?;
         let is_outdated = outdated.is_some_and(|outdated| Arc::ptr_eq(outdated, set));
-        (!is_outdated && now.since(*fetched_at) < REFRESH_AFTER).then(|| Arc::clone(set))
+        (!is_outdated && now.since(*fetched_at) < JWKS_REFRESH_AFTER).then(|| Arc::clone(set))
     }
 
     async fn fetch(&self, request: KeyFetch, now: Moment) -> Result<Arc<KeySet>, UpstreamError> {
@@ -218,17 +219,14 @@ impl JwksCache {
         let mut state = self.state.lock();
         let set = match fetched.body {
             FetchedBody::Document(document) => {
-                Arc::new(KeySet::parse(&document, &KeySetLimits::default()).map_err(|error| {
-                    UpstreamError::new(UpstreamFault::Answer, format!("the JWKS is invalid: {error}"))
-                })?)
+                let set = KeySet::parse(&document, &KeySetLimits::default());
+                Arc::new(set.map_err(|error| response_error(format!("the JWKS is invalid: {error}")))?)
             }
             FetchedBody::NotModified => match &state.set {
                 Some((set, _)) => Arc::clone(set),
                 None => {
-                    return Err(UpstreamError::new(
-                        UpstreamFault::Answer,
-                        "the key source returned 304 Not Modified, but there is no earlier JWKS",
-                    ));
+                    let message = "the key source returned 304 Not Modified, but there is no earlier JWKS";
+                    return Err(response_error(message.to_owned()));
                 }
             },
         };

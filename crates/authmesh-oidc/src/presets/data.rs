@@ -1,4 +1,4 @@
-//! The schema of the TOML files that define the presets.
+//! The schema of the TOML files that define the presets. [`Preset`](super::Preset) documents most fields.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,14 @@ pub(super) const FILES: [(&str, &str); 15] = [
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Data {
+pub(super) struct PresetFile {
     pub(super) title: String,
     pub(super) about: String,
     /// The pages of the provider's documentation on which the preset is based.
     pub(super) docs: Vec<String>,
     /// `iss`, with parameters in braces.
     pub(super) issuer: String,
-    /// What an audience is at this provider.
+    /// Tells users which value to use as the audience at this provider.
     pub(super) audience: String,
     /// An example, if the provider's audiences have a special format.
     pub(super) audience_example: Option<String>,
@@ -47,9 +47,9 @@ pub(super) struct Data {
     pub(super) parameters: BTreeMap<String, Parameter>,
     #[serde(default)]
     pub(super) keys: KeyUrls,
-    pub(super) tokens: Tokens,
+    pub(super) tokens: TokenRules,
     #[serde(default)]
-    pub(super) logout: Logout,
+    pub(super) logout: LogoutSettings,
     pub(super) sign_out: Option<SignOutRequests>,
     #[serde(default)]
     pub(super) introspection: IntrospectionSettings,
@@ -77,9 +77,11 @@ pub(super) struct Parameter {
     pub(super) default: Option<String>,
 }
 
+/// Where to find the JWKS. If neither URL is set, discovery uses the standard URLs.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct KeyUrls {
+    /// The URL of the JWKS.
     pub(super) url: Option<String>,
     /// The URL of the discovery document.
     pub(super) metadata: Option<String>,
@@ -87,7 +89,7 @@ pub(super) struct KeyUrls {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Logout {
+pub(super) struct LogoutSettings {
     /// Whether access tokens lack a session ID, so that a logout must revoke the whole subject.
     #[serde(default)]
     pub(super) whole_subject: bool,
@@ -96,7 +98,8 @@ pub(super) struct Logout {
     pub(super) without_expiry: bool,
 }
 
-/// The requests that end a user's sessions, with parameters in braces. See [`SignOutPlan`](super::SignOutPlan).
+/// The requests that end a user's sessions, with parameters in braces. [`SignOutPlan`](super::SignOutPlan)
+/// documents the other fields.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SignOutRequests {
@@ -119,8 +122,8 @@ pub(super) struct SignOutRequests {
     pub(super) token_url: Option<String>,
     pub(super) scope: Option<String>,
     pub(super) audience: Option<String>,
-    #[serde(default)]
     /// How long the provider may keep issuing tokens after a sign-out.
+    #[serde(default)]
     pub(super) settles_seconds: u64,
     /// The claim with the user ID for these requests, if it is not `sub`.
     pub(super) user: Option<String>,
@@ -131,18 +134,20 @@ pub(super) struct SignOutRequests {
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Tokens {
-    /// Empty: all algorithms.
+pub(super) struct TokenRules {
+    /// The allowed signature algorithms. An empty list allows all.
     #[serde(default)]
     pub(super) algorithms: Vec<String>,
-    /// Empty: the default of [`Rules::types`](authmesh::Rules::types).
+    /// The allowed `typ` headers. An empty list selects the default of [`Rules::types`](authmesh::Rules::types).
     #[serde(default)]
     pub(super) types: Vec<String>,
+    /// The claims that every token must have.
     #[serde(default)]
     pub(super) required: Vec<String>,
     /// Claims and their allowed values, with parameters in braces.
     #[serde(default)]
     pub(super) exact: BTreeMap<String, Vec<String>>,
+    /// The claim that holds the audience, if it is not `aud`.
     pub(super) audience_claim: Option<String>,
     /// Whether tokens without an audience are accepted.
     #[serde(default)]

@@ -9,27 +9,27 @@ pub enum PresetError {
     /// There is no preset with this name.
     #[error("there is no preset {name:?}. Available presets: {}", names().collect::<Vec<_>>().join(", "))]
     Unknown {
-        /// The name.
+        /// The unknown name.
         name: String,
     },
     /// The preset has no such parameter.
     #[error("the preset {preset} has no parameter {parameter:?}. It has: {known}")]
     NoSuchParameter {
-        /// The preset.
+        /// The name of the preset.
         preset: &'static str,
-        /// The parameter.
+        /// The name of the parameter.
         parameter: String,
-        /// The parameters that it has.
+        /// The names of the preset's parameters, separated by commas.
         known: String,
     },
     /// A value does not match the pattern of its parameter.
     #[error("{parameter} of the preset {preset} must be {pattern}, such as {example}")]
     Value {
-        /// The preset.
+        /// The name of the preset.
         preset: &'static str,
-        /// The parameter.
+        /// The name of the parameter.
         parameter: String,
-        /// The pattern in words.
+        /// A description of the valid values.
         pattern: String,
         /// A valid value.
         example: String,
@@ -37,11 +37,11 @@ pub enum PresetError {
     /// A parameter has no value.
     #[error("the preset {preset} needs {parameter}: {about}, such as {example}")]
     Missing {
-        /// The preset.
+        /// The name of the preset.
         preset: &'static str,
-        /// The parameter.
+        /// The name of the parameter.
         parameter: String,
-        /// Its description.
+        /// The parameter's description.
         about: String,
         /// A valid value.
         example: String,
@@ -52,7 +52,7 @@ pub enum PresetError {
          use danger_any_audience"
     )]
     NoAudience {
-        /// The preset.
+        /// The name of the preset.
         preset: &'static str,
         /// The meaning of the audience at this provider.
         audience: String,
@@ -60,13 +60,13 @@ pub enum PresetError {
     /// The preset cannot cover several tenants.
     #[error("the preset {preset} covers one issuer, not all tenants: build a provider for each issuer")]
     NotMultiTenant {
-        /// The preset.
+        /// The name of the preset.
         preset: &'static str,
     },
     /// The data file of the preset is invalid, which is a bug in this crate.
     #[error("the data file of the preset {preset} is invalid, which is a bug in authmesh: {what}")]
     Data {
-        /// The preset.
+        /// The name of the preset.
         preset: &'static str,
         /// What is wrong.
         what: String,

@@ -48,7 +48,7 @@ use authmesh::jose::AlgorithmSet;
 pub use error::PresetError;
 pub use provider::{IssuerTemplate, Provider, SignOutPlan};
 
-use data::{Data, FILES};
+use data::{FILES, PresetFile};
 use provider::KeyLocation;
 
 /// The names of all presets.
@@ -62,7 +62,8 @@ pub fn names() -> impl ExactSizeIterator<Item = &'static str> {
 #[must_use = "a preset does nothing until it is built"]
 pub struct Preset {
     name: &'static str,
-    data: Data,
+    data: PresetFile,
+    /// The values of the parameters, by name.
     values: BTreeMap<String, String>,
     audiences: Vec<String>,
     any_audience: bool,
@@ -82,7 +83,7 @@ pub struct ParameterInfo<'a> {
     pub pattern: &'static str,
     /// The required prefix of its value, with other parameters in braces.
     pub starts_with: Option<&'a str>,
-    /// Its value if it is not set, with other parameters in braces. `None`: it must be set.
+    /// Its value if it is not set, with other parameters in braces. `None` if the parameter is required.
     pub default: Option<&'a str>,
 }
 
@@ -95,7 +96,7 @@ impl Preset {
         let Some((name, file)) = FILES.iter().find(|(preset_name, _)| *preset_name == name) else {
             return Err(PresetError::Unknown { name: name.to_owned() });
         };
-        let data: Data = toml::from_str(file).map_err(|error| PresetError::Data {
+        let data: PresetFile = toml::from_str(file).map_err(|error| PresetError::Data {
             preset: name,
             what: error.to_string(),
         })?;
@@ -108,7 +109,7 @@ impl Preset {
         })
     }
 
-    /// Its name.
+    /// The name that [`Preset::named`] accepts.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name
@@ -162,7 +163,7 @@ impl Preset {
         &self.data.issuer
     }
 
-    /// Whether it can cover all tenants; see [`template`](Self::template).
+    /// Whether one configuration can accept all tenants of the provider; see [`template`](Self::template).
     #[must_use]
     pub fn is_multi_tenant(&self) -> bool {
         self.data.multi_tenant
@@ -175,11 +176,8 @@ impl Preset {
 
     /// The claim aliases that the preset defines, with their JSON pointers.
     pub fn claims(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
-        self.data
-            .tokens
-            .claims
-            .iter()
-            .map(|(name, pointer)| (name.as_str(), pointer.as_str()))
+        let aliases = self.data.tokens.claims.iter();
+        aliases.map(|(name, pointer)| (name.as_str(), pointer.as_str()))
     }
 
     /// Its parameters.
@@ -276,7 +274,7 @@ impl Preset {
         Ok(Provider {
             issuer: self.fill(&self.data.issuer)?,
             rules: self.rules()?,
-            sign_out: self.sign_out()?,
+            sign_out: self.sign_out_plan()?,
             key_location,
             from_template: false,
             logout: self.data.logout.clone(),
@@ -285,7 +283,7 @@ impl Preset {
         })
     }
 
-    fn sign_out(&self) -> Result<Option<SignOutPlan>, PresetError> {
+    fn sign_out_plan(&self) -> Result<Option<SignOutPlan>, PresetError> {
         let Some(data) = &self.data.sign_out else {
             return Ok(None);
         };
@@ -334,7 +332,7 @@ impl Preset {
     /// The provider for an issuer that matches the template. Validates the extracted values like configured ones.
     fn for_issuer(&self, issuer: &str) -> Option<Provider> {
         let mut preset = self.clone();
-        for (name, value) in template::read(&self.data.issuer, issuer)? {
+        for (name, value) in template::extract(&self.data.issuer, issuer)? {
             if self.values.get(&name).is_some_and(|fixed_value| *fixed_value != value) {
                 return None;
             }
@@ -393,6 +391,7 @@ impl Preset {
         })
     }
 
+    /// Replaces each `{parameter}` in `text` with its value.
     fn fill(&self, text: &str) -> Result<String, PresetError> {
         template::fill(text, &self.values).ok_or_else(|| self.data_error("a template uses an unknown parameter"))
     }
@@ -531,8 +530,8 @@ pub fn workos(client: &str) -> Result<Preset, PresetError> {
     Preset::named("workos")?.with("client", client)
 }
 
-/// Workflows of GitHub Actions. Takes the owner of their repositories, because anyone on GitHub can get a token for your
-/// audience.
+/// Workflows of GitHub Actions. Takes the owner of their repositories, because anyone on GitHub can get a token for
+/// your audience.
 ///
 /// # Errors
 /// [`PresetError::Value`].

@@ -1,4 +1,4 @@
-//! The kinds of parameters. Each restricts its values so that they cannot change other parts of a URL.
+//! The kinds of a preset's parameters. Each restricts its values so that they cannot change other parts of a URL.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::endpoint::{Endpoint, UrlPolicy};
 
 /// The same as the limit for a URL.
-const MAX_BYTES: usize = 2_048;
+const MAX_VALUE_BYTES: usize = 2_048;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -16,7 +16,8 @@ pub(super) enum ParameterKind {
     Host,
     /// A host name, optionally with port and path (`sso.example.com:8443/auth`). A single label is allowed, for
     /// container networks.
-    Place,
+    #[serde(rename = "place")]
+    HostPortPath,
     /// One label of a host name.
     Label,
     /// One segment of a path: letters, digits, `.`, `_`, `~`, `-`.
@@ -32,27 +33,24 @@ pub(super) enum ParameterKind {
 
 impl ParameterKind {
     pub(super) fn accepts(self, value: &str) -> bool {
-        if value.is_empty() || value.len() > MAX_BYTES {
+        if value.is_empty() || value.len() > MAX_VALUE_BYTES {
             return false;
         }
         match self {
             Self::Host => is_host(value),
-            Self::Place => is_host_port_path(value),
+            Self::HostPortPath => is_host_port_path(value),
             Self::Label => is_label(value),
             Self::Segment => is_segment(value),
-            Self::Word => value
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-')),
+            Self::Word => is_alphanumeric_or(value, b"_-"),
             Self::Uuid => is_uuid(value),
             // The HTTP client decides whether to allow http.
-            Self::Issuer | Self::Base => Endpoint::parse_issuer(
-                value,
-                UrlPolicy {
+            Self::Issuer | Self::Base => {
+                let policy = UrlPolicy {
                     allow_http: true,
                     public_only: false,
-                },
-            )
-            .is_ok(),
+                };
+                Endpoint::parse_issuer(value, policy).is_ok()
+            }
         }
     }
 
@@ -68,7 +66,7 @@ impl ParameterKind {
     pub(super) fn pattern(self) -> &'static str {
         match self {
             Self::Host => HOST_PATTERN,
-            Self::Place => HOST_PORT_PATH_PATTERN,
+            Self::HostPortPath => HOST_PORT_PATH_PATTERN,
             Self::Label => "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$",
             Self::Segment => r"^([A-Za-z0-9_~-]|\.[A-Za-z0-9_~-]|\.\.[A-Za-z0-9._~-])[A-Za-z0-9._~-]*$",
             Self::Word => "^[A-Za-z0-9_-]+$",
@@ -91,7 +89,7 @@ impl fmt::Display for ParameterKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Host => "a host name in lower case, without https:// and without a slash",
-            Self::Place => {
+            Self::HostPortPath => {
                 "a host name in lower case, optionally with port and path, without https:// and without a trailing slash"
             }
             Self::Label => "lower case letters, digits and hyphens",
@@ -104,13 +102,8 @@ impl fmt::Display for ParameterKind {
 }
 
 fn is_label(text: &str) -> bool {
-    !text.is_empty()
-        && text.len() <= 63
-        && !text.starts_with('-')
-        && !text.ends_with('-')
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&text.len()) && !text.starts_with('-') && !text.ends_with('-') && text.bytes().all(is_allowed)
 }
 
 fn is_host(text: &str) -> bool {
@@ -119,19 +112,17 @@ fn is_host(text: &str) -> bool {
 
 /// Excludes IP addresses, whose last label is a number.
 fn is_host_or_label(text: &str) -> bool {
-    text.len() <= 253
-        && text.split('.').all(is_label)
-        && text
-            .rsplit('.')
-            .next()
-            .is_some_and(|last| !last.starts_with(|c: char| c.is_ascii_digit()))
+    let last_label = text.rsplit('.').next().unwrap_or_default();
+    text.len() <= 253 && text.split('.').all(is_label) && !last_label.starts_with(|c: char| c.is_ascii_digit())
 }
 
 fn is_segment(text: &str) -> bool {
-    !matches!(text, "" | "." | "..")
-        && text
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'~' | b'-'))
+    !matches!(text, "" | "." | "..") && is_alphanumeric_or(text, b"._~-")
+}
+
+fn is_alphanumeric_or(text: &str, other_bytes: &[u8]) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || other_bytes.contains(&byte);
+    text.bytes().all(is_allowed)
 }
 
 fn is_host_port_path(text: &str) -> bool {
@@ -186,7 +177,7 @@ mod tests {
                 ][..],
             ),
             (
-                ParameterKind::Place,
+                ParameterKind::HostPortPath,
                 &[
                     "sso.example.com",
                     "sso.example.com:8443",

@@ -6,10 +6,10 @@ use authmesh::ports::UpstreamError;
 use authmesh::{LogoutRules, Rules};
 
 use super::Preset;
-use super::data::Logout;
+use super::data::LogoutSettings;
 use crate::client::HttpClient;
 use crate::credentials::ClientAuth;
-use crate::discovery::configuration;
+use crate::failure::config_error;
 use crate::introspection::Introspection;
 use crate::sign_out::ListSettings;
 use crate::source::HttpKeySource;
@@ -26,8 +26,9 @@ pub struct Provider {
     /// How to end a user's sessions at the provider. `None` if authmesh knows no such API for it.
     pub sign_out: Option<SignOutPlan>,
     pub(super) key_location: KeyLocation,
+    /// See [`Provider::is_from_template`].
     pub(super) from_template: bool,
-    pub(super) logout: Logout,
+    pub(super) logout: LogoutSettings,
     /// Set if the discovery document does not list the endpoint.
     pub(super) introspection_url: Option<String>,
     pub(super) introspection_ignores_audience: bool,
@@ -38,9 +39,11 @@ pub struct Provider {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SignOutPlan {
-    /// For [`SignOut::subject`](crate::SignOut::subject). Empty if the provider ends sessions only one by one.
+    /// The requests for [`SignOut::subject`](crate::SignOut::subject). Empty if the provider ends sessions only one by
+    /// one.
     pub subject: Vec<String>,
-    /// For [`SignOut::session`](crate::SignOut::session). Empty if the provider cannot end individual sessions.
+    /// The requests for [`SignOut::session`](crate::SignOut::session). Empty if the provider cannot end individual
+    /// sessions.
     pub session: Vec<String>,
     /// The token endpoint, if it is not that of the issuer.
     pub token_url: Option<String>,
@@ -58,7 +61,9 @@ pub struct SignOutPlan {
     pub credentials_optional: bool,
     /// Whether the refresh tokens of a session still work after the requests in `session`.
     pub session_keeps_refresh_tokens: bool,
+    /// The JSON body of the requests in `session`.
     pub(crate) session_body: Option<String>,
+    /// The requests that list a user's sessions.
     pub(crate) lists: Vec<ListSettings>,
 }
 
@@ -72,6 +77,7 @@ impl SignOutPlan {
     }
 }
 
+/// How to find the JWKS: by standard discovery, by discovery at a given URL, or directly at a given URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyLocation {
     Discovery,
@@ -90,7 +96,7 @@ impl Provider {
     /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when the client does not allow
     /// the address.
     pub fn key_source(&self, http: &HttpClient) -> Result<HttpKeySource, UpstreamError> {
-        let http = &self.client(http)?;
+        let http = &self.restricted_client(http)?;
         match &self.key_location {
             KeyLocation::Discovery => HttpKeySource::discover(&self.issuer, http),
             KeyLocation::Metadata(url) => HttpKeySource::discover_at(&self.issuer, url, http),
@@ -98,8 +104,8 @@ impl Provider {
         }
     }
 
-    /// The rules for its logout tokens, for [`Builder::logout`](authmesh::Builder::logout). `client_ids` are those of your
-    /// application.
+    /// The rules for its logout tokens, for [`Builder::logout`](authmesh::Builder::logout). `client_ids` are those of
+    /// your application.
     #[must_use]
     pub fn logout_rules<S: Into<String>>(&self, client_ids: impl IntoIterator<Item = S>) -> LogoutRules {
         let mut rules = LogoutRules::for_clients(client_ids);
@@ -122,12 +128,13 @@ impl Provider {
         self.introspection_ignores_audience
     }
 
-    /// Its introspection endpoint, from the preset or by discovery. The restriction of [`key_source`](Self::key_source) applies.
+    /// Its introspection endpoint, from the preset or by discovery. Addresses are restricted as for
+    /// [`key_source`](Self::key_source).
     ///
     /// # Errors
     /// As [`key_source`](Self::key_source).
     pub fn introspection(&self, auth: ClientAuth, http: &HttpClient) -> Result<Introspection, UpstreamError> {
-        let http = &self.client(http)?;
+        let http = &self.restricted_client(http)?;
         if let Some(url) = &self.introspection_url {
             return Introspection::at(url, auth, http);
         }
@@ -137,24 +144,25 @@ impl Provider {
         }
     }
 
-    /// Its userinfo endpoint, by discovery. The restriction of [`key_source`](Self::key_source) applies.
+    /// Its userinfo endpoint, by discovery. Addresses are restricted as for [`key_source`](Self::key_source).
     ///
     /// # Errors
     /// As [`key_source`](Self::key_source).
     pub fn userinfo(&self, http: &HttpClient) -> Result<UserInfo, UpstreamError> {
-        let http = &self.client(http)?;
+        let http = &self.restricted_client(http)?;
         match &self.key_location {
             KeyLocation::Metadata(url) => UserInfo::discover_at(&self.issuer, url, http),
             KeyLocation::Discovery | KeyLocation::KeySet(_) => UserInfo::discover(&self.issuer, http),
         }
     }
 
-    fn client(&self, http: &HttpClient) -> Result<HttpClient, UpstreamError> {
+    /// Restricts `http` to public addresses if the issuer came from a token.
+    fn restricted_client(&self, http: &HttpClient) -> Result<HttpClient, UpstreamError> {
         if !self.from_template {
             return Ok(http.clone());
         }
         http.only_public_addresses()
-            .map_err(|error| configuration(error.to_string()))
+            .map_err(|error| config_error(error.to_string()))
     }
 
     /// Whether the provider was built from an [`IssuerTemplate`], which means that its issuer came from a token.

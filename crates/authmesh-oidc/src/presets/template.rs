@@ -1,8 +1,8 @@
-//! Text with parameters in braces.
+//! Templates: strings with parameters in braces, such as `https://{tenant}/`.
 
 use std::collections::BTreeMap;
 
-/// Replaces each `{name}` with its value. `None`: a value is missing, or a brace is unmatched.
+/// Replaces each `{name}` with its value. Returns `None` if a value is missing or a brace is unmatched.
 pub(super) fn fill(template: &str, values: &BTreeMap<String, String>) -> Option<String> {
     let mut out = String::with_capacity(template.len() + 64);
     let mut rest = template;
@@ -17,7 +17,7 @@ pub(super) fn fill(template: &str, values: &BTreeMap<String, String>) -> Option<
 
 /// Extracts the parameter values from `text`: the inverse of [`fill`]. A value ends at the first occurrence of the
 /// literal after it, so two parameters must be separated by a character that neither can contain.
-pub(super) fn read(template: &str, text: &str) -> Option<BTreeMap<String, String>> {
+pub(super) fn extract(template: &str, text: &str) -> Option<BTreeMap<String, String>> {
     let mut values = BTreeMap::new();
     let (mut template, mut text) = (template, text);
     while let Some((literal, name, remainder)) = split(template)? {
@@ -37,7 +37,8 @@ pub(super) fn read(template: &str, text: &str) -> Option<BTreeMap<String, String
     (template == text).then_some(values)
 }
 
-/// The text before the first parameter, its name, and what follows. Inner `None` if there is no parameter.
+/// The text before the first parameter, its name, and what follows. `Some(None)` if there is no parameter,
+/// and `None` if a brace is unmatched.
 #[allow(clippy::type_complexity)]
 fn split(template: &str) -> Option<Option<(&str, &str, &str)>> {
     let Some((literal, rest)) = template.split_once('{') else {
@@ -66,7 +67,7 @@ mod tests {
             ("none", &[], "none"),
         ] {
             assert_eq!(fill(template, &values(pairs)).unwrap(), text);
-            assert_eq!(read(template, text).unwrap(), values(pairs));
+            assert_eq!(extract(template, text).unwrap(), values(pairs));
         }
     }
 
@@ -80,7 +81,7 @@ mod tests {
             ("{a}-{a}", "1-2"),
             ("none", "other"),
         ] {
-            assert_eq!(read(template, text), None, "{template} {text}");
+            assert_eq!(extract(template, text), None, "{template} {text}");
         }
     }
 

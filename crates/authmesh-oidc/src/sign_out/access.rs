@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh::clock::SystemClock;
 use authmesh::jose::json;
-use authmesh::ports::{Clock as _, UpstreamError, UpstreamFault};
+use authmesh::ports::{Clock as _, UpstreamError};
 use authmesh::text;
 use parking_lot::RwLock;
 use reqwest::StatusCode;
@@ -16,27 +16,31 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::client::HttpClient;
-use crate::credentials::{ClientAuth, TokenFileCache, header};
-use crate::discovery::{EndpointKind, Location, configuration};
+use crate::credentials::{ClientAuth, TokenFileCache, authorization_header};
+use crate::discovery::Location;
 use crate::exchange::{self, Document};
-use crate::failure::Failure;
+use crate::failure::{Failure, config_error, response_error};
 
 /// Applies if the provider's response has no `expires_in`.
 const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
+/// A token is renewed this long before it expires.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(30);
 
+/// How this service authenticates to the management API.
 pub(super) enum Access {
     None,
     TokenFile {
         path: PathBuf,
+        /// The value of `Authorization`, with `{token}` as a placeholder.
         header: String,
         cache: TokenFileCache,
     },
-    Client(Box<Client>),
+    Client(Box<OAuthClient>),
 }
 
-pub(super) struct Client {
-    location: Location,
+/// Gets access tokens by the client credentials grant.
+pub(super) struct OAuthClient {
+    token_endpoint: Location,
     auth: RwLock<ClientAuth>,
     scope: Option<String>,
     audience: Option<String>,
@@ -45,20 +49,9 @@ pub(super) struct Client {
 }
 
 impl Access {
-    pub(super) fn client_at(url: &str, auth: ClientAuth, http: &HttpClient) -> Result<Self, UpstreamError> {
-        Ok(Self::client(Location::at(EndpointKind::Token, url, http)?, auth))
-    }
-
-    pub(super) fn discover_client(issuer: &str, auth: ClientAuth, http: &HttpClient) -> Result<Self, UpstreamError> {
-        Ok(Self::client(
-            Location::discover(EndpointKind::Token, issuer, None, http)?,
-            auth,
-        ))
-    }
-
-    fn client(location: Location, auth: ClientAuth) -> Self {
-        Self::Client(Box::new(Client {
-            location,
+    pub(super) fn client(token_endpoint: Location, auth: ClientAuth) -> Self {
+        Self::Client(Box::new(OAuthClient {
+            token_endpoint,
             auth: RwLock::new(auth),
             scope: None,
             audience: None,
@@ -90,11 +83,11 @@ impl Access {
                         .ok_or_else(|| "it must contain one line".into())
                 });
                 let token = token.map_err(|reason| {
-                    configuration(format!("the token in {} cannot be read: {reason}", path.display()))
+                    config_error(format!("the token in {} cannot be read: {reason}", path.display()))
                 })?;
                 let value = Zeroizing::new(header.replace("{token}", &token));
                 let mut value = HeaderValue::from_str(&value)
-                    .map_err(|_| configuration("the token contains characters that are invalid in a header".into()))?;
+                    .map_err(|_| config_error("the token contains characters that are invalid in a header".into()))?;
                 value.set_sensitive(true);
                 Ok(Some(value))
             }
@@ -103,7 +96,7 @@ impl Access {
     }
 }
 
-impl Client {
+impl OAuthClient {
     fn auth(&self) -> ClientAuth {
         self.auth.read().clone()
     }
@@ -117,12 +110,12 @@ impl Client {
         {
             return Ok(value.clone());
         }
-        let target = self.location.find(false).await?;
+        let target = self.token_endpoint.find(false).await?;
         let now = SystemClock.exactly().wall;
         let credentials = self
             .auth()
-            .credentials(self.location.issuer(), target.metadata.as_deref(), now);
-        let credentials = credentials.map_err(|error| configuration(error.to_string()))?;
+            .credentials(self.token_endpoint.issuer(), target.metadata.as_deref(), now);
+        let credentials = credentials.map_err(|error| config_error(error.to_string()))?;
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
         fields.extend(self.audience.as_deref().map(|audience| ("audience", audience)));
@@ -135,14 +128,14 @@ impl Client {
                 "the response from {} has no access token (RFC 6749 section 5.1)",
                 target.endpoint
             );
-            UpstreamError::new(UpstreamFault::Answer, message)
+            response_error(message)
         };
         let members = json::parse_object(&json::document(&body)).map_err(|_| no_token_error())?;
         let token = members
             .get("access_token")
             .and_then(|token| token.as_str())
             .ok_or_else(no_token_error)?;
-        let value = header("Bearer", token).map_err(|_| no_token_error())?;
+        let value = authorization_header("Bearer", token).map_err(|_| no_token_error())?;
         // Some providers write the number as a string.
         let seconds = members.get("expires_in").and_then(|seconds| match seconds.as_str() {
             Some(text) => text.parse().ok(),
@@ -168,7 +161,7 @@ fn add_advice(failure: Failure) -> UpstreamError {
     } else {
         return failure.error;
     };
-    configuration(format!("{}. {advice}", failure.error.what))
+    config_error(format!("{}. {advice}", failure.error.what))
 }
 
 impl fmt::Debug for Access {
@@ -176,7 +169,7 @@ impl fmt::Debug for Access {
         match self {
             Self::None => f.write_str("None"),
             Self::TokenFile { path, .. } => write!(f, "Fixed({})", path.display()),
-            Self::Client(client) => write!(f, "Client({:?}, {:?})", client.location, client.auth()),
+            Self::Client(client) => write!(f, "Client({:?}, {:?})", client.token_endpoint, client.auth()),
         }
     }
 }

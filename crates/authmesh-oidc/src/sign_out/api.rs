@@ -20,6 +20,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The wait after a 429 that does not say when to try again.
 const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_secs(1);
 
+/// A provider's management API, and the credentials for it.
 #[derive(Debug)]
 pub(super) struct Api {
     pub(super) http: HttpClient,
@@ -28,7 +29,7 @@ pub(super) struct Api {
 
 /// A request whose placeholders are filled in.
 pub(super) struct Call<'a> {
-    /// Shown in errors instead of `url`, which contains the ID.
+    /// Shown in errors instead of `url`, which contains the user's or session's ID.
     pub(super) template: &'a Request,
     pub(super) url: Url,
     /// The ID of the user or session.
@@ -42,6 +43,7 @@ struct FailedAttempt {
     recovery: Recovery,
 }
 
+/// Whether and how to repeat a failed request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Recovery {
     None,
@@ -157,7 +159,7 @@ fn reports_unknown_id(body: &[u8], id: &str) -> bool {
         match value {
             Value::String(text) => text
                 .split([' ', '\'', '"'])
-                .any(|word| word == id || is_noun_for_id(word)),
+                .any(|word| word == id || names_user_or_session(word)),
             Value::Array(values) => values.iter().any(|value| mentions_id(value, id)),
             Value::Object(members) => members.values().any(|value| mentions_id(value, id)),
             _ => false,
@@ -167,7 +169,7 @@ fn reports_unknown_id(body: &[u8], id: &str) -> bool {
 }
 
 /// Matches words such as `User`, `(User)` and `session_not_found`, but no path.
-fn is_noun_for_id(word: &str) -> bool {
+fn names_user_or_session(word: &str) -> bool {
     // Keycloak writes "Sesssion not found".
     const NOUNS: [&str; 5] = ["user", "subject", "account", "session", "sesssion"];
     let mut parts = word.split(|c: char| !c.is_ascii_alphabetic());

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use authmesh::jose::json;
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh::ports::UpstreamError;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -11,10 +11,11 @@ use super::api::{Api, Call};
 use super::request::Request;
 use crate::endpoint::UrlPolicy;
 use crate::exchange::read_at_most;
+use crate::failure::response_error;
 
 /// The largest page that WorkOS allows.
 const PAGE_SIZE: usize = 100;
-/// The most requests for one listing of a user's sessions.
+/// The maximum number of requests for one listing of a user's sessions.
 pub(super) const MAX_LIST_REQUESTS: usize = 50;
 /// Keycloak sends all sessions in one response, with about 400 bytes for each.
 const MAX_PAGE_BYTES: usize = 4 << 20;
@@ -25,7 +26,7 @@ const FINAL_STATUSES: [&str; 6] = ["abandoned", "ended", "expired", "removed", "
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListSettings {
-    /// Responds to GET with an array of objects that have an `id`, either bare or in the member `data`.
+    /// A GET request to this URL returns an array of objects that have an `id`, either bare or in the member `data`.
     pub(crate) url: String,
     #[serde(default)]
     pub(crate) paging: Paging,
@@ -46,6 +47,7 @@ pub(crate) enum Paging {
     Cursor,
 }
 
+/// The validated form of [`ListSettings`].
 #[derive(Debug)]
 pub(super) struct SessionList {
     sessions: Request,
@@ -74,7 +76,7 @@ pub(super) struct Listing {
     pub(super) is_unknown_user: bool,
     /// More pages remained after [`MAX_LIST_REQUESTS`].
     pub(super) is_truncated: bool,
-    requests: usize,
+    request_count: usize,
 }
 
 impl Listing {
@@ -85,7 +87,7 @@ impl Listing {
                 listing.add_pages(api, list, subject, None).await?;
                 continue;
             };
-            let call = call(api, request, subject, None)?;
+            let call = build_call(api, request, subject, None)?;
             let Some(consents) = listing.get(api, &call).await? else {
                 continue;
             };
@@ -112,7 +114,7 @@ impl Listing {
         let mut position: Option<(&str, String)> = None;
         let mut offset = 0;
         loop {
-            let mut call = call(api, request, subject, client)?;
+            let mut call = build_call(api, request, subject, client)?;
             if list.paging != Paging::None {
                 let mut query = call.url.query_pairs_mut();
                 query.append_pair("limit", &PAGE_SIZE.to_string());
@@ -138,13 +140,13 @@ impl Listing {
         }
     }
 
-    /// Fetches a JSON document. Returns `None`, and records the reason, if there is nothing to read.
+    /// Fetches a JSON document. Returns `None` after setting `is_truncated` or `is_unknown_user`.
     async fn get(&mut self, api: &Api, call: &Call<'_>) -> Result<Option<Value>, UpstreamError> {
-        if self.requests == MAX_LIST_REQUESTS {
+        if self.request_count == MAX_LIST_REQUESTS {
             self.is_truncated = true;
             return Ok(None);
         }
-        self.requests += 1;
+        self.request_count += 1;
         let Some(mut response) = api.send(call).await? else {
             self.is_unknown_user = true;
             return Ok(None);
@@ -158,7 +160,7 @@ impl Listing {
     }
 }
 
-fn call<'a>(
+fn build_call<'a>(
     api: &Api,
     template: &'a Request,
     subject: &'a str,
@@ -180,5 +182,5 @@ fn entries<'a>(page: &'a Value, request: &Request) -> Result<&'a Vec<Value>, Ups
 }
 
 fn invalid_response(request: &Request, problem: &str) -> UpstreamError {
-    UpstreamError::new(UpstreamFault::Answer, format!("the response to {request} {problem}"))
+    response_error(format!("the response to {request} {problem}"))
 }

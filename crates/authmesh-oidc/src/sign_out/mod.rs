@@ -13,7 +13,8 @@ use serde_json::Value;
 
 use crate::client::HttpClient;
 use crate::credentials::{ClientAuth, TokenFileCache};
-use crate::discovery::configuration;
+use crate::discovery::{EndpointKind, Location};
+use crate::failure::{config_error, response_error};
 use crate::presets::SignOutPlan;
 
 use access::Access;
@@ -22,7 +23,7 @@ pub(crate) use list::ListSettings;
 use list::{Listing, MAX_LIST_REQUESTS, SessionList};
 use request::{Request, fill_body};
 
-/// How often a user's sessions are listed and ended. A session that is still live can start another one in between.
+/// Limit on the rounds of listing and ending sessions. A live session can create another one between two rounds.
 const MAX_ROUNDS: usize = 4;
 
 /// Calls a provider's API to end a user's sessions and refresh tokens. An authmesh revocation covers only access
@@ -49,11 +50,11 @@ const MAX_ROUNDS: usize = 4;
 /// A 404 means [`SignedOut::Unknown`] only if its body is a JSON error about the user or session. Any other 404 is an
 /// error, because it may come from a proxy that hides the API.
 #[derive(Debug)]
-#[must_use = "it does nothing until it is asked"]
+#[must_use = "it sends nothing until an `end_` method is called"]
 pub struct SignOut {
     api: Api,
-    subject: Vec<Request>,
-    session: Vec<Request>,
+    subject_requests: Vec<Request>,
+    session_requests: Vec<Request>,
     subject_body: Option<Value>,
     session_body: Option<Value>,
     /// Together, these lists contain all sessions of a user.
@@ -78,8 +79,8 @@ impl SignOut {
                 http: http.clone(),
                 access: Access::None,
             },
-            subject: Vec::new(),
-            session: Vec::new(),
+            subject_requests: Vec::new(),
+            session_requests: Vec::new(),
             subject_body: None,
             session_body: None,
             lists: Vec::new(),
@@ -93,7 +94,7 @@ impl SignOut {
     pub fn plan(mut self, plan: &SignOutPlan) -> Result<Self, UpstreamError> {
         let policy = self.api.http.inner.settings.url_policy;
         let lists = plan.lists.iter().map(|list| SessionList::parse(list, policy));
-        self.lists = lists.collect::<Result<_, _>>().map_err(configuration)?;
+        self.lists = lists.collect::<Result<_, _>>().map_err(config_error)?;
         self.session_body = plan.session_body.as_deref().map(parse_body).transpose()?;
         self.subject(&plan.subject)?.session(&plan.session)
     }
@@ -103,7 +104,7 @@ impl SignOut {
     /// # Errors
     /// [`UpstreamFault::Configuration`] when a request is not a method followed by a URL that the client allows.
     pub fn subject<S: AsRef<str>>(mut self, requests: impl IntoIterator<Item = S>) -> Result<Self, UpstreamError> {
-        self.subject = self.requests(requests, "subject")?;
+        self.subject_requests = self.parse_requests(requests, "subject")?;
         Ok(self)
     }
 
@@ -112,17 +113,17 @@ impl SignOut {
     /// # Errors
     /// As [`subject`](Self::subject).
     pub fn session<S: AsRef<str>>(mut self, requests: impl IntoIterator<Item = S>) -> Result<Self, UpstreamError> {
-        self.session = self.requests(requests, "session")?;
+        self.session_requests = self.parse_requests(requests, "session")?;
         Ok(self)
     }
 
-    fn requests<S: AsRef<str>>(
+    fn parse_requests<S: AsRef<str>>(
         &self,
         requests: impl IntoIterator<Item = S>,
         placeholder: &str,
     ) -> Result<Vec<Request>, UpstreamError> {
         let policy = self.api.http.inner.settings.url_policy;
-        let parse = |text: S| Request::parse(text.as_ref(), placeholder, policy).map_err(configuration);
+        let parse = |text: S| Request::parse(text.as_ref(), placeholder, policy).map_err(config_error);
         requests.into_iter().map(parse).collect()
     }
 
@@ -140,7 +141,8 @@ impl SignOut {
     /// # Errors
     /// [`UpstreamFault::Configuration`] when the client does not allow the URL.
     pub fn client_at(mut self, token_url: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
-        self.api.access = Access::client_at(token_url, auth, &self.api.http)?;
+        let token_endpoint = Location::at(EndpointKind::Token, token_url, &self.api.http)?;
+        self.api.access = Access::client(token_endpoint, auth);
         Ok(self)
     }
 
@@ -149,11 +151,12 @@ impl SignOut {
     /// # Errors
     /// As [`client_at`](Self::client_at).
     pub fn client_of(mut self, issuer: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
-        self.api.access = Access::discover_client(issuer, auth, &self.api.http)?;
+        let token_endpoint = Location::discover(EndpointKind::Token, issuer, None, &self.api.http)?;
+        self.api.access = Access::client(token_endpoint, auth);
         Ok(self)
     }
 
-    /// The `scope` and the `audience` of the access tokens.
+    /// The `scope` and the `audience` to request with the client credentials grant. Call this after setting the client.
     pub fn access(mut self, scope: Option<String>, audience: Option<String>) -> Self {
         self.api.access.set_token_parameters(scope, audience);
         self
@@ -179,17 +182,17 @@ impl SignOut {
     /// Whether requests for ending individual sessions are configured.
     #[must_use]
     pub fn ends_sessions(&self) -> bool {
-        !self.session.is_empty()
+        !self.session_requests.is_empty()
     }
 
     /// Whether [`end_subject`](Self::end_subject) has requests to send.
     #[must_use]
     pub fn ends_subjects(&self) -> bool {
-        !self.subject.is_empty() || self.lists_sessions()
+        !self.subject_requests.is_empty() || self.lists_sessions()
     }
 
-    /// Whether a user's sessions can be listed and ended one by one, as [`end_other_sessions`](Self::end_other_sessions)
-    /// requires.
+    /// Whether a user's sessions can be listed and ended one by one, as
+    /// [`end_other_sessions`](Self::end_other_sessions) requires.
     #[must_use]
     pub fn lists_sessions(&self) -> bool {
         !self.lists.is_empty() && self.ends_sessions()
@@ -201,11 +204,11 @@ impl SignOut {
     /// # Errors
     /// [`UpstreamError`] if the provider did not confirm the sign-out.
     pub async fn end_subject(&self, subject: &str) -> Result<SignedOut, UpstreamError> {
-        if self.subject.is_empty() && self.lists_sessions() {
+        if self.subject_requests.is_empty() && self.lists_sessions() {
             return self.end_listed_sessions(subject, None).await;
         }
         let body = self.subject_body.as_ref();
-        let result = self.send_all(&self.subject, "subject", subject, body).await?;
+        let result = self.send_all(&self.subject_requests, "subject", subject, body).await?;
         if result == SignedOut::Ended && self.lists_sessions() {
             self.end_listed_sessions(subject, None).await?;
         }
@@ -219,7 +222,7 @@ impl SignOut {
     /// [`lists_sessions`](Self::lists_sessions).
     pub async fn end_other_sessions(&self, subject: &str, kept_session: &str) -> Result<SignedOut, UpstreamError> {
         if !self.lists_sessions() {
-            return Err(configuration("no request lists a user's sessions".to_owned()));
+            return Err(config_error("no request lists a user's sessions".to_owned()));
         }
         self.end_listed_sessions(subject, Some(kept_session)).await
     }
@@ -230,13 +233,12 @@ impl SignOut {
     /// As [`end_subject`](Self::end_subject).
     pub async fn end_session(&self, session: &str) -> Result<SignedOut, UpstreamError> {
         let body = self.session_body.as_ref();
-        self.send_all(&self.session, "session", session, body).await
+        self.send_all(&self.session_requests, "session", session, body).await
     }
 
     /// Lists the sessions and ends each, until the list has no new ones. A session that the provider did not confirm
     /// must be missing from the next list.
     async fn end_listed_sessions(&self, subject: &str, kept_session: Option<&str>) -> Result<SignedOut, UpstreamError> {
-        let failure = |message: String| UpstreamError::new(UpstreamFault::Answer, message);
         let mut results: BTreeMap<String, Result<SignedOut, UpstreamError>> = BTreeMap::new();
         for _ in 0..MAX_ROUNDS {
             let listing = Listing::fetch(&self.api, &self.lists, subject).await?;
@@ -249,7 +251,7 @@ impl SignOut {
                     Some(Ok(SignedOut::Ended)) => {}
                     Some(Ok(SignedOut::Unknown)) => {
                         let message = "the provider lists a session that the request for one session does not end";
-                        last_error = Some(failure(message.to_owned()));
+                        last_error = Some(response_error(message.to_owned()));
                     }
                     Some(Err(error)) => last_error = Some(error.clone()),
                     None => {
@@ -269,14 +271,14 @@ impl SignOut {
                 _ if has_new_sessions => {}
                 Some(error) => return Err(error),
                 None if listing.is_truncated => {
-                    return Err(failure(format!(
+                    return Err(response_error(format!(
                         "listing the user's sessions takes more than {MAX_LIST_REQUESTS} requests, so some may remain"
                     )));
                 }
                 None => return Ok(SignedOut::Ended),
             }
         }
-        Err(failure(format!(
+        Err(response_error(format!(
             "the user had new sessions in each of {MAX_ROUNDS} attempts: disable the account at the provider"
         )))
     }
@@ -291,7 +293,7 @@ impl SignOut {
         body: Option<&Value>,
     ) -> Result<SignedOut, UpstreamError> {
         if requests.is_empty() {
-            return Err(configuration(format!(
+            return Err(config_error(format!(
                 "no sign-out request is configured for a {placeholder}"
             )));
         }
@@ -313,5 +315,5 @@ impl SignOut {
 }
 
 fn parse_body(json: &str) -> Result<Value, UpstreamError> {
-    serde_json::from_str(json).map_err(|error| configuration(format!("the body is not JSON: {error}")))
+    serde_json::from_str(json).map_err(|error| config_error(format!("the body is not JSON: {error}")))
 }

@@ -7,8 +7,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Method, Url};
 use serde_json::Value;
 
-use crate::discovery::configuration;
 use crate::endpoint::{Endpoint, UrlPolicy};
+use crate::failure::config_error;
 
 const ALLOWED_METHODS: [Method; 4] = [Method::POST, Method::DELETE, Method::PUT, Method::PATCH];
 
@@ -42,22 +42,19 @@ impl Request {
     }
 
     fn new(method: Method, url: &str, placeholders: &[&str], policy: UrlPolicy) -> Result<Self, String> {
-        let slots: Vec<String> = placeholders.iter().map(|name| format!("{{{name}}}")).collect();
+        let braced_names: Vec<String> = placeholders.iter().map(|name| format!("{{{name}}}")).collect();
+        let allowed = braced_names.join(" or ");
         // The host must not depend on the ID.
         let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
         let host = after_scheme.split(['/', '?']).next().unwrap_or_default();
         if host.contains(['{', '}']) {
-            return Err(format!(
-                "{} is allowed only in the path and the query",
-                slots.join(" or ")
-            ));
+            return Err(format!("{allowed} is allowed only in the path and the query"));
         }
-        let example = slots.iter().fold(url.to_owned(), |url, slot| url.replace(slot, "x"));
+        let example = braced_names
+            .iter()
+            .fold(url.to_owned(), |url, name| url.replace(name, "x"));
         if example.contains(['{', '}']) {
-            return Err(format!(
-                "it may contain {} and no other placeholder",
-                slots.join(" or ")
-            ));
+            return Err(format!("it may contain {allowed} and no other placeholder"));
         }
         Endpoint::parse(&example, policy).map_err(|url_error| format!("its URL {url_error}"))?;
         Ok(Self {
@@ -66,9 +63,9 @@ impl Request {
         })
     }
 
-    /// The URL with an ID for each placeholder. Rejects IDs such as `..`, which would change the path.
+    /// Builds the URL from pairs of placeholder and ID. Rejects IDs such as `..`, which would change the path.
     pub(super) fn url(&self, ids: &[(&str, &str)], policy: UrlPolicy) -> Result<Url, UpstreamError> {
-        let invalid_id = || configuration("this ID cannot be used in a URL".to_owned());
+        let invalid_id = || config_error("this ID cannot be used in a URL".to_owned());
         let mut url = self.url.clone();
         for (placeholder, id) in ids {
             if matches!(*id, "" | "." | "..") {

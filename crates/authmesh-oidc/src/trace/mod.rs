@@ -12,8 +12,8 @@ use tracing::Span;
 
 pub(crate) use propagation::inject;
 
-/// The span of a request, by OpenTelemetry's conventions for HTTP clients. Omits path and query, which others may
-/// control.
+/// The span of a request, by OpenTelemetry's conventions for HTTP clients. Omits the path and the query, which may come
+/// from an untrusted source. `document` is the kind of response that the request expects.
 pub(crate) fn span(method: &Method, url: &Url, document: &'static str) -> Span {
     tracing::debug_span!(
         target: "authmesh::trace",

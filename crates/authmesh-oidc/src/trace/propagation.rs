@@ -5,9 +5,9 @@ use opentelemetry::global::get_text_map_propagator;
 use opentelemetry::propagation::Injector;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
-/// The headers to send. Others that a propagator sets, especially baggage, may contain data of the application, which
-/// is not for identity providers.
-const FIELDS: [HeaderName; 2] = [
+/// The only headers to send. A propagator may also set baggage, which can contain application data that identity
+/// providers must not see.
+const TRACE_HEADERS: [HeaderName; 2] = [
     HeaderName::from_static("traceparent"),
     HeaderName::from_static("tracestate"),
 ];
@@ -22,7 +22,9 @@ struct TraceHeaderInjector<'a>(&'a mut HeaderMap);
 
 impl Injector for TraceHeaderInjector<'_> {
     fn set(&mut self, key: &str, value: String) {
-        let name = FIELDS.into_iter().find(|name| name.as_str().eq_ignore_ascii_case(key));
+        let name = TRACE_HEADERS
+            .into_iter()
+            .find(|name| name.as_str().eq_ignore_ascii_case(key));
         if let (Some(name), Ok(value)) = (name, HeaderValue::from_str(&value)) {
             self.0.insert(name, value);
         }

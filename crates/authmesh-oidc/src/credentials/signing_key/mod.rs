@@ -1,4 +1,4 @@
-//! Private keys that sign JWTs.
+//! Reads the private key with which this service signs client assertions (`private_key_jwt`).
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ use authmesh::text;
 
 use super::CredentialError;
 
-/// 2,048 bits (RFC 7518 section 3.3).
+/// The smallest RSA key: 2,048 bits (RFC 7518 section 3.3).
 const MIN_MODULUS_BYTES: usize = 256;
 
 /// A private key for [`PrivateKeyJwt`](super::PrivateKeyJwt): RSA of at least 2,048 bits, P-256, P-384 or Ed25519.
@@ -39,10 +39,10 @@ impl SigningKey {
     /// The algorithm is RS256, ES256, ES384 or EdDSA, depending on the key. [`algorithm`](Self::algorithm) changes it.
     ///
     /// # Errors
-    /// [`CredentialError`], which repeats no part of the file.
+    /// [`CredentialError`], which contains no part of the file.
     pub fn from_pem(pem: &[u8]) -> Result<Self, CredentialError> {
         let parse_error = || {
-            error(
+            key_error(
                 "the PEM file contains no supported private key. It must contain an unencrypted BEGIN PRIVATE KEY, \
                  BEGIN RSA PRIVATE KEY or BEGIN EC PRIVATE KEY block, with RSA, P-256, P-384 or Ed25519",
             )
@@ -53,8 +53,8 @@ impl SigningKey {
         let pair = RsaKeyPair::from_pkcs8(bytes)
             .or_else(|_| RsaKeyPair::from_der(bytes))
             .map(Key::Rsa)
-            .or_else(|_| ecdsa_der(&ECDSA_P256_SHA256_FIXED_SIGNING, bytes))
-            .or_else(|_| ecdsa_der(&ECDSA_P384_SHA384_FIXED_SIGNING, bytes))
+            .or_else(|_| parse_ecdsa(&ECDSA_P256_SHA256_FIXED_SIGNING, bytes))
+            .or_else(|_| parse_ecdsa(&ECDSA_P384_SHA384_FIXED_SIGNING, bytes))
             .or_else(|_| Ed25519KeyPair::from_pkcs8_maybe_unchecked(bytes).map(Key::Ed))
             .map_err(|_| parse_error())?;
         Self::new(pair, None)
@@ -64,16 +64,16 @@ impl SigningKey {
     /// `dq` and `qi`.
     ///
     /// # Errors
-    /// [`CredentialError`], which repeats no part of the key.
+    /// [`CredentialError`], which contains no part of the key.
     pub fn from_jwk(jwk: &[u8]) -> Result<Self, CredentialError> {
         let parse_error =
-            || error("the JWK is not a JSON object with kty and the other members of a private key as strings");
+            || key_error("the JWK is not a JSON object with kty and the other members of a private key as strings");
         let jwk = text::decode(jwk).map_err(|_| parse_error())?;
         let jwk: Jwk = serde_json::from_str(&jwk).map_err(|_| parse_error())?;
         if jwk.usage.as_deref().is_some_and(|usage| usage != "sig") {
-            return Err(error("the JWK is not for signatures: its use is not sig"));
+            return Err(key_error("the JWK is not for signatures: its use is not sig"));
         }
-        let key_error = || error("the JWK is not a valid key: its numbers are out of range, or do not match");
+        let invalid = || key_error("the JWK is not a valid key: its numbers are out of range, or do not match");
         let pair = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
             ("RSA", _) => {
                 let components = KeyPairComponents {
@@ -88,30 +88,25 @@ impl SigningKey {
                     dQ: decode_member("dq", jwk.dq.as_ref())?,
                     qInv: decode_member("qi", jwk.qi.as_ref())?,
                 };
-                Key::Rsa(RsaKeyPair::from_components(&components).map_err(|_| key_error())?)
+                Key::Rsa(RsaKeyPair::from_components(&components).map_err(|_| invalid())?)
             }
             ("EC", Some(curve @ ("P-256" | "P-384"))) => {
-                let algorithm = if curve == "P-256" {
-                    &ECDSA_P256_SHA256_FIXED_SIGNING
-                } else {
-                    &ECDSA_P384_SHA384_FIXED_SIGNING
+                let algorithm = match curve {
+                    "P-256" => &ECDSA_P256_SHA256_FIXED_SIGNING,
+                    _ => &ECDSA_P384_SHA384_FIXED_SIGNING,
                 };
                 // SEC 1 section 2.3.3: the uncompressed point.
-                let point = [
-                    &[4],
-                    decode_member("x", jwk.x.as_ref())?.as_slice(),
-                    decode_member("y", jwk.y.as_ref())?.as_slice(),
-                ]
-                .concat();
+                let (x, y) = (decode_member("x", jwk.x.as_ref())?, decode_member("y", jwk.y.as_ref())?);
+                let point = [&[4], x.as_slice(), y.as_slice()].concat();
                 let d = decode_member("d", jwk.d.as_ref())?;
-                Key::Ec(EcdsaKeyPair::from_private_key_and_public_key(algorithm, &d, &point).map_err(|_| key_error())?)
+                Key::Ec(EcdsaKeyPair::from_private_key_and_public_key(algorithm, &d, &point).map_err(|_| invalid())?)
             }
             ("OKP", Some("Ed25519")) => {
                 let (d, x) = (decode_member("d", jwk.d.as_ref())?, decode_member("x", jwk.x.as_ref())?);
-                Key::Ed(Ed25519KeyPair::from_seed_and_public_key(&d, &x).map_err(|_| key_error())?)
+                Key::Ed(Ed25519KeyPair::from_seed_and_public_key(&d, &x).map_err(|_| invalid())?)
             }
             _ => {
-                return Err(error(
+                return Err(key_error(
                     "the JWK has an unsupported type. Use RSA, EC with P-256 or P-384, or OKP with Ed25519",
                 ));
             }
@@ -119,7 +114,7 @@ impl SigningKey {
         let key = Self::new(pair, jwk.kid)?;
         match jwk.alg {
             Some(name) => {
-                let algorithm = name.parse().map_err(|_| error("the JWK has an unsupported alg"))?;
+                let algorithm = name.parse().map_err(|_| key_error("the JWK has an unsupported alg"))?;
                 key.algorithm(algorithm)
             }
             None => Ok(key),
@@ -128,7 +123,7 @@ impl SigningKey {
 
     fn new(key: Key, kid: Option<String>) -> Result<Self, CredentialError> {
         if matches!(&key, Key::Rsa(key) if key.public_modulus_len() < MIN_MODULUS_BYTES) {
-            return Err(error("the RSA key has fewer than 2048 bits"));
+            return Err(key_error("the RSA key has fewer than 2048 bits"));
         }
         let pair = KeyPair::from_key(key);
         Ok(Self { pair, kid })
@@ -166,7 +161,7 @@ impl SigningKey {
         }
         let jws = self.pair.jws(&header, claims.to_string().as_bytes());
         jws.map(Zeroizing::new)
-            .map_err(|_| error("the client assertion could not be signed"))
+            .map_err(|_| key_error("the client assertion could not be signed"))
     }
 }
 
@@ -230,11 +225,11 @@ fn decode_member(name: &str, text: Option<&SecretString>) -> Result<Zeroizing<Ve
         .map_err(|_| CredentialError(format!("{name} of the JWK is not base64url")))
 }
 
-fn ecdsa_der(algorithm: &'static EcdsaSigningAlgorithm, der: &[u8]) -> Result<Key, aws_lc_rs::error::KeyRejected> {
+fn parse_ecdsa(algorithm: &'static EcdsaSigningAlgorithm, der: &[u8]) -> Result<Key, aws_lc_rs::error::KeyRejected> {
     EcdsaKeyPair::from_private_key_der(algorithm, der).map(Key::Ec)
 }
 
-fn error(message: &str) -> CredentialError {
+fn key_error(message: &str) -> CredentialError {
     CredentialError(message.to_owned())
 }
 

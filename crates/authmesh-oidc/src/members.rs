@@ -14,7 +14,7 @@ pub(crate) fn normalize(members: &mut Map<String, Value>) {
     members.retain(|_, value| !value.is_null());
     for name in STRING_MEMBERS {
         if let Some(value) = members.get_mut(name)
-            && let Some(text) = whole_number(value)
+            && let Some(text) = integer_to_string(value)
         {
             *value = text.into();
         }
@@ -34,8 +34,8 @@ pub(crate) fn normalize(members: &mut Map<String, Value>) {
     }
 }
 
-/// The digits of a whole number, if it was parsed without rounding.
-fn whole_number(value: &Value) -> Option<String> {
+/// Formats a JSON integer. Returns `None` for other values, including numbers that the parser may have rounded.
+fn integer_to_string(value: &Value) -> Option<String> {
     let is_integer = value.is_i64() || value.is_u64();
     is_integer.then(|| value.to_string())
 }

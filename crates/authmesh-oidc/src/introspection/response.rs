@@ -4,14 +4,14 @@ use authmesh::ports::{ActiveToken, TokenState};
 use authmesh::proto::time::Unix;
 use serde_json::{Map, Value};
 
-use crate::plain;
+use crate::members;
 
 /// The end of the year 9999.
 const MAX_TIMESTAMP: f64 = 253_402_300_799.0;
 
-/// Reads the members of a response. An error names the invalid member, but never its value.
-pub(super) fn read(mut members: Map<String, Value>, now: Unix) -> Result<TokenState, String> {
-    plain::normalize(&mut members);
+/// Converts the members of a response to a token state. An error names the invalid member, but never its value.
+pub(super) fn parse(mut members: Map<String, Value>, now: Unix) -> Result<TokenState, String> {
+    members::normalize(&mut members);
     match members.get("active") {
         Some(Value::Bool(true)) => {}
         Some(Value::Bool(false)) => return Ok(TokenState::Inactive),
@@ -31,6 +31,7 @@ pub(super) fn read(mut members: Map<String, Value>, now: Unix) -> Result<TokenSt
     Ok(TokenState::Active(Box::new(token)))
 }
 
+/// Builds the token without its expiry. `claims` is the whole response in JSON.
 fn active_token(members: &Map<String, Value>, claims: Vec<u8>) -> Result<ActiveToken, String> {
     let client = match string_member(members, "client_id")? {
         None => string_member(members, "azp")?,
@@ -101,7 +102,7 @@ mod tests {
     const NOW: Unix = 1_800_000_000;
 
     fn read(answer: Value) -> Result<TokenState, String> {
-        super::read(answer.as_object().unwrap().clone(), NOW)
+        super::parse(answer.as_object().unwrap().clone(), NOW)
     }
 
     fn active(answer: Value) -> ActiveToken {
