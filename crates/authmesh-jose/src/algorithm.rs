@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A signature algorithm (RFC 7518 section 3.1, RFC 8037 section 3.1). All are asymmetric.
 ///
-/// Names are exact and case-sensitive (RFC 7515 section 4.1.1). Not supported on purpose: `none`; `HS256` and other HMACs,
-/// because everyone who can verify such a token can also sign one; and `ES512` and `ES256K`, which the backend lacks.
+/// Names are exact and case-sensitive (RFC 7515 section 4.1.1). `none` is not supported. Neither are HMACs such as
+/// `HS256`, with which every verifier could also sign, nor `ES512` and `ES256K`, which `jsonwebtoken` lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Algorithm {
@@ -28,7 +28,7 @@ pub enum Algorithm {
     ES256,
     /// ECDSA on P-384 with SHA-384.
     ES384,
-    /// EdDSA on Ed25519, which RFC 9864 calls `Ed25519`: both names are read. Ed448 is not supported.
+    /// EdDSA on Ed25519, which RFC 9864 calls `Ed25519`. Both names are accepted. Ed448 is not supported.
     EdDSA,
 }
 
@@ -62,7 +62,7 @@ impl Algorithm {
         }
     }
 
-    /// Length of every signature in bytes, or `None` where the key decides (RSA: as long as the modulus).
+    /// The length of a signature in bytes. `None` for RSA, whose signatures are as long as the key's modulus.
     pub(crate) const fn signature_bytes(self) -> Option<usize> {
         match self {
             Self::ES256 | Self::EdDSA => Some(64),
@@ -71,6 +71,7 @@ impl Algorithm {
         }
     }
 
+    /// The algorithm's bit in an [`AlgorithmSet`].
     const fn bit(self) -> u16 {
         1 << self as u16
     }
@@ -82,7 +83,7 @@ impl fmt::Display for Algorithm {
     }
 }
 
-/// The name of [`Algorithm::EdDSA`] in RFC 9864, which replaces the older one.
+/// The name of [`Algorithm::EdDSA`] in RFC 9864, which deprecates the name `EdDSA`.
 pub const ED25519: &str = "Ed25519";
 
 /// The name is not an [`Algorithm`]. The message omits the name, which may come from an unverified token.
@@ -119,14 +120,14 @@ impl<'de> Deserialize<'de> for Algorithm {
     }
 }
 
-/// A set of algorithms: what a policy allows, or what a key can check.
+/// A set of algorithms, such as those that a policy allows or that a key can verify.
 ///
 /// There is deliberately no `Default`: the allow-list must be an explicit choice (RFC 8725 section 3.1).
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct AlgorithmSet(u16);
 
 impl AlgorithmSet {
-    /// Nothing is allowed.
+    /// The set without any algorithm.
     pub const EMPTY: Self = Self(0);
 
     /// All of [`Algorithm`]: every asymmetric algorithm of this crate.

@@ -19,20 +19,13 @@ pub fn decode(text: &[u8]) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-/// Decodes a member of a public key in any spelling that issuers use: padded, in the alphabet of plain base64, broken into
-/// lines. Padding may be a comma, which encoders for URLs write in place of `=`.
+/// Decodes a member of a public key in any variant that issuers use: with padding, line breaks or the plain base64
+/// alphabet. The padding may be commas, which some URL encoders write in place of `=`.
 ///
-/// Only for keys: their thumbprint is computed from the bytes. Signed parts have exactly one encoding, see [`decode`].
+/// This is safe for keys, whose thumbprint depends only on the decoded bytes. The parts of a token need [`decode`].
 pub(crate) fn decode_leniently(text: &str) -> Option<Vec<u8>> {
-    let text: String = text
-        .chars()
-        .filter(|c| !c.is_ascii_whitespace())
-        .map(|c| match c {
-            '+' => '-',
-            '/' => '_',
-            c => c,
-        })
-        .collect();
+    let mut text = text.replace('+', "-").replace('/', "_");
+    text.retain(|c| !c.is_ascii_whitespace());
     LENIENT.decode(text.trim_end_matches(['=', ','])).ok()
 }
 

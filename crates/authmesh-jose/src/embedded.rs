@@ -1,14 +1,14 @@
 //! The key that is embedded in a JWS header (`jwk`, RFC 7515 section 4.1.3).
 //!
-//! It proves only that the sender has the private key. So it is read only from a DPoP proof (RFC 9449), where the
-//! access token is bound to that key.
+//! A signature by such a key proves only that the sender has the private key. So authmesh reads `jwk` only from a DPoP
+//! proof (RFC 9449), where the access token is bound to that key.
 
 use super::{SkipReason, VerificationKey, base64url, json, jwk};
 
 /// Reads `jwk` from the header of a token that [`CompactJws::parse`](super::CompactJws::parse) has accepted.
 ///
 /// # Errors
-/// [`SkipReason`]: it is missing, holds a private key, or cannot have made a signature.
+/// [`SkipReason`] if `jwk` is missing, contains a private key, or is not a valid signature key.
 pub fn embedded_key(token: &[u8]) -> Result<VerificationKey, SkipReason> {
     let header = token.split(|byte| *byte == b'.').next().unwrap_or_default();
     let members = base64url::decode(header).and_then(|header| json::parse_object(&header).ok());

@@ -1,4 +1,4 @@
-//! What can be wrong with a token, a key, or a JWKS. No error holds a token, a claim, or key material.
+//! Errors for tokens, keys and JWKS documents. No error holds a token, a claim, or key material.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,8 +8,7 @@ use super::json::JsonError;
 
 /// Why a token is rejected at the JWS level.
 ///
-/// None of these is the fault of this node or of the issuer's key endpoint. Only for
-/// [`UnknownKey`](Self::UnknownKey) can it help to fetch newer keys.
+/// None of these errors means an outage. Fetching a newer JWKS can help only with [`UnknownKey`](Self::UnknownKey).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum JwsError {
@@ -39,7 +38,7 @@ pub enum JwsError {
         "the key with the token's kid does not match the token's algorithm (alg, kty or crv differ); check the issuer's JWKS"
     )]
     KeyMismatch,
-    /// The key did not make this signature for this header and payload.
+    /// The signature is not valid for this key, header and payload.
     #[error("the signature does not match the token and the key")]
     BadSignature,
 }
@@ -51,7 +50,7 @@ pub enum SkipReason {
     /// The entry of `keys` is not a JSON object.
     #[error("not a JSON object")]
     NotAnObject,
-    /// The key names a member twice (RFC 7517 section 4).
+    /// The key has a duplicate member (RFC 7517 section 4).
     #[error("duplicate member name")]
     RepeatedMember,
     /// A member that this kind of key needs is absent.
@@ -73,7 +72,7 @@ pub enum SkipReason {
     /// The set publishes a private key (`d`, `p`, `q`, ...). The key is compromised: replace it.
     #[error("the JWKS publishes private key material; the key is compromised, so the issuer must replace it")]
     PrivateKeyMaterial,
-    /// The set publishes a symmetric key (`kty` is `oct`, with its `k`). Anyone who reads it can sign tokens: replace it.
+    /// The set publishes a symmetric key (`kty` is `oct`, with its `k`). Anyone who reads it can sign tokens.
     #[error("the JWKS publishes a symmetric key; anyone who reads it can sign tokens, so the issuer must replace it")]
     SymmetricKey,
     /// `kty` is not `RSA`, `EC` or `OKP`.
@@ -118,14 +117,13 @@ pub enum SkipReason {
     /// The RSA exponent is even, below 3, or above 2^33.
     #[error("the RSA exponent is even, below 3, or above 2^33")]
     RsaExponent,
-    /// A coordinate is longer than the curve allows (RFC 7518 section 6.2.1.2), or an Ed25519 key does not have 32 bytes (RFC
-    /// 8037 section 2).
+    /// An EC coordinate is too long for the curve (RFC 7518 section 6.2.1.2), or an Ed25519 key is not 32 bytes long.
     #[error("member {0} does not have the length of the curve")]
     CoordinateLength(&'static str),
     /// The point is not on the curve.
     #[error("the point is not on the curve")]
     NotOnCurve,
-    /// The point has small order: anyone could make a signature that fits.
+    /// The Ed25519 point has small order, so anyone could forge a valid signature.
     #[error("the point has small order, so anyone could forge signatures for it")]
     WeakPoint,
     /// Another key has the same `kid` and supports the same algorithm. Never returned: both keys are tried.
@@ -167,7 +165,7 @@ impl fmt::Display for SkippedKey {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeySetError {
-    /// Longer than [`KeySetLimits::max_document_bytes`](super::KeySetLimits::max_document_bytes). Not read at all.
+    /// The document exceeds [`max_document_bytes`](super::KeySetLimits::max_document_bytes), and was not parsed.
     #[error("the JWKS has {bytes} bytes, and at most {limit} are accepted: check that the URL points to a JWKS")]
     DocumentTooLong {
         /// Length in bytes.
@@ -175,22 +173,22 @@ pub enum KeySetError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// Not a strict JSON object.
+    /// The document is not valid JSON, or breaks a rule of the [`json`](super::json) module.
     #[error("the JWKS is not strict JSON: {0}")]
     Json(#[from] JsonError),
     /// There is no member `keys` with keys in it (RFC 7517 section 5.1), and the document itself is not a key.
     #[error("the JWKS has no array \"keys\"; check that the URL points to a JWKS")]
     NoKeysArray,
-    /// More entries than [`KeySetLimits::max_keys`](super::KeySetLimits::max_keys), usable or not.
+    /// The document has more than [`max_keys`](super::KeySetLimits::max_keys) keys, including unusable ones.
     #[error("the JWKS has {keys} keys, and at most {limit} are accepted: remove unused keys at the issuer")]
     TooManyKeys {
-        /// Entries in `keys`.
+        /// The number of keys in the document.
         keys: usize,
         /// The limit.
         limit: usize,
     },
     /// No key is usable.
-    #[error("none of the {} keys in the JWKS is usable{}", .skipped.len(), reasons(.skipped))]
+    #[error("none of the {} keys in the JWKS is usable{}", .skipped.len(), list_reasons(.skipped))]
     NoUsableKey {
         /// Every key of the document, each with its reason. Empty if the document has no key at all.
         skipped: Vec<SkippedKey>,
@@ -198,7 +196,7 @@ pub enum KeySetError {
 }
 
 /// The first few skipped keys with their reasons; the rest is only counted.
-fn reasons(skipped: &[SkippedKey]) -> String {
+fn list_reasons(skipped: &[SkippedKey]) -> String {
     const MAX_LISTED: usize = 4;
     let mut text = String::new();
     for (at, key) in skipped.iter().take(MAX_LISTED).enumerate() {

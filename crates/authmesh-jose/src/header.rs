@@ -7,15 +7,15 @@ use serde_json::Value;
 
 use super::{Algorithm, JwsError, MAX_KID_BYTES, json};
 
-/// Longest header that is read, in bytes of JSON. It has room for a certificate chain, the longest member in common use.
+/// Limit on the decoded header. It has room for a certificate chain, the longest member in common use.
 ///
 /// A header is parsed before the token is verified, so this limits how much memory an attacker can make this node use.
 const MAX_HEADER_BYTES: usize = 16 * 1024;
 
 /// The members of a JOSE header that verification needs (RFC 7515 section 4).
 ///
-/// Unverified until [`verify_jws`](super::verify_jws) returns it. `jwk`, `jku`, `x5u` and `x5c` are ignored: a key that
-/// comes with the token proves nothing.
+/// A header is unverified unless it comes from [`verify_jws`](super::verify_jws). `jwk`, `jku`, `x5u` and `x5c` are
+/// ignored, because a key that comes with the token proves nothing.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Header {
     algorithm: Algorithm,
@@ -39,7 +39,7 @@ impl Header {
             })
         })?;
         // Some servers write `null` for a member that they do not have.
-        let text = |name: &str, message: &'static str| match members.get(name) {
+        let string = |name: &str, message: &'static str| match members.get(name) {
             None | Some(Value::Null) => Ok(None),
             Some(Value::String(text)) => Ok(Some(text.as_str())),
             Some(_) => Err(JwsError::Malformed(message)),
@@ -61,42 +61,42 @@ impl Header {
             }
             Some(_) => return Err(JwsError::Malformed("b64 in the header is not a boolean")),
         }
-        let algorithm = text("alg", "alg in the header is not a string")?
+        let algorithm = string("alg", "alg in the header is not a string")?
             .ok_or(JwsError::Malformed("the header has no alg"))?
             .parse()
             .map_err(|_| JwsError::Unsupported("alg is none, symmetric, or not supported"))?;
         // An empty kid counts as absent, here and in a JWK.
-        let kid = text("kid", "kid in the header is not a string")?.filter(|kid| !kid.is_empty());
+        let kid = string("kid", "kid in the header is not a string")?.filter(|kid| !kid.is_empty());
         if kid.is_some_and(|kid| kid.len() > MAX_KID_BYTES) {
             return Err(JwsError::Malformed("kid in the header is longer than 1024 bytes"));
         }
         Ok(Self {
             algorithm,
             kid: kid.map(Arc::from),
-            typ: text("typ", "typ in the header is not a string")?.map(Box::from),
-            cty: text("cty", "cty in the header is not a string")?.map(Box::from),
+            typ: string("typ", "typ in the header is not a string")?.map(Box::from),
+            cty: string("cty", "cty in the header is not a string")?.map(Box::from),
         })
     }
 
-    /// `alg`.
+    /// The signature algorithm (`alg`).
     #[must_use]
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// `kid`, at most [`MAX_KID_BYTES`] long. `None` if it is empty.
+    /// The key ID (`kid`), at most [`MAX_KID_BYTES`] long. `None` if it is absent or empty.
     #[must_use]
     pub fn kid(&self) -> Option<&Arc<str>> {
         self.kid.as_ref()
     }
 
-    /// `typ`, unchanged. To compare it, use [`typ_is`](Self::typ_is).
+    /// The token's media type (`typ`), as it was sent. To compare it, use [`typ_is`](Self::typ_is).
     #[must_use]
     pub fn typ(&self) -> Option<&str> {
         self.typ.as_deref()
     }
 
-    /// `cty`, unchanged.
+    /// The payload's media type (`cty`), as it was sent.
     #[must_use]
     pub fn cty(&self) -> Option<&str> {
         self.cty.as_deref()
@@ -104,8 +104,8 @@ impl Header {
 
     /// Whether `typ` is the media type `expected`, such as `at+jwt` (RFC 9068). `false` if there is no `typ`.
     ///
-    /// Ignores case, and a leading `application/` on either side (RFC 7515 section 4.1.9). Media type parameters are not
-    /// parsed: `at+jwt;x=y` equals only itself.
+    /// Ignores case, and a leading `application/` on either side (RFC 7515 section 4.1.9). Media type parameters are
+    /// not parsed: `at+jwt;x=y` equals only itself.
     #[must_use]
     pub fn typ_is(&self, expected: &str) -> bool {
         self.typ()
@@ -113,7 +113,7 @@ impl Header {
     }
 }
 
-/// Removes `application/` where RFC 7515 section 4.1.9 allows to omit it: if no other slash follows.
+/// Removes the prefix `application/` if no other slash follows (RFC 7515 section 4.1.9).
 fn short_media_type(media_type: &str) -> &str {
     match media_type.split_once('/') {
         Some((prefix, subtype)) if prefix.eq_ignore_ascii_case("application") && !subtype.contains('/') => subtype,

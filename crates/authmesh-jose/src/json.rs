@@ -1,14 +1,14 @@
 //! Strict, unambiguous JSON (RFC 8259, I-JSON of RFC 7493).
 //!
-//! If two parsers disagree about a repeated member, an attacker can pass a check: one parser checks the first `alg`, and the
-//! other uses the last. RFC 7515 section 4 and RFC 7519 section 4 allow a parser to reject such documents; this one
-//! always does.
+//! If two parsers disagree about a repeated member, an attacker can pass a check: one parser checks the first `alg`,
+//! and the other uses the last. RFC 7515 section 4 and RFC 7519 section 4 allow a parser to reject such documents; this
+//! one always does.
 
 use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
-/// Deepest nesting of objects and arrays that is read. The outermost one counts as 1.
+/// The maximum nesting depth of objects and arrays. The outermost one counts as 1.
 pub const MAX_DEPTH: usize = 32;
 
 /// A document that is not strict JSON. Holds no text of the document.
@@ -24,9 +24,9 @@ pub enum JsonError {
     /// Not JSON, more than one JSON text, or a number that no IEEE 754 double can hold.
     #[error("not JSON at line {line}, column {column}")]
     Syntax {
-        /// Line of the fault, from 1.
+        /// The line of the error, counted from 1.
         line: usize,
-        /// Column of the fault in bytes, from 1; 0 if the fault is the line break itself.
+        /// The column of the error in bytes, counted from 1. It is 0 if the error is the line break itself.
         column: usize,
     },
     /// Nested deeper than [`MAX_DEPTH`].
@@ -35,11 +35,11 @@ pub enum JsonError {
         /// Offset of the bracket that went too deep.
         at: usize,
     },
-    /// A number that no IEEE 754 double can hold. Only if a crate of the build enables `arbitrary_precision` of serde_json;
-    /// otherwise such a number is [`Syntax`](Self::Syntax).
+    /// A number that no IEEE 754 double can hold. Only if a crate of the build enables `arbitrary_precision` of
+    /// serde_json; otherwise such a number is [`Syntax`](Self::Syntax).
     #[error("a number is too large for a double")]
     NumberTooLarge,
-    /// An object, at any depth, names a member twice.
+    /// An object, at any depth, has a duplicate member.
     #[error("an object has a duplicate member; use each member name once")]
     RepeatedMember,
     /// JSON, but not an object where one is needed.
@@ -49,8 +49,8 @@ pub enum JsonError {
 
 /// Converts a document for [`parse`] to UTF-8 without a byte-order mark, which some servers and editors write.
 ///
-/// RFC 8259 section 8.1 allows a parser to ignore the mark. Do not use it for the parts of a token: signed bytes are read
-/// unchanged.
+/// RFC 8259 section 8.1 allows a parser to ignore the mark. Do not use it for the parts of a token: signed bytes are
+/// read unchanged.
 #[must_use]
 pub fn document(bytes: &[u8]) -> Cow<'_, [u8]> {
     let (utf16, decode_unit): (_, fn([u8; 2]) -> u16) = match bytes {
@@ -69,7 +69,7 @@ pub fn document(bytes: &[u8]) -> Cow<'_, [u8]> {
 
 /// Parses one JSON text.
 ///
-/// The caller bounds the length: memory is up to some 100 times the length of `document` (many tiny objects).
+/// The caller must limit the length, because many tiny objects need about 100 times their length in memory.
 ///
 /// # Errors
 /// [`JsonError`], except [`JsonError::NotAnObject`].
@@ -77,7 +77,7 @@ pub fn parse(document: &[u8]) -> Result<Value, JsonError> {
     let text = std::str::from_utf8(document).map_err(|error| JsonError::NotUtf8 {
         at: error.valid_up_to(),
     })?;
-    let member_count = scan(text.as_bytes())?;
+    let member_count = scan_structure(text.as_bytes())?;
     let value: Value = serde_json::from_str(text).map_err(|error| JsonError::Syntax {
         line: error.line(),
         column: error.column(),
@@ -103,7 +103,8 @@ pub fn parse_object(document: &[u8]) -> Result<Map<String, Value>, JsonError> {
     }
 }
 
-/// Replaces each entry of the outermost lists that has a duplicate member with `replacement`.
+/// Replaces each array entry that has a duplicate member with `replacement`. Looks only at the arrays in which a JWKS
+/// has its keys: the document itself, or a member of the top-level object.
 pub(crate) fn replace_ambiguous_entries(document: &[u8], replacement: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(document.len());
     let mut copied_to = 0;
@@ -133,6 +134,7 @@ pub(crate) fn replace_ambiguous_entries(document: &[u8], replacement: &[u8]) -> 
     output
 }
 
+/// The bytes that are not part of a JSON string, with their offsets.
 fn outside_strings(text: &[u8]) -> impl Iterator<Item = (usize, u8)> {
     let mut in_string = false;
     let mut is_escaped = false;
@@ -153,7 +155,7 @@ fn outside_strings(text: &[u8]) -> impl Iterator<Item = (usize, u8)> {
 
 /// Limits the depth, and counts the members of all objects: in JSON, a colon outside a string always follows a member
 /// name. For text that is not JSON the count is meaningless, but then the parser rejects it afterwards.
-fn scan(text: &[u8]) -> Result<usize, JsonError> {
+fn scan_structure(text: &[u8]) -> Result<usize, JsonError> {
     let mut member_count = 0;
     let mut depth = 0_usize;
     for (at, byte) in outside_strings(text) {
@@ -172,7 +174,7 @@ fn scan(text: &[u8]) -> Result<usize, JsonError> {
     Ok(member_count)
 }
 
-/// Counts the members of all objects. Recursion is bounded by [`MAX_DEPTH`], which [`scan`] has checked.
+/// Counts the members of all objects. Recursion is bounded by [`MAX_DEPTH`], which [`scan_structure`] has checked.
 fn count_members(value: &Value) -> Result<usize, JsonError> {
     match value {
         Value::Object(object) => object

@@ -12,14 +12,14 @@ use sha2::{Digest as _, Sha256};
 use super::key::{KeyOps, KeyType, VerificationKey};
 use super::{Algorithm, MAX_KID_BYTES, SkipReason, base64url};
 
-/// RFC 7517 registers eight operations.
+/// Limit on the entries of `key_ops`. RFC 7517 registers eight operations.
 const MAX_KEY_OPS: usize = 16;
 
 /// Placeholder for a JWK that has a duplicate member. It is substituted before parsing, so only that key is skipped.
 pub(crate) const AMBIGUOUS_KEY_MARKER: &str = "duplicate member name";
 
-/// Members that hold a private key: RFC 7518 section 6.3.2 for RSA, `d` for EC and OKP as well, `priv` for AKP, `k`
-/// for symmetric.
+/// Members that hold a secret: those of RSA (RFC 7518 section 6.3.2), `d` of EC and OKP keys, `k` of symmetric keys,
+/// and `priv` of post-quantum (AKP) keys.
 const PRIVATE_MEMBERS: [&str; 9] = ["d", "p", "q", "dp", "dq", "qi", "oth", "k", "priv"];
 
 /// A member, unless it is blank. Some issuers write `null`, `""`, `[]` or `{}` for members that a key does not have.
@@ -37,7 +37,7 @@ fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Whether there is text in a private member: numbers and booleans are no key material.
+/// Whether a private member contains a string that is not blank. Numbers and booleans cannot be key material.
 fn holds_secret(value: &Value) -> bool {
     match value {
         Value::String(text) => !text.trim().is_empty(),
@@ -69,21 +69,21 @@ pub(crate) fn parse(jwk: &Value) -> Result<VerificationKey, SkipReason> {
     if PRIVATE_MEMBERS.into_iter().any(has_secret) {
         return Err(SkipReason::PrivateKeyMaterial);
     }
-    let kid = text(jwk, "kid")?;
+    let kid = optional_string(jwk, "kid")?;
     if kid.is_some_and(|kid| kid.len() > MAX_KID_BYTES) {
         return Err(SkipReason::TooLong("kid"));
     }
-    let use_sig = match text(jwk, "use")? {
+    let use_sig = match optional_string(jwk, "use")? {
         None => false,
         Some(purpose) if purpose.eq_ignore_ascii_case("sig") => true,
         Some(_) => return Err(SkipReason::UseNotSig),
     };
-    let key_ops = key_ops(jwk, use_sig)?;
-    let alg: Option<Algorithm> = text(jwk, "alg")?
+    let key_ops = parse_key_ops(jwk, use_sig)?;
+    let alg: Option<Algorithm> = optional_string(jwk, "alg")?
         .map(|name| name.parse().map_err(|_| SkipReason::UnsupportedAlgorithm))
         .transpose()?;
 
-    let (key_type, public, material) = match required_text(jwk, "kty")? {
+    let (key_type, public_json, material) = match required_string(jwk, "kty")? {
         "RSA" => parse_rsa(jwk)?,
         "EC" => parse_ec(jwk)?,
         "OKP" => parse_okp(jwk)?,
@@ -98,13 +98,14 @@ pub(crate) fn parse(jwk: &Value) -> Result<VerificationKey, SkipReason> {
         alg,
         use_sig,
         key_ops,
-        thumbprint: Sha256::digest(public.as_bytes()).into(),
-        public_json: public.into(),
+        thumbprint: Sha256::digest(public_json.as_bytes()).into(),
+        public_json: public_json.into(),
         material,
     })
 }
 
-fn key_ops(jwk: &Map<String, Value>, use_sig: bool) -> Result<Option<KeyOps>, SkipReason> {
+/// Returns `None` if the JWK has no `key_ops`. `use_sig` says whether it has `"use":"sig"`.
+fn parse_key_ops(jwk: &Map<String, Value>, use_sig: bool) -> Result<Option<KeyOps>, SkipReason> {
     let Some(operations) = member(jwk, "key_ops") else {
         return Ok(None);
     };
@@ -131,14 +132,14 @@ fn key_ops(jwk: &Map<String, Value>, use_sig: bool) -> Result<Option<KeyOps>, Sk
 }
 
 /// The key's type, its canonical JSON, and the decoded key.
-type Material = (KeyType, String, DecodingKey);
+type DecodedKey = (KeyType, String, DecodingKey);
 
-fn parse_rsa(jwk: &Map<String, Value>) -> Result<Material, SkipReason> {
-    let n = number(jwk, "n")?;
-    let e = number(jwk, "e")?;
+fn parse_rsa(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
+    let n = decode_uint(jwk, "n")?;
+    let e = decode_uint(jwk, "e")?;
 
     // Check the length first, because it bounds the remaining work.
-    let bits = bits(&n);
+    let bits = bit_length(&n);
     if bits < 2048 {
         return Err(SkipReason::RsaTooShort { bits });
     }
@@ -148,7 +149,7 @@ fn parse_rsa(jwk: &Map<String, Value>) -> Result<Material, SkipReason> {
     if n.last().is_none_or(|byte| byte % 2 == 0) {
         return Err(SkipReason::RsaModulusEven);
     }
-    // The backend accepts at most 33 bits. A longer exponent would only cost time.
+    // aws-lc accepts at most 33 bits. A longer exponent would only cost time.
     let exponent = if e.len() <= 8 {
         e.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
     } else {
@@ -157,66 +158,50 @@ fn parse_rsa(jwk: &Map<String, Value>) -> Result<Material, SkipReason> {
     if exponent % 2 == 0 || !(3..=1 << 33).contains(&exponent) {
         return Err(SkipReason::RsaExponent);
     }
-    Ok((
-        KeyType::Rsa,
-        canonical_json(&[
-            ("e", &base64url::encode(&e)),
-            ("kty", "RSA"),
-            ("n", &base64url::encode(&n)),
-        ]),
-        DecodingKey::from_rsa_raw_components(&n, &e),
-    ))
+    let (encoded_e, encoded_n) = (base64url::encode(&e), base64url::encode(&n));
+    let json = canonical_json(&[("e", &encoded_e), ("kty", "RSA"), ("n", &encoded_n)]);
+    Ok((KeyType::Rsa, json, DecodingKey::from_rsa_raw_components(&n, &e)))
 }
 
-fn parse_ec(jwk: &Map<String, Value>) -> Result<Material, SkipReason> {
-    let crv = required_text(jwk, "crv")?;
+fn parse_ec(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
+    let crv = required_string(jwk, "crv")?;
     let (key_type, length, algorithm): (_, _, &'static EcdsaVerificationAlgorithm) = match crv {
         "P-256" => (KeyType::P256, 32, &ECDSA_P256_SHA256_FIXED),
         "P-384" => (KeyType::P384, 48, &ECDSA_P384_SHA384_FIXED),
         _ => return Err(SkipReason::UnsupportedCurve),
     };
-    let x = coordinate(jwk, "x", length)?;
-    let y = coordinate(jwk, "y", length)?;
+    let x = decode_coordinate(jwk, "x", length)?;
+    let y = decode_coordinate(jwk, "y", length)?;
 
-    // An uncompressed point (SEC 1 section 2.3.3). The backend rejects a point that is not on the curve.
+    // An uncompressed point (SEC 1 section 2.3.3). aws-lc rejects a point that is not on the curve.
     let point = [&[4], x.as_slice(), y.as_slice()].concat();
     ParsedPublicKey::new(algorithm, &point).map_err(|_| SkipReason::NotOnCurve)?;
-    Ok((
-        key_type,
-        canonical_json(&[
-            ("crv", crv),
-            ("kty", "EC"),
-            ("x", &base64url::encode(&x)),
-            ("y", &base64url::encode(&y)),
-        ]),
-        // Despite the name of the function, this is the point and not DER.
-        DecodingKey::from_ec_der(&point),
-    ))
+    let (x, y) = (base64url::encode(&x), base64url::encode(&y));
+    let json = canonical_json(&[("crv", crv), ("kty", "EC"), ("x", &x), ("y", &y)]);
+    // Despite its name, `from_ec_der` takes the point and not DER.
+    Ok((key_type, json, DecodingKey::from_ec_der(&point)))
 }
 
-fn parse_okp(jwk: &Map<String, Value>) -> Result<Material, SkipReason> {
-    let crv = required_text(jwk, "crv")?;
+fn parse_okp(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
+    let crv = required_string(jwk, "crv")?;
     if crv != "Ed25519" {
         return Err(SkipReason::UnsupportedCurve);
     }
     // These are the bytes of a point and not a number (RFC 8037 section 2), so no zeros can be missing or added.
-    let x = bytes(jwk, "x")?;
+    let x = decode_bytes(jwk, "x")?;
     if x.len() != 32 {
         return Err(SkipReason::CoordinateLength("x"));
     }
     if has_small_order(&x) {
         return Err(SkipReason::WeakPoint);
     }
-    Ok((
-        KeyType::Ed25519,
-        canonical_json(&[("crv", crv), ("kty", "OKP"), ("x", &base64url::encode(&x))]),
-        DecodingKey::from_ed_der(&x),
-    ))
+    let json = canonical_json(&[("crv", crv), ("kty", "OKP"), ("x", &base64url::encode(&x))]);
+    Ok((KeyType::Ed25519, json, DecodingKey::from_ed_der(&x)))
 }
 
 /// Whether an encoded Ed25519 point has an order of 1, 2, 4 or 8, so that anyone can sign for it without a private key.
 ///
-/// The backend accepts such keys. This checks all encodings of the y coordinates of the eight points, also
+/// aws-lc accepts such keys. This checks all encodings of the y coordinates of the eight points, also
 /// non-canonical ones; the sign of x does not matter.
 fn has_small_order(point: &[u8]) -> bool {
     /// y of the points of order 8, little-endian.
@@ -243,8 +228,8 @@ fn has_small_order(point: &[u8]) -> bool {
 
 /// The key's required members in the form that RFC 7638 hashes: in lexicographic order, without white space.
 ///
-/// No value needs escaping: each is base64url, or a name that this module knows.
-fn canonical_json(members: &[(&str, &str)]) -> String {
+/// No value needs escaping: each is base64url, or the name of a key type or curve.
+pub(crate) fn canonical_json(members: &[(&str, &str)]) -> String {
     let members: Vec<String> = members
         .iter()
         .map(|(name, value)| format!("\"{name}\":\"{value}\""))
@@ -252,7 +237,7 @@ fn canonical_json(members: &[(&str, &str)]) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-fn text<'a>(jwk: &'a Map<String, Value>, name: &'static str) -> Result<Option<&'a str>, SkipReason> {
+fn optional_string<'a>(jwk: &'a Map<String, Value>, name: &'static str) -> Result<Option<&'a str>, SkipReason> {
     match member(jwk, name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
@@ -260,26 +245,26 @@ fn text<'a>(jwk: &'a Map<String, Value>, name: &'static str) -> Result<Option<&'
     }
 }
 
-fn required_text<'a>(jwk: &'a Map<String, Value>, name: &'static str) -> Result<&'a str, SkipReason> {
-    text(jwk, name)?.ok_or(SkipReason::Missing(name))
+fn required_string<'a>(jwk: &'a Map<String, Value>, name: &'static str) -> Result<&'a str, SkipReason> {
+    optional_string(jwk, name)?.ok_or(SkipReason::Missing(name))
 }
 
-fn bytes(jwk: &Map<String, Value>, name: &'static str) -> Result<Vec<u8>, SkipReason> {
-    base64url::decode_leniently(required_text(jwk, name)?).ok_or(SkipReason::NotBase64Url(name))
+fn decode_bytes(jwk: &Map<String, Value>, name: &'static str) -> Result<Vec<u8>, SkipReason> {
+    base64url::decode_leniently(required_string(jwk, name)?).ok_or(SkipReason::NotBase64Url(name))
 }
 
-/// A big-endian number in as few bytes as possible, as `Base64urlUInt` of RFC 7518 section 2 has it. Java's `BigInteger` writes
-/// a zero byte before one whose first bit is set.
-fn number(jwk: &Map<String, Value>, name: &'static str) -> Result<Vec<u8>, SkipReason> {
-    let bytes = bytes(jwk, name)?;
+/// Decodes a big-endian integer (`Base64urlUInt`, RFC 7518 section 2), and removes leading zero bytes. Java's
+/// `BigInteger` adds such a byte if the first bit is set.
+fn decode_uint(jwk: &Map<String, Value>, name: &'static str) -> Result<Vec<u8>, SkipReason> {
+    let bytes = decode_bytes(jwk, name)?;
     let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
     Ok(bytes[zeros..].to_vec())
 }
 
-/// A coordinate with the length of the curve (RFC 7518 section 6.2.1.2). Issuers that write it as a number omit its leading
-/// zeros or add one.
-fn coordinate(jwk: &Map<String, Value>, name: &'static str, length: usize) -> Result<Vec<u8>, SkipReason> {
-    let number = number(jwk, name)?;
+/// Decodes a coordinate, and pads it to `length` (RFC 7518 section 6.2.1.2). Issuers that treat it as a number omit its
+/// leading zeros or add one.
+fn decode_coordinate(jwk: &Map<String, Value>, name: &'static str, length: usize) -> Result<Vec<u8>, SkipReason> {
+    let number = decode_uint(jwk, name)?;
     let zeros = length
         .checked_sub(number.len())
         .ok_or(SkipReason::CoordinateLength(name))?;
@@ -287,7 +272,7 @@ fn coordinate(jwk: &Map<String, Value>, name: &'static str, length: usize) -> Re
 }
 
 /// Length in bits of a big-endian integer without leading zero bytes.
-fn bits(integer: &[u8]) -> u64 {
+fn bit_length(integer: &[u8]) -> u64 {
     let zeros = integer.first().map_or(0, |byte| byte.leading_zeros());
     integer.len() as u64 * 8 - u64::from(zeros)
 }

@@ -18,7 +18,7 @@ pub struct CompactJws<'a> {
 }
 
 impl<'a> CompactJws<'a> {
-    /// Longest token that is read, in bytes: 256 KiB.
+    /// The maximum length of a token: 256 KiB.
     ///
     /// It protects callers that set no limit of their own. A token in an HTTP header is far shorter.
     pub const MAX_BYTES: usize = 256 * 1024;
@@ -34,7 +34,7 @@ impl<'a> CompactJws<'a> {
         if token.len() > Self::MAX_BYTES {
             return Err(JwsError::Malformed("the token is longer than 256 KiB"));
         }
-        let [dot1, dot2] = dots(token)?;
+        let [dot1, dot2] = find_dots(token)?;
         let decode = |part, message| base64url::decode(part).ok_or(JwsError::Malformed(message));
         let header = decode(&token[..dot1], "the header is not base64url without padding")?;
         Ok(Self {
@@ -59,7 +59,7 @@ impl<'a> CompactJws<'a> {
 
     /// SHA-256 of [`signing_input`](Self::signing_input).
     ///
-    /// It identifies the token. A hash of the whole token would not: every ECDSA signature has a second valid form.
+    /// This identifies the token. A hash of the whole token would not, because an ECDSA signature has two valid forms.
     #[must_use]
     pub fn signing_input_sha256(&self) -> [u8; 32] {
         Sha256::digest(self.signing_input).into()
@@ -93,7 +93,7 @@ const MAX_JWE_HEADER_BYTES: usize = 4096;
 
 /// The offsets of the token's two dots. Only a JWE's header is decoded here, so a token full of dots is cheap to
 /// reject.
-fn dots(token: &[u8]) -> Result<[usize; 2], JwsError> {
+fn find_dots(token: &[u8]) -> Result<[usize; 2], JwsError> {
     let mut dots = (0..token.len()).filter(|at| token[*at] == b'.');
     match (dots.next(), dots.next(), dots.next()) {
         (Some(first), Some(second), None) => Ok([first, second]),
@@ -106,7 +106,7 @@ fn dots(token: &[u8]) -> Result<[usize; 2], JwsError> {
     }
 }
 
-/// Whether a token is a JWE (RFC 7516 section 7.1). `rest` follows the third dot.
+/// Whether a token is encrypted (a JWE, RFC 7516 section 7.1). `rest` follows the third dot.
 fn is_jwe(encoded_header: &[u8], rest: &[u8]) -> bool {
     let header = || base64url::decode(encoded_header).and_then(|header| json::parse_object(&header).ok());
     encoded_header.len() <= MAX_JWE_HEADER_BYTES
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_million_dots_stop_at_the_third() {
         let dots = vec![b'.'; 1_000_000];
-        assert!(super::dots(&dots).is_err());
+        assert!(super::find_dots(&dots).is_err());
         assert!(malformed(&dots[..CompactJws::MAX_BYTES]).contains("three dot-separated parts"));
         assert!(malformed(&dots).contains("256 KiB"));
     }

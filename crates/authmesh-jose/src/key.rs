@@ -1,4 +1,4 @@
-//! A public key that checks signatures, and its identity.
+//! A public key that verifies signatures, and the identity by which a cached result refers to that key.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -8,7 +8,7 @@ use jsonwebtoken::DecodingKey;
 use jsonwebtoken::signature::Verifier as _;
 use serde_json::{Map, Value};
 
-use super::signature::AwsLc;
+use super::signature::AwsLcVerifier;
 use super::{Algorithm, AlgorithmSet, CompactJws, JwsError, base64url};
 
 /// Type of a key: `kty`, and `crv` where there is one.
@@ -41,7 +41,7 @@ impl KeyType {
 
 /// The operations of `key_ops` (RFC 7517 section 4.3) as bits.
 ///
-/// Operations that are not registered share one bit: they change nothing for a key that verifies.
+/// All unregistered operations share one bit, because they do not affect verification.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyOps(u16);
 
@@ -104,9 +104,9 @@ impl fmt::Debug for KeyOps {
     }
 }
 
-/// Which key signed a token, within one issuer. The caller adds the issuer.
+/// Identifies the key that signed a token, among the keys of one issuer.
 ///
-/// Two keys with one identity are the same key used in the same way. If the issuer changes any part of it, such as the
+/// Equal identities mean the same key, used in the same way. If the issuer changes any part of an identity, such as the
 /// `alg` of a key that keeps its `kid`, tokens that were verified with the old identity are no longer valid: see
 /// [`KeySet::contains`](super::KeySet::contains).
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -144,6 +144,7 @@ pub struct VerificationKey {
     pub(crate) kid: Option<Arc<str>>,
     pub(crate) key_type: KeyType,
     pub(crate) alg: Option<Algorithm>,
+    /// Whether the JWK has `"use":"sig"`. `false` means that it has no `use`.
     pub(crate) use_sig: bool,
     pub(crate) key_ops: Option<KeyOps>,
     pub(crate) thumbprint: [u8; 32],
@@ -153,13 +154,13 @@ pub struct VerificationKey {
 }
 
 impl VerificationKey {
-    /// `kid`.
+    /// The key ID (`kid`), if the JWK has one.
     #[must_use]
     pub fn kid(&self) -> Option<&Arc<str>> {
         self.kid.as_ref()
     }
 
-    /// `kty` and `crv`.
+    /// The key's type, from `kty` and `crv`.
     #[must_use]
     pub fn key_type(&self) -> KeyType {
         self.key_type
@@ -197,7 +198,7 @@ impl VerificationKey {
         Value::Object(jwk).to_string()
     }
 
-    /// The key's identity when it is used with `alg`. `None` if it cannot be.
+    /// The key's identity when it is used with `alg`. `None` if the key does not support `alg`.
     #[must_use]
     pub fn identity(&self, alg: Algorithm) -> Option<KeyIdentity> {
         self.algorithms().contains(alg).then(|| KeyIdentity {
@@ -216,7 +217,7 @@ impl VerificationKey {
     ///
     /// # Errors
     /// In this order: [`JwsError::AlgorithmNotAllowed`] if the header's `alg` is not in `allowed`;
-    /// [`JwsError::KeyMismatch`] if the key is not for that `alg` or not of the header's `kid`;
+    /// [`JwsError::KeyMismatch`] if the key does not support that `alg`, or has another `kid` than the header;
     /// [`JwsError::BadSignature`].
     pub fn verify(&self, jws: &CompactJws<'_>, allowed: AlgorithmSet) -> Result<Algorithm, JwsError> {
         let algorithm = jws.header().algorithm();
@@ -231,7 +232,7 @@ impl VerificationKey {
         if length.is_some_and(|length| length != jws.signature.len()) {
             return Err(JwsError::BadSignature);
         }
-        let verifier = AwsLc {
+        let verifier = AwsLcVerifier {
             algorithm,
             key: &self.material,
         };
@@ -249,8 +250,8 @@ impl VerificationKey {
         self.kid == other.kid && self.thumbprint == other.thumbprint && (self.alg.is_none() || self.alg == other.alg)
     }
 
-    /// A total order that depends on nothing but the keys themselves; by `kid` first.
-    pub(crate) fn order(&self, other: &Self) -> Ordering {
+    /// Compares by `kid` first, and then by the other attributes, so that the order in the JWKS does not matter.
+    pub(crate) fn total_cmp(&self, other: &Self) -> Ordering {
         let rank = |key: &Self| (key.key_type, key.thumbprint, key.alg, key.use_sig, key.key_ops);
         self.kid.cmp(&other.kid).then_with(|| rank(self).cmp(&rank(other)))
     }
@@ -258,7 +259,7 @@ impl VerificationKey {
 
 impl PartialEq for VerificationKey {
     fn eq(&self, other: &Self) -> bool {
-        self.order(other).is_eq()
+        self.total_cmp(other).is_eq()
     }
 }
 

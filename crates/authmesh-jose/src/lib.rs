@@ -1,8 +1,8 @@
 //! Strict JOSE: parse a compact JWS, pick the key, check the signature.
 //!
-//! Pure and synchronous: no I/O, no clock, no process-wide state. The policy checks claims, not this crate.
+//! This crate does no I/O, reads no clock and has no global state. It does not check claims: the caller does that.
 //!
-//! It rejects tokens that two parsers could read in two ways, and parts that the standards leave open:
+//! It rejects tokens that two parsers could read differently, and optional features that are risky:
 //!
 //! - JSON with a repeated member, at any depth ([`json`], RFC 7515 section 4, RFC 7519 section 4);
 //! - base64url with padding, white space, other characters, or unused bits after the last byte (RFC 7515 section 2);
@@ -66,7 +66,7 @@ pub use key::{KeyIdentity, KeyOps, KeyType, VerificationKey};
 pub use set::{Candidates, KeySet, KeySetLimits, MAX_UNNAMED_CANDIDATES};
 pub use verify::{VerifiedJws, verify_jws};
 
-/// Longest `kid` that is read, in bytes, in a token header and in a JWK alike.
+/// The maximum length of a `kid` in bytes, in both token headers and JWKs.
 ///
 /// RFC 7515 sets no limit. Key ARNs and URLs, the longest in common use, are far shorter.
 pub const MAX_KID_BYTES: usize = 1024;

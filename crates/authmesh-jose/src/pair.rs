@@ -16,6 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::algorithm::Algorithm;
 use crate::base64url::encode;
+use crate::jwk::canonical_json;
 
 /// A private key, and the algorithm that it signs with.
 #[derive(Clone)]
@@ -38,23 +39,24 @@ pub enum Key {
 #[error("the cryptographic library rejected a private key for {0}")]
 pub struct RefusedKey(Algorithm);
 
-enum Method {
+/// The parameters that aws-lc-rs needs to sign with an algorithm.
+enum SigningScheme {
     Ed,
     Ec(&'static EcdsaSigningAlgorithm),
     Rsa(&'static dyn RsaEncoding),
 }
 
-const fn method(algorithm: Algorithm) -> Method {
+const fn signing_scheme(algorithm: Algorithm) -> SigningScheme {
     match algorithm {
-        Algorithm::EdDSA => Method::Ed,
-        Algorithm::ES256 => Method::Ec(&ECDSA_P256_SHA256_FIXED_SIGNING),
-        Algorithm::ES384 => Method::Ec(&ECDSA_P384_SHA384_FIXED_SIGNING),
-        Algorithm::RS256 => Method::Rsa(&RSA_PKCS1_SHA256),
-        Algorithm::RS384 => Method::Rsa(&RSA_PKCS1_SHA384),
-        Algorithm::RS512 => Method::Rsa(&RSA_PKCS1_SHA512),
-        Algorithm::PS256 => Method::Rsa(&RSA_PSS_SHA256),
-        Algorithm::PS384 => Method::Rsa(&RSA_PSS_SHA384),
-        Algorithm::PS512 => Method::Rsa(&RSA_PSS_SHA512),
+        Algorithm::EdDSA => SigningScheme::Ed,
+        Algorithm::ES256 => SigningScheme::Ec(&ECDSA_P256_SHA256_FIXED_SIGNING),
+        Algorithm::ES384 => SigningScheme::Ec(&ECDSA_P384_SHA384_FIXED_SIGNING),
+        Algorithm::RS256 => SigningScheme::Rsa(&RSA_PKCS1_SHA256),
+        Algorithm::RS384 => SigningScheme::Rsa(&RSA_PKCS1_SHA384),
+        Algorithm::RS512 => SigningScheme::Rsa(&RSA_PKCS1_SHA512),
+        Algorithm::PS256 => SigningScheme::Rsa(&RSA_PSS_SHA256),
+        Algorithm::PS384 => SigningScheme::Rsa(&RSA_PSS_SHA384),
+        Algorithm::PS512 => SigningScheme::Rsa(&RSA_PSS_SHA512),
     }
 }
 
@@ -62,12 +64,12 @@ impl KeyPair {
     /// Generates a key. RSA has 2,048 bits and takes a few tenths of a second.
     ///
     /// # Errors
-    /// When the system gives no random bytes.
+    /// When the system's random number generator fails.
     pub fn generate(algorithm: Algorithm) -> Result<Self, RefusedKey> {
-        let key = match method(algorithm) {
-            Method::Ed => Ed25519KeyPair::generate().map(Key::Ed),
-            Method::Ec(curve) => EcdsaKeyPair::generate(curve).map(Key::Ec),
-            Method::Rsa(_) => RsaKeyPair::generate(KeySize::Rsa2048).map(Key::Rsa),
+        let key = match signing_scheme(algorithm) {
+            SigningScheme::Ed => Ed25519KeyPair::generate().map(Key::Ed),
+            SigningScheme::Ec(curve) => EcdsaKeyPair::generate(curve).map(Key::Ec),
+            SigningScheme::Rsa(_) => RsaKeyPair::generate(KeySize::Rsa2048).map(Key::Rsa),
         };
         let key = Arc::new(key.map_err(|_| RefusedKey(algorithm))?);
         Ok(Self { algorithm, key })
@@ -78,10 +80,10 @@ impl KeyPair {
     /// # Errors
     /// When `der` is not a key for this algorithm.
     pub fn from_pkcs8(algorithm: Algorithm, der: &[u8]) -> Result<Self, RefusedKey> {
-        let key = match method(algorithm) {
-            Method::Ed => Ed25519KeyPair::from_pkcs8(der).map(Key::Ed),
-            Method::Ec(curve) => EcdsaKeyPair::from_pkcs8(curve, der).map(Key::Ec),
-            Method::Rsa(_) => RsaKeyPair::from_pkcs8(der).map(Key::Rsa),
+        let key = match signing_scheme(algorithm) {
+            SigningScheme::Ed => Ed25519KeyPair::from_pkcs8(der).map(Key::Ed),
+            SigningScheme::Ec(curve) => EcdsaKeyPair::from_pkcs8(curve, der).map(Key::Ec),
+            SigningScheme::Rsa(_) => RsaKeyPair::from_pkcs8(der).map(Key::Rsa),
         };
         let key = Arc::new(key.map_err(|_| RefusedKey(algorithm))?);
         Ok(Self { algorithm, key })
@@ -105,7 +107,10 @@ impl KeyPair {
     #[doc(hidden)]
     #[must_use]
     pub fn with_algorithm(&self, algorithm: Algorithm) -> Option<Self> {
-        let is_rsa = matches!((&*self.key, method(algorithm)), (Key::Rsa(_), Method::Rsa(_)));
+        let is_rsa = matches!(
+            (&*self.key, signing_scheme(algorithm)),
+            (Key::Rsa(_), SigningScheme::Rsa(_))
+        );
         let key = Arc::clone(&self.key);
         (is_rsa || algorithm == self.algorithm).then_some(Self { algorithm, key })
     }
@@ -138,7 +143,7 @@ impl KeyPair {
                 ("x", encode(key.public_key().as_ref())),
             ],
             Key::Ec(key) => {
-                // SEC 1 section 2.3.3: 4, then both coordinates.
+                // An uncompressed point (SEC 1 section 2.3.3) is the byte 4, followed by both coordinates.
                 let point = key.public_key().as_ref().get(1..).unwrap_or_default();
                 let (x, y) = point.split_at(point.len() / 2);
                 let curve = if x.len() == 32 { "P-256" } else { "P-384" };
@@ -164,12 +169,8 @@ impl KeyPair {
     #[must_use]
     pub fn thumbprint(&self) -> [u8; 32] {
         let members = self.public_members();
-        // No value needs to be escaped.
-        let members: Vec<_> = members
-            .iter()
-            .map(|(name, value)| format!("\"{name}\":\"{value}\""))
-            .collect();
-        Sha256::digest(format!("{{{}}}", members.join(","))).into()
+        let members: Vec<_> = members.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        Sha256::digest(canonical_json(&members)).into()
     }
 
     /// The public key as a JWK (RFC 7517).
@@ -182,16 +183,16 @@ impl KeyPair {
         jwk
     }
 
-    /// The signature as it is in a JWS (RFC 7518 section 3).
+    /// Signs `input`, and returns the signature in the format of a JWS (RFC 7518 section 3).
     ///
     /// # Errors
     /// When the cryptographic library fails.
     pub fn sign(&self, input: &[u8]) -> Result<Vec<u8>, RefusedKey> {
         let (random, to_error) = (SystemRandom::new(), |_| RefusedKey(self.algorithm));
-        match (&*self.key, method(self.algorithm)) {
+        match (&*self.key, signing_scheme(self.algorithm)) {
             (Key::Ed(key), _) => Ok(key.sign(input).as_ref().to_vec()),
             (Key::Ec(key), _) => Ok(key.sign(&random, input).map_err(to_error)?.as_ref().to_vec()),
-            (Key::Rsa(key), Method::Rsa(encoding)) => {
+            (Key::Rsa(key), SigningScheme::Rsa(encoding)) => {
                 let mut signature = vec![0; key.public_modulus_len()];
                 key.sign(encoding, &random, input, &mut signature).map_err(to_error)?;
                 Ok(signature)
@@ -200,18 +201,16 @@ impl KeyPair {
         }
     }
 
-    /// An access token (RFC 9068) in the compact serialization (RFC 7515 section 7.1). `claims`: a JSON object.
+    /// Signs an access token (RFC 9068) in the compact serialization. `claims` must be a JSON object.
     ///
     /// # Errors
     /// When the cryptographic library fails.
     pub fn access_token(&self, kid: &str, claims: &[u8]) -> Result<String, RefusedKey> {
-        self.jws(
-            &json!({"alg": self.algorithm.name(), "typ": "at+jwt", "kid": kid}),
-            claims,
-        )
+        let header = json!({"alg": self.algorithm.name(), "typ": "at+jwt", "kid": kid});
+        self.jws(&header, claims)
     }
 
-    /// A signature in the compact serialization (RFC 7515 section 7.1), with exactly this header.
+    /// Signs a JWS in the compact serialization (RFC 7515 section 7.1), with exactly this header.
     ///
     /// # Errors
     /// When the cryptographic library fails.

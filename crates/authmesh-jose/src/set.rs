@@ -18,9 +18,9 @@ pub const MAX_UNNAMED_CANDIDATES: usize = 4;
 /// Limits for a JWKS document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeySetLimits {
-    /// Longest document in bytes; a longer one is rejected unread. Default: 524,288 (512 KiB).
+    /// The maximum length of the document in bytes. A longer one is not parsed. Default: 524,288 (512 KiB).
     pub max_document_bytes: usize,
-    /// Most entries of `keys`, usable and skipped together; a document with more is rejected. Default: 128.
+    /// The maximum number of keys, including unusable ones. A document with more is rejected. Default: 128.
     pub max_keys: usize,
 }
 
@@ -38,17 +38,17 @@ impl Default for KeySetLimits {
 /// Immutable and sorted, so the order in the document does not matter. Two sets are equal if their usable keys are.
 #[derive(Clone)]
 pub struct KeySet {
-    /// Sorted by [`VerificationKey::order`], so by `kid` first. No key is listed twice under one `kid` for one algorithm.
+    /// Sorted by `kid` ([`VerificationKey::total_cmp`]). No key appears twice with the same `kid` and algorithm.
     keys: Vec<Arc<VerificationKey>>,
     skipped: Vec<SkippedKey>,
 }
 
 impl KeySet {
-    /// Reads a JWK set. Keys that are not usable are skipped, each with the reason; unknown members, of the set or of a key,
-    /// are ignored.
+    /// Reads a JWK set. Keys that are not usable are skipped, each with the reason; unknown members, of the set or of a
+    /// key, are ignored.
     ///
-    /// A key counts once, however often and however encoded it is listed. Different keys under one `kid` all stay, and each
-    /// is tried ([`candidates`](Self::candidates)).
+    /// A key that is listed several times counts once, whatever its encoding. Different keys with the same `kid` are
+    /// all kept, and each is tried ([`candidates`](Self::candidates)).
     ///
     /// # Errors
     /// [`KeySetError`]: too long, not strict JSON, no keys, too many keys, or no usable key.
@@ -61,14 +61,14 @@ impl KeySet {
         }
         let document = json::document(document);
         let document = match json::parse(&document) {
-            // RFC 7517 section 4 makes only the key invalid, not its set.
+            // By RFC 7517 section 4, a duplicate member invalidates only its key, and not the whole set.
             Err(JsonError::RepeatedMember) => {
                 let marker = Value::from(jwk::AMBIGUOUS_KEY_MARKER).to_string();
                 json::parse(&json::replace_ambiguous_entries(&document, marker.as_bytes()))?
             }
             document => document?,
         };
-        let entries = entries(&document)?;
+        let entries = key_entries(&document)?;
         if entries.len() > limits.max_keys {
             return Err(KeySetError::TooManyKeys {
                 keys: entries.len(),
@@ -91,7 +91,7 @@ impl KeySet {
         if usable.is_empty() {
             return Err(KeySetError::NoUsableKey { skipped });
         }
-        usable.sort_by(|a, b| a.order(b));
+        usable.sort_by(|a, b| a.total_cmp(b));
         let mut keys: Vec<Arc<VerificationKey>> = Vec::with_capacity(usable.len());
         for key in usable {
             // An entry without `alg` sorts first, and covers the entries of the same key that have one.
@@ -102,11 +102,11 @@ impl KeySet {
         Ok(Self { keys, skipped })
     }
 
-    /// The keys that may have signed a token with this header: at least one, at most [`MAX_UNNAMED_CANDIDATES`]. For a header
-    /// with a `kid`, only keys with the same `kid`. That is one key, unless the issuer uses a `kid` for several.
+    /// The keys that may have signed a token with this header: at least one, at most [`MAX_UNNAMED_CANDIDATES`]. For a
+    /// header with a `kid`, only keys with the same `kid`. That is one key, unless the issuer uses a `kid` for several.
     ///
     /// # Errors
-    /// [`JwsError::UnknownKey`], [`JwsError::KeyMismatch`], [`JwsError::AmbiguousKey`]; see there.
+    /// [`JwsError::UnknownKey`], [`JwsError::KeyMismatch`] or [`JwsError::AmbiguousKey`].
     pub fn candidates(&self, header: &Header) -> Result<Candidates<'_>, JwsError> {
         let algorithm = header.algorithm();
         let (pool, no_match_error) = match header.kid() {
@@ -136,16 +136,12 @@ impl KeySet {
         Ok(Candidates { keys, next: 0 })
     }
 
-    /// Whether the key of `identity` is in the set, and may still be used in the same way. If not, the tokens that it signed
-    /// are no longer valid.
+    /// Whether the key of `identity` is in the set, and may still be used in the same way. If not, the tokens that it
+    /// signed are no longer valid.
     #[must_use]
     pub fn contains(&self, identity: &KeyIdentity) -> bool {
-        match &identity.kid {
-            Some(kid) => self.named(kid),
-            None => &self.keys,
-        }
-        .iter()
-        .any(|key| key.has_identity(identity))
+        let keys = identity.kid.as_deref().map_or(&self.keys[..], |kid| self.named(kid));
+        keys.iter().any(|key| key.has_identity(identity))
     }
 
     /// Whether a key has this `kid`.
@@ -161,8 +157,8 @@ impl KeySet {
             .filter(|key| !other.keys.iter().any(|other_key| other_key == *key))
     }
 
-    /// Returns this set, except that a `kid` whose key differs from `previous` keeps its keys from `previous`. Also
-    /// returns those `kid`s.
+    /// Prevents a `kid` from changing its key: if a `kid` of `previous` has a new key in this set, the result has the
+    /// keys from `previous` instead. Also returns those `kid`s.
     #[must_use]
     #[doc(hidden)]
     pub fn keeping(self, previous: &Self) -> (Self, Vec<Arc<str>>) {
@@ -213,7 +209,7 @@ impl KeySet {
 
 /// The keys of a document. Besides the set of RFC 7517 section 5.1, issuers serve a bare JWK (`/token_key` of Cloud
 /// Foundry's UAA), a single JWK in place of the array, or a bare array (early versions of Micronaut).
-fn entries(document: &Value) -> Result<&[Value], KeySetError> {
+fn key_entries(document: &Value) -> Result<&[Value], KeySetError> {
     let is_jwk = |value: &Value| value.get("kty").is_some();
     match document {
         Value::Array(keys) => Ok(keys),

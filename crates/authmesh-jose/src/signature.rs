@@ -14,8 +14,8 @@ use jsonwebtoken::{DecodingKey, DecodingKeyKind};
 
 use super::Algorithm;
 
-/// Checks signatures of one algorithm with one key.
-pub(crate) struct AwsLc<'a> {
+/// Verifies signatures of one algorithm with one key, using aws-lc-rs.
+pub(crate) struct AwsLcVerifier<'a> {
     pub(crate) algorithm: Algorithm,
     pub(crate) key: &'a DecodingKey,
 }
@@ -41,7 +41,7 @@ impl Scheme {
     }
 }
 
-impl Verifier<Vec<u8>> for AwsLc<'_> {
+impl Verifier<Vec<u8>> for AwsLcVerifier<'_> {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
         let result = match (self.key.kind(), Scheme::for_algorithm(self.algorithm)) {
             (DecodingKeyKind::RsaModulusExponent { n, e }, Scheme::Rsa(parameters)) => {
@@ -56,7 +56,7 @@ impl Verifier<Vec<u8>> for AwsLc<'_> {
     }
 }
 
-impl JwtVerifier for AwsLc<'_> {
+impl JwtVerifier for AwsLcVerifier<'_> {
     fn algorithm(&self) -> jsonwebtoken::Algorithm {
         match self.algorithm {
             Algorithm::RS256 => jsonwebtoken::Algorithm::RS256,

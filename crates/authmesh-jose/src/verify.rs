@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 use super::json::{self, JsonError};
 use super::{AlgorithmSet, CompactJws, Header, JwsError, KeyIdentity, KeySet, VerificationKey};
 
-/// A token whose signature one of the issuer's keys made. Its claims are not checked yet.
+/// A token with a valid signature by one of the issuer's keys. Its claims are not checked yet.
 ///
-/// It contains no part of the token as it was sent. `Debug` shows lengths only.
+/// It does not contain the signature, so the token cannot be rebuilt from it. `Debug` shows lengths only.
 #[derive(Clone)]
 pub struct VerifiedJws {
     header: Header,
@@ -41,7 +41,7 @@ impl VerifiedJws {
         json::parse_object(&self.payload)
     }
 
-    /// The key that signed.
+    /// The key that signed the token.
     #[must_use]
     pub fn key(&self) -> &Arc<VerificationKey> {
         &self.key
@@ -70,8 +70,8 @@ impl fmt::Debug for VerifiedJws {
     }
 }
 
-/// Parses a token, picks its key from `keys`, and checks the signature. At most
-/// [`MAX_UNNAMED_CANDIDATES`](super::MAX_UNNAMED_CANDIDATES) signature checks; one if the token has a `kid` that only one key has.
+/// Parses a token, picks its key from `keys`, and checks the signature. Tries at most
+/// [`MAX_UNNAMED_CANDIDATES`](super::MAX_UNNAMED_CANDIDATES) keys, and only one if the token's `kid` is unique.
 ///
 /// # Errors
 /// [`JwsError`]. The allow-list is checked before the JWKS, so a token that cannot be accepted never causes
