@@ -123,7 +123,7 @@ impl IdFormat {
         }
     }
 
-    /// Whether `value` can have this format, even if it looks like another: a random string may have only digits.
+    /// Whether `value` fits this format, even if `classify` would pick another: a random ID can be all digits.
     fn matches_value(&self, value: &str) -> bool {
         let Some(rest) = value.strip_prefix(&*self.prefix) else {
             return false;
@@ -345,7 +345,7 @@ impl IdFormats {
         }
         let mut mismatch = None;
         for format in seen.formats.iter().filter(|format| format.matches_value(value)) {
-            // A format that matches in its letter case too leaves no doubt.
+            // `?` returns without a warning if the letter case matches too.
             mismatch = Some((format, format.unusual_case(value)?));
         }
         if let Some((format, case)) = mismatch {

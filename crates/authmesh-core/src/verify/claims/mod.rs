@@ -39,7 +39,8 @@ pub(crate) struct Claims {
     pub(crate) session: Option<Box<str>>,
     pub(crate) jwt_id: Option<Box<str>>,
     pub(crate) scopes: Box<[Box<str>]>,
-    /// Further IDs by which a revocation can match the token: those that named claims override, and `also_subject`.
+    /// Further IDs by which a revocation can match the token: a standard claim such as `sub` if the rules read that ID
+    /// from another claim, and the second user ID of `Rules::also_subject`.
     pub(crate) other_ids: Vec<(ScopeKind, Box<str>)>,
     pub(crate) issued_at: Option<Unix>,
     pub(crate) expires_at: Unix,
@@ -117,7 +118,7 @@ pub(crate) fn check(
         return Err(VerifyError::expired(now, expires_at));
     }
     check_not_before(now, leeway, not_before, issued_at)?;
-    // Revocations are kept for the longest lifetime of a token, counted from `iat`.
+    // A token must not outlive its revocation, so its lifetime is limited. Checking that limit needs `iat`.
     if issued_at.is_none() && !rules.without_issued_at {
         return Err(VerifyError::MissingClaim("iat".into()));
     }

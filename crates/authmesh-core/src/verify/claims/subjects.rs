@@ -8,22 +8,22 @@ use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 
 /// The node remembers at least this many of the most recent subjects, and at most twice as many (4.5 MB).
-const GENERATION_SIZE: usize = 100_000;
+const MAX_SUBJECTS_PER_MAP: usize = 100_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct SeenSubjects {
     hasher: RandomState,
     /// The highest `iat` for each hash of an issuer and a subject, in two maps: the one that is being filled, then the
     /// previous one. Dropping a whole map is a cheap way to forget the oldest subjects.
-    generations: Mutex<[HashMap<u64, Unix>; 2]>,
+    maps: Mutex<[HashMap<u64, Unix>; 2]>,
 }
 
 impl SeenSubjects {
     pub(super) fn record(&self, issuer: &str, subject: &str, issued_at: Unix) {
         let key = self.hasher.hash_one((issuer, subject));
-        let mut generations = self.generations.lock();
-        let [current, previous] = &mut *generations;
-        if current.len() >= GENERATION_SIZE && !current.contains_key(&key) {
+        let mut maps = self.maps.lock();
+        let [current, previous] = &mut *maps;
+        if current.len() >= MAX_SUBJECTS_PER_MAP && !current.contains_key(&key) {
             std::mem::swap(current, previous);
             current.clear();
         }
@@ -34,8 +34,8 @@ impl SeenSubjects {
     /// The `iat` of the subject's newest token from this issuer.
     pub(crate) fn newest_token(&self, issuer: &str, subject: &str) -> Option<Unix> {
         let key = self.hasher.hash_one((issuer, subject));
-        let generations = self.generations.lock();
-        generations.iter().filter_map(|map| map.get(&key).copied()).max()
+        let maps = self.maps.lock();
+        maps.iter().filter_map(|map| map.get(&key).copied()).max()
     }
 }
 
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn the_oldest_subjects_are_forgotten() {
         let seen = SeenSubjects::default();
-        let add_generation = |issuer| (0..GENERATION_SIZE).for_each(|n| seen.record(issuer, &n.to_string(), 1));
+        let add_generation = |issuer| (0..MAX_SUBJECTS_PER_MAP).for_each(|n| seen.record(issuer, &n.to_string(), 1));
         seen.record("a", "ann", 7);
         seen.record("a", "ann", 5);
         assert_eq!(seen.newest_token("b", "ann"), None);
@@ -54,6 +54,6 @@ mod tests {
         assert_eq!(seen.newest_token("a", "ann"), Some(7));
         add_generation("c");
         assert_eq!(seen.newest_token("a", "ann"), None);
-        assert!(seen.generations.lock().iter().all(|map| map.len() <= GENERATION_SIZE));
+        assert!(seen.maps.lock().iter().all(|map| map.len() <= MAX_SUBJECTS_PER_MAP));
     }
 }

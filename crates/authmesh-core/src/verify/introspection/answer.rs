@@ -47,7 +47,7 @@ pub(crate) struct AnswerContent {
     pub(crate) claims: String,
 }
 
-/// The formats of a response in Redis. A node that cannot read `Packed` treats it as a value to replace.
+/// The formats of a response in Redis. An older node that cannot read `Packed` overwrites such a value.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredAnswer {
@@ -212,8 +212,8 @@ impl ProviderAnswer {
         now.boot < times.fresh_until && now.boot.since(times.asked) < max_age && self.fits_wall_clock(rules, now)
     }
 
-    /// Whether the response is plausible by the wall clock, which may have been set since the call. A provider on this
-    /// machine uses the same clock, so its cached timestamps would then cause a valid token to be rejected.
+    /// Whether the response is plausible by the wall clock, which may have been set since the call. If the provider
+    /// shares that clock, the cached timestamps are then out of date, and would get a valid token rejected.
     fn fits_wall_clock(&self, rules: &UpstreamRules, now: Now) -> bool {
         let earliest = self.asked_at.saturating_sub(rules.tokens.leeway.as_secs());
         now.wall >= earliest && self.expires_at.is_none_or(|exp| now.wall < exp)

@@ -1,4 +1,5 @@
-//! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache.
+//! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache. An
+//! `Upstream` is the provider with its caches and limits, and an *answer* is its response about an active token.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -303,7 +304,7 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
         self.l2_filter.clone()
     }
 
-    /// How long to wait for another node's call. If that node dies, its single-flight lock expires earlier.
+    /// How long to wait for another node's call. If that node dies, the wait ends earlier, when its lock expires.
     fn wait_timeout(&self) -> Duration {
         self.upstream.rules.hard_timeout
     }

@@ -14,8 +14,8 @@ use crate::verify::claims;
 
 /// The number of different tokens that must be inactive in a row.
 const MIN_TOKENS: usize = 10;
-/// For at least this long, an active token shows that the setup works.
-const MIN_TRUST_AFTER_ACTIVE: Duration = Duration::from_secs(60);
+/// After a response about an active token, the setup is assumed to work for at least this long.
+const MIN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The tokens that the provider has reported as inactive since the last active one.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl InactiveStreak {
         }
         let was_active_recently = self
             .last_active
-            .is_some_and(|at| now.since(at) < lifetime.max(MIN_TRUST_AFTER_ACTIVE));
+            .is_some_and(|at| now.since(at) < lifetime.max(MIN_GRACE_PERIOD));
         let becomes_suspect = !self.is_suspect && !was_active_recently && self.tokens.len() == MIN_TOKENS;
         self.is_suspect |= becomes_suspect;
         becomes_suspect

@@ -1,7 +1,8 @@
 //! Protects a provider with a concurrency limit, a bounded queue and a circuit breaker.
 //!
-//! These exist twice, as two *lanes*: one for *known* tokens, which this node has seen as active, and one for all
-//! others. So a flood of invalid tokens, and the errors that it causes, do not block requests about known tokens.
+//! There are two *lanes*, each with its own limit, queue and breaker: one for *known* tokens, which this node has seen
+//! as active, and one for all others. So a flood of invalid tokens, and the errors that it causes, do not block
+//! requests about known tokens.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -108,7 +109,7 @@ impl Gate {
 }
 
 impl Lane {
-    /// Fails if the breaker would reject a request now. Does not use up the breaker's probe.
+    /// Fails if the breaker would reject a request now. Does not use up an open breaker's test call (probe).
     fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
         let mut breaker = self.breaker.lock();
         let admission = breaker.enter(now);
@@ -149,7 +150,7 @@ impl CallPermit {
         let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
         record(&self.lane, is_probe);
         if self.is_known {
-            // An invalid token did not cause this failure, so the failure counts for both lanes.
+            // The token is known, so an invalid token cannot be the cause. The failure counts for both lanes.
             record(&self.other_lane, false);
         }
     }

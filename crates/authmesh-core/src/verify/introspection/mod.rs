@@ -5,8 +5,8 @@
 //!             (per policy)     (per token, for all policies of all nodes)
 //! ```
 //!
-//! Nodes share only responses about active tokens. Each node applies its own policy and revocations to them. Entry
-//! names are keyed hashes, and values are encrypted. Invalidating a token's entry also invalidates its verdicts.
+//! Nodes share only responses about active tokens. Each node applies its own policy and revocations to them. Cache keys
+//! are keyed hashes, and values are encrypted. Invalidating a token's entry also invalidates its verdicts.
 
 mod answer;
 mod ask;
@@ -48,7 +48,7 @@ pub(crate) struct Upstream {
     pub(crate) provider: Arc<Provider>,
     pub(crate) rules: UpstreamRules,
     source: Arc<dyn TokenSource>,
-    /// The prefix of all cache keys, so that sources with different identities do not share responses.
+    /// The prefix of all cache keys, from [`TokenSource::identity`], so that different sources never share responses.
     prefix: Vec<u8>,
     /// The responses about active tokens, in L1 and L2.
     pub(crate) answers: Cache<ProviderAnswer>,
@@ -138,7 +138,7 @@ impl Upstream {
         }
     }
 
-    /// Adapts the log lines to rechecks, and leaves the invalidation of inactive tokens to the recheck's markers.
+    /// Uses this provider only to confirm signed tokens. The `recheck` module then invalidates inactive tokens itself.
     pub(crate) const fn for_rechecks(mut self) -> Self {
         self.is_for_rechecks = true;
         self
@@ -170,7 +170,7 @@ impl Upstream {
     pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
         self.answers.forget(&name);
         if node.submit(Body::Drop(name)).is_err() {
-            // The other nodes cannot be told, but this node must still invalidate the token.
+            // The invalidation cannot be sent to the other nodes, but it must still take effect on this one.
             node.validity.versions.bump(name.slot());
         }
     }

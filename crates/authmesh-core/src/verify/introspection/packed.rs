@@ -39,7 +39,7 @@ const BASE: u64 = DIGITS.len() as u64;
 /// A timestamp is encoded as its distance from `asked_at - TIME_OFFSET`.
 const TIME_OFFSET: u64 = BASE.pow(3) / 2;
 
-/// Returns `None` if `asked_at` does not fit into five digits.
+/// Encodes a response. Returns `None` if `asked_at`, the time of the call, does not fit into five base-92 digits.
 pub(super) fn pack(asked_at: Unix, claims: &str) -> Option<String> {
     let mut packed = String::new();
     push_number(&mut packed, asked_at, 5)?;

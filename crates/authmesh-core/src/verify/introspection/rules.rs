@@ -9,15 +9,15 @@ use crate::verify::policy::Rules;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UpstreamRules {
-    /// Rules for the claims, and whether to accept opaque tokens, in the default policy. `algorithms` is ignored, since
-    /// no signature is checked.
+    /// The issuer's rules in the default policy: the checks of claims, and whether opaque tokens are accepted.
+    /// `algorithms` is ignored, since no signature is checked.
     pub tokens: Rules,
     /// How long a response is cached. The token's `exp`, the provider, or a verifier's `max_age` can shorten this time.
     /// At most 24 h. Default: 5 min.
     pub lifetime: Duration,
     /// Whether nodes share responses through Redis, so that the cluster calls the provider only once. Default: yes.
     pub l2: bool,
-    /// How long the calling node remembers an inactive token. 0 disables this cache. At most 1 min. Default: 10 s.
+    /// How long a node remembers an inactive token. 0 disables this cache. At most 1 min. Default: 10 s.
     pub inactive_lifetime: Duration,
     /// How many inactive tokens are remembered. Default: 16,384.
     pub inactive_cap: u64,
@@ -27,7 +27,7 @@ pub struct UpstreamRules {
     pub stale_for: Duration,
     /// How long a caller waits for the provider if a stale response exists. The call continues. Default: 250 ms.
     pub soft_timeout: Duration,
-    /// The timeout of a call, and the wait of callers without a stale response. At most 1 min. Default: 10 s.
+    /// The timeout of a call. Callers without a stale response wait this long. At most 1 min. Default: 10 s.
     pub hard_timeout: Duration,
     /// Concurrent calls for tokens that this node has not seen active. Limits the effect of a flood of invalid tokens.
     /// Default: 64.

@@ -1,8 +1,8 @@
 //! An issuer: its current JWKS, and the refreshes that replace the JWKS.
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
-//! Each distinct JWKS has a *generation*, a number that rises cluster-wide. Nodes announce it like a revocation.
-//! in its own task, and continues if the waiting callers give up.
+//! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
+//! version number. Nodes announce a new generation by storing it in the revocation table, in the field `not_before`.
 
 mod pattern;
 mod refresh;
@@ -39,7 +39,7 @@ use templates::LearnedState;
 pub(crate) use templates::{Factory, Template};
 
 /// Callers wait this much longer than a refresh's deadline, because a node may have died holding the fetch lock.
-const LEASE_GRACE: Duration = Duration::from_millis(1_500);
+const LOCK_GRACE: Duration = Duration::from_millis(1_500);
 /// The node's clock can differ from the runtime's, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -92,7 +92,7 @@ pub(crate) struct Issuer {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CompletedRefresh {
     number: u64,
-    /// Whether the issuer was called after the refresh began, which proves that a missing key does not exist.
+    /// Whether the JWKS was fetched after the refresh began, which proves that a key missing from it does not exist.
     proves_absence: bool,
 }
 
@@ -277,7 +277,7 @@ impl Issuer {
         let mut completed = self.completed.subscribe();
         let (need, timeout) = {
             let mut machine = self.machine.lock();
-            (want(&mut machine, node.boot()), machine.policy().deadline + LEASE_GRACE)
+            (want(&mut machine, node.boot()), machine.policy().deadline + LOCK_GRACE)
         };
         let (number, proves) = match need {
             Need::Absent => return Err(VerifyError::UnknownKey),
@@ -325,7 +325,7 @@ impl Issuer {
         need
     }
 
-    /// The `kid` that triggered the last refresh. A JWKS without this key is insufficient, whatever other callers need.
+    /// The `kid` that triggered the last refresh. The refresh looks for this key in the JWKS of other nodes.
     fn wanted_kid(&self) -> Option<Box<str>> {
         self.wanted_kid.lock().clone()
     }
@@ -609,8 +609,8 @@ impl Issuer {
         generations.max().unwrap_or(0)
     }
 
-    /// Called when the node first becomes coherent, and so knows the newest generation. Distrusts an older JWKS that
-    /// was read from L2 before then, because an attacker must have put it there.
+    /// Called when the node first becomes coherent, and so knows the newest generation. If the JWKS that the node got
+    /// from L2 or another node before then is older, stops trusting it: an attacker may have planted it.
     fn check_provisional(&self, node: &Node) {
         if !self.is_provisional.swap(false, Ordering::AcqRel) {
             return;
@@ -717,7 +717,7 @@ impl Issuer {
     }
 }
 
-/// A snapshot of an issuer's signing keys, from [`AuthMesh::keys`](crate::AuthMesh::keys).
+/// A copy of an issuer's signing keys, from [`AuthMesh::keys`](crate::AuthMesh::keys).
 #[derive(Clone)]
 pub struct SigningKeys(pub(crate) Arc<Keys>);
 

@@ -1,7 +1,7 @@
-//! URL patterns for issuer templates.
+//! URL patterns for issuer templates, such as `https://login.example.com/{tenant}`.
 //!
-//! A pattern consists of the labels of its host and the segments of its path. A parameter replaces exactly one of them.
-//! Issuers are compared byte by byte, without any normalization.
+//! A pattern consists of the labels of its host and the segments of its path. A parameter, written in braces, stands
+//! for exactly one label or segment. Issuers are compared byte by byte, without any normalization.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::IssuerTemplate;
 use crate::base::error::BuildError;
 use crate::base::limits;
 
-/// The lowest allowed `max_issuers`. It leaves room for the slots reserved for issuers without a valid token yet.
+/// The lowest allowed `max_issuers`, which limits how many matching issuers a node adds (*learns*) from tokens.
 const MIN_LEARNED_ISSUERS: usize = 8;
 /// Limits for the value of a parameter. RFC 1035 section 2.3.4 sets the limit for labels.
 const MAX_SEGMENT_BYTES: usize = 128;
@@ -192,7 +192,7 @@ fn split(rest: &str) -> (&str, Option<&str>, Option<&str>) {
     (host, port, path)
 }
 
-/// Escapes everything except letters and digits, which would have a special meaning after a backslash.
+/// Escapes a string for a regex. Letters and digits stay as they are, because `\d` or `\1` would be special.
 pub(crate) fn escape_regex(text: &str) -> String {
     let escape = |c: char| (!c.is_ascii_alphanumeric()).then_some('\\').into_iter().chain([c]);
     text.chars().flat_map(escape).collect()

@@ -65,7 +65,7 @@ impl Extension for Registry {
             return;
         };
         let issuer = self.issuers.read().get(&question.issuer).and_then(Weak::upgrade);
-        // Requests for the cached JWKS bypass the per-issuer limit, because they never wait for a fetch.
+        // `HELD` asks only for the cached JWKS. Such a request never waits for a fetch, so it has no per-issuer limit.
         let limited_issuer = issuer.as_ref().filter(|_| question.have != KeyQuestion::HELD);
         let slots = limited_issuer.map(|issuer| Arc::clone(&issuer.request_slots));
         let issuer_permit = slots.map(Semaphore::try_acquire_owned);

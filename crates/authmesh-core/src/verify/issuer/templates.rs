@@ -1,7 +1,8 @@
 //! Issuers that a node learns from tokens, such as the tenants of a provider.
 //!
 //! Anyone can write a token that names a matching issuer, so an issuer is *on trial* until one of its tokens has been
-//! verified. Issuers on trial share one refresh budget and are soon removed. They never evict a verified issuer.
+//! verified. Issuers on trial share one *budget* (rate limit) for JWKS fetches, and are removed if no valid token
+//! arrives soon. They never evict a verified issuer.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -163,7 +164,7 @@ pub(super) struct LearnedState {
     template: Weak<Template>,
     pub(super) template_name: Arc<str>,
     is_verified: AtomicBool,
-    /// When a token last named the issuer or, after the trial, last had a valid signature. In monotonic nanoseconds.
+    /// When the issuer's last token arrived, in monotonic nanoseconds. After the trial, only genuine tokens count.
     last_used: AtomicU64,
     /// The number of the last refresh that was charged to the budget.
     last_charged: AtomicU64,
@@ -450,7 +451,7 @@ impl Issuer {
         learned.is_some_and(|learned| !learned.is_verified.load(Ordering::Acquire))
     }
 
-    /// Ends the trial of a learned issuer, and marks the issuer as used.
+    /// Ends the trial of a learned issuer, and updates its `last_used`.
     pub(crate) fn record_valid_token(&self, node: &Node) {
         let Some(learned) = &self.learned else { return };
         learned.last_used.store(node.boot().as_nanos(), Ordering::Relaxed);
@@ -461,14 +462,15 @@ impl Issuer {
         }
     }
 
-    /// Marks an issuer on trial as used, because a token names it.
+    /// Updates `last_used` of an issuer on trial. Called for unverified tokens with its `iss`.
     fn record_use(&self, now: Moment) {
         if let Some(learned) = self.learned.as_ref().filter(|_| self.on_trial()) {
             learned.last_used.store(now.as_nanos(), Ordering::Relaxed);
         }
     }
 
-    /// Marks an issuer whose keys are not trusted as used, if those keys signed the token that was just rejected.
+    /// Called when a token fails for lack of trusted keys. If the issuer's last JWKS verifies the token, updates
+    /// `last_used`, so that the issuer is not removed as idle during an outage.
     pub(crate) fn record_use_if_genuine(&self, now: Moment, is_genuine: impl FnOnce(&Keys) -> bool) {
         if let Some(learned) = &self.learned
             && self.current_keys().is_some_and(|keys| is_genuine(&keys))
@@ -496,14 +498,14 @@ impl Issuer {
     }
 }
 
-/// A charge for a refresh that may not happen.
+/// One fetch that was deducted from the budget in advance, before it is known whether a refresh will run.
 pub(super) struct BudgetCharge<'a> {
     learned: &'a LearnedState,
     template: Arc<Template>,
 }
 
 impl BudgetCharge<'_> {
-    /// Keeps the charge if the refresh with this number has not been charged yet. `None` means that none will run.
+    /// Refunds the charge if no refresh will run (`None`), or if the refresh with this number was already charged.
     pub(super) fn settle(self, refresh: Option<u64>) {
         let is_new =
             refresh.is_some_and(|refresh| self.learned.last_charged.swap(refresh, Ordering::AcqRel) != refresh);

@@ -6,7 +6,7 @@ use super::{Tally, Usage};
 
 /// Clients with fewer misses get no advice.
 const MIN_MISSES: u64 = 20;
-/// In seconds, like all lifetimes here. Long enough for a token to be reused often.
+/// The token lifetime to recommend. All lifetimes in this file are in seconds.
 const SUGGESTED_LIFETIME: u64 = 15 * 60;
 /// Suggested cache sizes are rounded up to a multiple of this.
 const SIZE_STEP_BYTES: u64 = 16 << 20;
@@ -41,7 +41,7 @@ impl Advice {
         }
     }
 
-    /// The suggested lifetime of a token, in seconds.
+    /// The token lifetime to recommend, if the current one is the problem.
     pub(super) const fn suggested_lifetime(&self) -> Option<u64> {
         match self {
             Self::ShortLifetime(_) => Some(SUGGESTED_LIFETIME),

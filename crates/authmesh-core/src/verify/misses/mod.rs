@@ -21,7 +21,7 @@ use self::heaviest::TopKeys;
 use crate::base::reports::without_tokens;
 use crate::verify::verdict::Verdict;
 
-/// A report covers the current period and the previous one.
+/// Misses are counted in periods of this length. A report covers the current period and the previous one.
 const PERIOD: Duration = Duration::from_secs(30 * 60);
 const MAX_NAME_CHARS: usize = 160;
 /// A token that is first used this soon after its `iat` was probably fetched for that call.

@@ -130,8 +130,8 @@ impl Rules {
         }
     }
 
-    /// Requires that a claim is exactly this string, not a list with it, or a number or boolean with the same text.
-    /// Replaces earlier requirements for the claim.
+    /// Requires that a claim is exactly this string. Lists, numbers and booleans never match. Replaces earlier
+    /// requirements for the claim.
     #[must_use]
     pub fn claim_equals(self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.claim_one_of(name, [value])
@@ -178,7 +178,7 @@ impl Rules {
         self
     }
 
-    /// Like [`Rules::named_claim`], for presets. Roles in the claim `roles` take precedence.
+    /// Like [`Rules::named_claim`], for provider presets. For the name `roles`, `/roles` is tried before `pointer`.
     #[doc(hidden)]
     #[must_use]
     pub fn named_by_preset(mut self, name: impl Into<String>, pointer: impl Into<String>) -> Self {

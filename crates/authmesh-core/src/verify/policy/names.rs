@@ -68,7 +68,7 @@ impl ClaimNames {
     /// The JSON pointers to try for a name, in order.
     pub(crate) fn pointers(&self, name: &str) -> impl Iterator<Item = &str> {
         let claim = self.0.get(name);
-        // Applications that use a preset may rely on the default `/roles`.
+        // A pointer from a provider preset does not replace the default `/roles`, on which applications may rely.
         let has_default = name == Self::ROLES && claim.is_none_or(|claim| claim.is_from_preset);
         let default_pointer = has_default.then_some("/roles");
         default_pointer.into_iter().chain(claim.map(|claim| &*claim.pointer))

@@ -15,9 +15,9 @@ pub fn certificate_sha256(der: &[u8]) -> [u8; 32] {
     Sha256::digest(der).into()
 }
 
-/// Like [`certificate_sha256`], for a header in which a proxy sends the verified certificate: `:`, base64, `:`
-/// (`Client-Cert`, RFC 9440 section 2.2), PEM with percent-encoding (nginx's `$ssl_client_escaped_cert`), or Envoy's
-/// `X-Forwarded-Client-Cert`. `None`: the value is invalid.
+/// Like [`certificate_sha256`], for a header in which a proxy sends the verified certificate. Accepts base64 between
+/// colons (`Client-Cert`, RFC 9440 section 2.2), PEM with percent-encoding (nginx's `$ssl_client_escaped_cert`), or
+/// Envoy's `X-Forwarded-Client-Cert`. `None`: the value is invalid.
 #[must_use]
 pub fn certificate_sha256_of_header(value: &[u8]) -> Option<[u8; 32]> {
     if value.len() > MAX_HEADER_BYTES {

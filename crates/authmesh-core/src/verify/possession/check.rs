@@ -59,7 +59,7 @@ impl Presentation<'_> {
             }
         }
         // The replay check comes last, so that a rejected proof does not count as used.
-        match replays.take(jkt, proof.id, proof.issued_at, now) {
+        match replays.add(jkt, proof.id, proof.issued_at, now) {
             Ok(()) => {
                 if let Some(used) = self.used_proof {
                     used.record(proof.id);

@@ -14,7 +14,7 @@ pub(super) fn make(nonces: &ServerNonces, rules: &DpopRules, now: Unix) -> Box<s
     base64url::encode(&nonces.make(period(rules, now))).into()
 }
 
-/// Accepts the nonces of the current and previous periods, and of later ones if another node's clock may be that far.
+/// Accepts a nonce of the current or previous period, or from a node whose clock is up to `max_skew` ahead.
 pub(super) fn is_valid(nonces: &ServerNonces, rules: &DpopRules, nonce: &str, now: Unix, max_skew: Duration) -> bool {
     let nonce_period = base64url::decode(nonce.as_bytes()).and_then(|nonce| nonces.period_of(&nonce));
     let oldest = period(rules, now).saturating_sub(1);

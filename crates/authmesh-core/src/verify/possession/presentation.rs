@@ -58,7 +58,7 @@ impl<'a> Header<'a> {
     }
 }
 
-/// The URI of a request from the *client*, which can differ from that of a proxy. Query and fragment do not matter.
+/// The URI that the *client* requested, before any proxy rewrote it. Query and fragment do not matter.
 #[derive(Clone, Copy)]
 pub struct RequestUri<'a>(pub(super) UriParts<'a>);
 
@@ -220,7 +220,7 @@ impl fmt::Debug for Presentation<'_> {
     }
 }
 
-/// A request whose proof may be checked several times, for instance by two layers.
+/// Remembers the DPoP proof of one request, so that several middleware layers can check it without a replay error.
 ///
 /// Create one per request, and pass it to each [`Presentation`] of the request ([`Presentation::within`]). Outside of
 /// this request, the proof is a replay.

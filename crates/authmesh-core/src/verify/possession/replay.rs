@@ -1,7 +1,8 @@
 //! Remembers used DPoP proofs, to detect replays on this node.
 //!
 //! The cache contains only valid proofs, and never drops a proof that could still be accepted. When it is full, it
-//! rejects new proofs. It also rejects proofs that are no newer than a dropped proof, in case a clock is set back.
+//! rejects new proofs. If the clock is set back, dropped proofs could pass again, so it also rejects every proof that
+//! is no newer than the newest dropped one.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -71,7 +72,7 @@ impl ReplayCache {
     }
 
     /// Records the proof with the ID `proof`, or fails if it was already used. `jkt` is the client key's thumbprint.
-    pub(super) fn take(&self, jkt: &[u8; 32], proof: [u8; 16], issued_at: Unix, now: Now) -> Result<(), ReplayError> {
+    pub(super) fn add(&self, jkt: &[u8; 32], proof: [u8; 16], issued_at: Unix, now: Now) -> Result<(), ReplayError> {
         let retention = Duration::from_nanos(self.retention.load(Ordering::Acquire));
         let mut key_id = [0; 16];
         key_id.copy_from_slice(&jkt[..16]);
@@ -125,7 +126,7 @@ impl ReplayCache {
     }
 
     #[cfg(test)]
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn proof_count(&self) -> usize {
         self.total.load(Ordering::Acquire)
     }
 }

@@ -224,55 +224,52 @@ fn key(number: u8) -> [u8; 32] {
 #[test]
 fn a_proof_is_accepted_once() {
     let replays = memory(100, 100);
-    replays.take(&key(1), [7; 16], IAT + 30, at(0)).unwrap();
+    replays.add(&key(1), [7; 16], IAT + 30, at(0)).unwrap();
     for later in [0, 1, 60, 90, 91, 92, 120, 183, 184, 300, 3000] {
-        let again = replays.take(&key(1), [7; 16], IAT + 30, at(later));
+        let again = replays.add(&key(1), [7; 16], IAT + 30, at(later));
         assert_eq!(again, Err(ReplayError::Replayed), "{later}");
     }
     // Another key, another proof.
-    replays.take(&key(2), [7; 16], IAT + 3000, at(3000)).unwrap();
-    replays.take(&key(1), [8; 16], IAT + 3000, at(3000)).unwrap();
+    replays.add(&key(2), [7; 16], IAT + 3000, at(3000)).unwrap();
+    replays.add(&key(1), [8; 16], IAT + 3000, at(3000)).unwrap();
 }
 
 /// If a clock is set back, old proofs look new again.
 #[test]
 fn a_forgotten_proof_is_not_accepted_again() {
     let replays = memory(100, 100);
-    replays.take(&key(1), [7; 16], IAT, at(0)).unwrap();
-    replays.take(&key(1), [8; 16], IAT + 1000, at(1000)).unwrap();
-    assert_eq!(replays.held(), 1, "the first is gone");
+    replays.add(&key(1), [7; 16], IAT, at(0)).unwrap();
+    replays.add(&key(1), [8; 16], IAT + 1000, at(1000)).unwrap();
+    assert_eq!(replays.proof_count(), 1, "the first is gone");
     let set_back = Now { wall: IAT, ..at(1001) };
-    assert_eq!(
-        replays.take(&key(1), [7; 16], IAT, set_back),
-        Err(ReplayError::Replayed)
-    );
-    replays.take(&key(1), [9; 16], IAT + 1, set_back).unwrap();
+    assert_eq!(replays.add(&key(1), [7; 16], IAT, set_back), Err(ReplayError::Replayed));
+    replays.add(&key(1), [9; 16], IAT + 1, set_back).unwrap();
 }
 
 #[test]
 fn a_full_memory_refuses_new_proofs() {
     let replays = memory(10, 4);
     for proof in 0..4 {
-        replays.take(&key(1), [proof; 16], IAT, at(0)).unwrap();
+        replays.add(&key(1), [proof; 16], IAT, at(0)).unwrap();
     }
     let full =
         |result| matches!(result, Err(ReplayError::Full { retry_after }) if retry_after <= Duration::from_secs(92));
-    let one_more = replays.take(&key(1), [9; 16], IAT, at(1));
+    let one_more = replays.add(&key(1), [9; 16], IAT, at(1));
     assert!(full(one_more), "the limit of one key");
     for proof in 0..6 {
-        replays.take(&key(2 + proof / 3), [proof; 16], IAT, at(1)).unwrap();
+        replays.add(&key(2 + proof / 3), [proof; 16], IAT, at(1)).unwrap();
     }
-    assert!(full(replays.take(&key(9), [0; 16], IAT, at(2))), "the total limit");
-    assert_eq!(replays.held(), 10);
+    assert!(full(replays.add(&key(9), [0; 16], IAT, at(2))), "the total limit");
+    assert_eq!(replays.proof_count(), 10);
     for proof in 0..4 {
         assert_eq!(
-            replays.take(&key(1), [proof; 16], IAT, at(3)),
+            replays.add(&key(1), [proof; 16], IAT, at(3)),
             Err(ReplayError::Replayed)
         );
     }
     // Expired proofs of all shards make room.
-    replays.take(&key(9), [0; 16], IAT + 190, at(190)).unwrap();
-    assert_eq!(replays.held(), 1);
+    replays.add(&key(9), [0; 16], IAT + 190, at(190)).unwrap();
+    assert_eq!(replays.proof_count(), 1);
 }
 
 proptest! {
@@ -289,7 +286,7 @@ proptest! {
             // Within the window: up to 60 s old, or 30 s ahead.
             let issued_at = IAT + now + 30 - age;
             let proof = [[jti; 8], issued_at.to_be_bytes()].concat().try_into().unwrap();
-            let result = replays.take(&key(holder), proof, issued_at, at(now));
+            let result = replays.add(&key(holder), proof, issued_at, at(now));
             let is_new = taken.insert((holder, proof));
             prop_assert_eq!(result.is_ok(), is_new);
         }

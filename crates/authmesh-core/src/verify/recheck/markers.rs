@@ -1,8 +1,8 @@
 //! Markers for tokens that the provider has reported as inactive. While the provider does not respond, a token with a
 //! marker stays rejected. A marker ends when its token expires, or when the provider reports the token as active.
 //!
-//! A node keeps its markers in memory, and shares them as counters in Redis. Unlike a cached value, a counter survives
-//! a cleared cache, a reset of the revocation log, and the single-flight lock of the next recheck.
+//! A node keeps its markers in memory, and shares them as counters in Redis. A cached value would not do: it is lost
+//! when the cache is cleared, the revocation log is reset, or the next recheck's lock replaces it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
@@ -81,7 +81,7 @@ impl InactiveMarkers {
         self.local.lock().by_token.contains_key(&token.digest)
     }
 
-    /// Whether this node or Redis has a marker for the token. Keeps a copy, in case Redis fails too.
+    /// Whether this node or Redis has a marker for the token. Copies it from Redis, in case Redis fails later.
     pub(crate) async fn contains(&self, token: &SignedToken<'_>) -> bool {
         if !self.contains_locally(token) && self.read_shared(token).await.is_some() {
             self.set_locally(token);
@@ -102,13 +102,13 @@ impl InactiveMarkers {
         }
     }
 
-    /// Removes this node's marker, unless it is newer than the call at `asked` that found the token active.
-    pub(crate) fn clear_locally(&self, token: &SignedToken<'_>, asked: Moment) {
+    /// Removes this node's marker after a call at `called_at` found the token active. Keeps a marker set since then.
+    pub(crate) fn clear_locally(&self, token: &SignedToken<'_>, called_at: Moment) {
         let mut local = self.local.lock();
         if local
             .by_token
             .get(&token.digest)
-            .is_some_and(|marker| marker.set_at <= asked)
+            .is_some_and(|marker| marker.set_at <= called_at)
         {
             local.remove(&token.digest);
         }
@@ -120,7 +120,7 @@ impl InactiveMarkers {
         self.node.ask_l2("read", read).await?
     }
 
-    /// Removes the marker from Redis, unless a node has set it again since it had the value `expected`.
+    /// Removes the marker from Redis. Restores it if its value was not `expected`, as a node has set it again.
     pub(super) async fn clear_shared(&self, token: &SignedToken<'_>, expected: Option<i64>) {
         if expected.is_none() {
             return;

@@ -1,5 +1,5 @@
 //! Rechecks: the node verifies a token's signature itself, and confirms with the provider that the token is still
-//! active. This finds what providers do not report, such as a disabled user.
+//! active. This detects changes that cause no revocation, such as a disabled user.
 //!
 //! ```text
 //! verdict -> schedule -> upstream cache (L1, L2, single flight, breaker) -> source -> provider
@@ -90,7 +90,7 @@ impl Rechecker {
         caches: &Arc<Caches>,
         all_verdicts: ScopeId,
     ) -> Self {
-        // A token that is active again must not stay rejected for longer than an inactive one stays accepted.
+        // Cache "inactive" no longer than "active", so that a reactivation takes effect as fast as a deactivation.
         rules.inactive_lifetime = rules.inactive_lifetime.min(rules.lifetime);
         let accepts_bound_tokens = provider.accepts_bound_tokens();
         let markers = Arc::new(InactiveMarkers::new(node, &rules));

@@ -1,4 +1,4 @@
-//! When to recheck one token. Reads no clock: callers pass in the time and the jitter.
+//! Decides when to recheck a token, that is, to confirm with the provider that it is active. Callers pass in the time.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Whether a token's last confirmation by the provider is recent enough for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Confirmation {
-    /// The token is young, or the provider has confirmed it recently.
+    /// The token was issued recently, or the provider has confirmed it recently.
     Confirmed,
     /// The recheck is overdue by this time, and is running or has just failed. Waiting for it would not help.
     Overdue(Duration),
-    /// The token was not used when its recheck became due, so the request waits for the provider.
+    /// There is no recent confirmation, for example because the token was idle. The request waits for the provider.
     Unconfirmed,
 }
 
 /// The deadlines of one token's rechecks, by this node's monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Schedule {
-    /// Until when the token needs no newer response. After a failure, the time since which the recheck is overdue.
+    /// When the last confirmation expires. An overdue recheck's delay is measured from this time.
     confirmed_until: Moment,
     /// From when a request starts a recheck in the background.
     refresh_at: Moment,

@@ -1,6 +1,7 @@
-//! Calls the provider for a recheck, and reduces its response to the token's state.
+//! Calls the provider for a recheck, which confirms that a token with a valid signature is still active.
 //!
-//! The claims come from the signed token, so the response cache stores a fixed placeholder instead of the provider's.
+//! The claims come from the signed token, so the response cache stores a placeholder instead of the provider's claims.
+//! A *marker* records that a token was reported as inactive, so that it stays rejected during an outage.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ impl RecheckSource {
 
     async fn call(&self, text: &str) -> Result<TokenState, UpstreamError> {
         let token = SignedToken::new(text.as_bytes());
-        // An active response only refutes a marker that was set before the call.
+        // Read the marker first: an "active" response may only remove a marker that was set before the call.
         let marker = self.markers.read_shared(&token).await;
         let claims = match self.provider.recheck(text).await? {
             Some(TokenState::Active(_)) => {
@@ -63,7 +64,7 @@ impl TokenSource for RecheckSource {
         self.provider.inactive_advice()
     }
 
-    /// Differs from the provider's, so that a node that takes claims from the provider never reads these responses.
+    /// The cache key prefix. It differs from the provider's, so that no node mistakes a placeholder for claims.
     fn identity(&self) -> String {
         format!("recheck {}", self.provider.identity())
     }

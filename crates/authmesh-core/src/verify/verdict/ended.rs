@@ -137,7 +137,7 @@ impl Verdict {
                 Err(reason) => return reason,
             };
             drop(node);
-            // Both senders live as long as this future: in the issuer and in `wakes`.
+            // No watch channel can close: the issuer and `wakes` own the senders, and this future keeps both alive.
             tokio::select! {
                 () = revocations.changed() => {}
                 () = next_refresh(&mut refreshes) => {}
@@ -148,7 +148,7 @@ impl Verdict {
         }
     }
 
-    /// Why the verdict is not valid any more: [`Verdict::revoked_when`] without waiting.
+    /// Why the verdict is no longer valid, or `None` if it still is. The non-waiting form of [`Verdict::revoked_when`].
     #[must_use]
     pub fn ended_now(&self, rule: WhenBlind) -> Option<Ended> {
         match self.node() {
@@ -164,7 +164,7 @@ impl Verdict {
         }
     }
 
-    /// Returns how long to sleep until the next check, or why the verdict has ended.
+    /// Returns how long to sleep until the next check, or why the verdict is no longer valid.
     fn check_validity(&self, node: &Node, rule: WhenBlind) -> Result<Duration, Ended> {
         if let Some(revocation) = node.find_revocation(&self.revocable()) {
             return Err(Ended::Revoked(revocation.kind));

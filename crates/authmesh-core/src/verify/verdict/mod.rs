@@ -53,7 +53,7 @@ pub enum VouchedBy<'a> {
     Key {
         /// The key that signed the token.
         key: &'a KeyIdentity,
-        /// The generation of the JWKS in which the key was found.
+        /// The generation (cluster-wide version number) of the JWKS in which the key was found.
         generation: u64,
     },
     /// The provider's response about the token ([`Builder::upstream`](crate::Builder::upstream)).
@@ -71,10 +71,10 @@ impl Verdict {
         let [subject, client, session, jwt_id] =
             [&claims.subject, &claims.client, &claims.session, &claims.jwt_id].map(Option::as_deref);
         let email = read_at(json, "/email");
-        let names = [subject, client, session, jwt_id, email.as_ref().and_then(Value::as_str)];
+        let strings = [subject, client, session, jwt_id, email.as_ref().and_then(Value::as_str)];
         let lists = [&*claims.audiences, &*claims.scopes];
-        let packed =
-            PackedClaims::pack(json, names, lists).ok_or(VerifyError::Malformed("the claims are not a JSON object"))?;
+        let packed = PackedClaims::pack(json, strings, lists)
+            .ok_or(VerifyError::Malformed("the claims are not a JSON object"))?;
         Ok(Self {
             basis,
             packed,
@@ -165,7 +165,7 @@ impl Verdict {
     /// # Errors
     /// When the claims do not fit the type. [`missing_claim`](Self::missing_claim) says whether one is missing.
     pub fn claims<T: DeserializeOwned>(&self) -> Result<T, ClaimsError> {
-        // The message of serde_json contains the value.
+        // Keep only the position, because serde_json's message can contain a claim's value.
         serde_json::from_slice(self.packed.claims()).map_err(|error| ClaimsError {
             line: error.line(),
             column: error.column(),

@@ -7,7 +7,7 @@
 //! number:      6 bits per byte, the lowest first; bit 6: more follow. So the table is ASCII, and the string is UTF-8.
 //! ```
 
-/// After this many failed searches, values are copied instead, so that a token cannot make packing slow.
+/// Packing searches the JSON for each value. After this many misses it just copies values, which bounds its time.
 const MAX_FAILED_SEARCHES: u32 = 32;
 
 /// Optional claims, in the order of the table.
@@ -38,10 +38,10 @@ pub(super) struct PackedClaims {
 
 impl PackedClaims {
     /// `None`: the claims are not UTF-8, or too long.
-    pub(super) fn pack(claims: &[u8], names: [Option<&str>; STRING_CLAIMS], lists: [&[Box<str>]; 2]) -> Option<Self> {
+    pub(super) fn pack(claims: &[u8], strings: [Option<&str>; STRING_CLAIMS], lists: [&[Box<str>]; 2]) -> Option<Self> {
         let mut packer = Packer::new(std::str::from_utf8(claims).ok()?);
-        for name in names {
-            match name {
+        for value in strings {
+            match value {
                 None => packer.push_number(0),
                 Some(text) => packer.push_string(text, 1),
             }
@@ -68,8 +68,8 @@ impl PackedClaims {
         self.data.as_bytes().get(..self.claims_end as usize).unwrap_or_default()
     }
 
-    pub(super) fn string(&self, name: StringClaim) -> Option<&str> {
-        let mut reader = self.table_after(name as usize);
+    pub(super) fn string(&self, claim: StringClaim) -> Option<&str> {
+        let mut reader = self.table_after(claim as usize);
         let start = reader.read_number().checked_sub(1)?;
         Some(self.slice(start, reader.read_number()))
     }
@@ -83,7 +83,7 @@ impl PackedClaims {
         }
         let remaining = reader.read_number();
         ListIter {
-            text: self,
+            packed: self,
             reader,
             remaining,
         }
@@ -93,15 +93,15 @@ impl PackedClaims {
         self.data.len()
     }
 
-    /// A reader that is positioned after the first `names` optional claims.
-    fn table_after(&self, names: usize) -> TableReader<'_> {
+    /// A reader that is positioned after the first `count` optional claims.
+    fn table_after(&self, count: usize) -> TableReader<'_> {
         let mut reader = TableReader(
             self.data
                 .as_bytes()
                 .get(self.table_start as usize..)
                 .unwrap_or_default(),
         );
-        for _ in 0..names {
+        for _ in 0..count {
             if reader.read_number() > 0 {
                 reader.read_number();
             }
@@ -135,7 +135,7 @@ impl TableReader<'_> {
 }
 
 pub(super) struct ListIter<'a> {
-    text: &'a PackedClaims,
+    packed: &'a PackedClaims,
     reader: TableReader<'a>,
     remaining: usize,
 }
@@ -146,7 +146,7 @@ impl<'a> Iterator for ListIter<'a> {
     fn next(&mut self) -> Option<&'a str> {
         self.remaining = self.remaining.checked_sub(1)?;
         let start = self.reader.read_number();
-        Some(self.text.slice(start, self.reader.read_number()))
+        Some(self.packed.slice(start, self.reader.read_number()))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

@@ -149,13 +149,13 @@ pub struct ExplainedMark {
 }
 
 impl From<Voided> for ExplainedMark {
-    fn from(voided: Voided) -> Self {
+    fn from(revocation: Voided) -> Self {
         Self {
-            scope: voided.kind.as_str(),
-            at: voided.note.at,
-            by: voided.note.by,
-            why: voided.note.why,
-            not_before: voided.not_before,
+            scope: revocation.kind.as_str(),
+            at: revocation.note.at,
+            by: revocation.note.by,
+            why: revocation.note.why,
+            not_before: revocation.not_before,
         }
     }
 }

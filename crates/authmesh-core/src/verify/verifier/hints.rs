@@ -1,4 +1,4 @@
-//! Recognizes genuine tokens that look forged, because their provider issues them for its own API.
+//! Recognizes tokens that a provider issued for its own API. They are genuine, but no one else can verify them.
 //!
 //! The claims are unverified, so a hint only explains a rejection and never causes one.
 
@@ -27,7 +27,7 @@ pub(super) fn find_hint(code: &str, payload: &Map<String, Value>) -> Option<&'st
     if GRAPH_AUDIENCES.contains(&audience.trim_end_matches('/')) {
         return Some(GRAPH_HINT);
     }
-    // Okta's access tokens name their client in `cid`. Organizations can have any domain.
+    // An Okta organization can have any domain, so recognize Okta by `cid`, its claim for the client ID.
     let is_org_server = payload.contains_key("cid") && audience == issuer && !issuer.contains("/oauth2/");
     is_org_server.then_some(OKTA_HINT)
 }

@@ -6,7 +6,9 @@
 //!          miss -> issuer -> JWKS -> signature -> claims -> revocations -> recheck -> fill L1 --> proof of possession
 //! ```
 //!
-//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1.
+//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1. The entry's
+//! *stamps* are copies of invalidation counters: if a counter has changed, the entry is out of date. A *recheck*
+//! confirms a signed token with its provider, and an *upstream* is a provider that the node calls.
 
 mod age_limit;
 mod entry;
@@ -66,7 +68,7 @@ pub struct Verifier {
     pub(crate) when_blind: WhenBlind,
     /// Whether stale results are rejected ([`Verifier::sensitive`]).
     pub(crate) sensitive: bool,
-    /// The age from which a cached verdict is not used.
+    /// A cached verdict is only used while it is younger than this.
     pub(crate) max_age: Duration,
 }
 
@@ -196,7 +198,7 @@ impl Verifier {
         self.answer_after_miss(presentation).await
     }
 
-    /// Verifies a token without its cached verdict. Rechecks keep their schedule. For authmesh's own crates.
+    /// Verifies a token, ignoring its cached verdict. Forces no early recheck. For authmesh's own crates.
     #[doc(hidden)]
     pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
         let token = presentation.token();
@@ -356,7 +358,7 @@ impl Verifier {
         }
         if now.wall >= entry.until {
             return match &entry.source {
-                // A response expires with its token, so the wall clock must have jumped forward.
+                // A fresh response implies an unexpired token, so the wall clock has jumped forward. Verify again.
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
                 _ => Err(VerifyError::expired(now.wall, entry.verdict.expires_at)),
             };
@@ -389,7 +391,7 @@ impl Verifier {
             self.evict_invalid(entry, "it was invalidated, or its signing key is not trusted any more");
             return Ok(None);
         }
-        // Loaded before the check: if a revocation is applied meanwhile, the entry keeps an older count.
+        // Read the counter first: if a revocation arrives during the check, the next hit checks again.
         let revocation_counter = node.validity.revocation_counter.load();
         if entry.revocation_counter.load(Ordering::Acquire) != revocation_counter {
             self.check_revocations(&entry.verdict.revocable())?;
@@ -748,7 +750,8 @@ pub(crate) fn check_signature(
     Err(last_error.into())
 }
 
-/// The *scopes* of a verified token: the keyed hashes by which a revocation can match it. `token` is its SHA-256.
+/// The *scopes* of a verified token: the keyed hashes by which a revocation can match it. `token` is the SHA-256 of its
+/// signing input, or of the whole opaque token.
 fn token_scopes(
     node: &Node,
     issuer: &str,

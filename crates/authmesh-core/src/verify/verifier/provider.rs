@@ -212,7 +212,7 @@ impl Verifier {
             .await
     }
 
-    /// Gets a response from L1, L2 or the provider. `is_known` lets the call use `UpstreamRules::reserved_calls`.
+    /// Gets a response from L1, L2 or the provider. `is_known` selects the capacity reserved for valid tokens.
     pub(super) async fn upstream_answer(
         &self,
         upstream: &Arc<Upstream>,
@@ -291,7 +291,7 @@ impl Verifier {
                 from: claims.from,
                 until: claims.until,
             };
-            // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
+            // If the verdict was invalidated meanwhile, the versions in `stamps` are outdated, so no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
         }
         let outcome = match level {
@@ -400,7 +400,7 @@ fn check_answer(
     let earliest = |a: Option<Unix>, b: Option<Unix>| a.into_iter().chain(b).min();
     let issued_at = earliest(answer.issued_at, claims::time(jws_claims, "iat")?);
     let not_before = answer.not_before.max(claims::time(jws_claims, "nbf")?);
-    // A token without `exp` is valid for as long as its revocations are kept.
+    // Without `exp`, assume the maximum token lifetime, so that the token cannot outlive a revocation.
     let expires_at = earliest(answer.expires_at, claims::time(jws_claims, "exp")?).unwrap_or_else(|| {
         let since = issued_at.unwrap_or(answer.asked_at);
         let limit = node.lifetime_limit(issued_at, now.wall).min(rules.max_token_lifetime);

@@ -14,7 +14,7 @@ use crate::cluster::node::Coherence;
 use crate::verify::policy::CompiledPolicy;
 use crate::verify::verdict::{Answer, Ended, Level, Outcome};
 
-/// For this long, a fresh check also satisfies other parts of the same request that demand a fresh check.
+/// For this long, an uncached result may be reused within its request, even by a verifier whose `max_age` is zero.
 const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 
 /// An answer that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
@@ -60,7 +60,7 @@ impl Kept {
 
     fn revalidate(&self, mut answer: Answer) -> Result<Answer, VerifyError> {
         match answer.ended_now() {
-            // `ShutDown` is only reported if all other checks pass. The result is valid until the lease ends.
+            // `ShutDown` implies that all other checks passed. A stopping node serves until it becomes blind.
             None | Some(Ended::ShutDown) => {}
             Some(Ended::Revoked(kind)) => return Err(VerifyError::Revoked(kind)),
             Some(Ended::Expired) => {
@@ -99,7 +99,7 @@ impl Kept {
 }
 
 impl Answer {
-    /// Why the verdict is not valid any more: [`Answer::revoked`] without waiting.
+    /// Why the verdict is no longer valid, or `None` if it still is. Like [`Answer::revoked`], but does not wait.
     #[must_use]
     pub fn ended_now(&self) -> Option<Ended> {
         self.verdict.ended_now(self.when_blind)
@@ -152,7 +152,8 @@ impl Verifier {
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
         }
-        // The age of a rechecked answer is that of its signature check. The provider's confirmation may be older.
+        // If the provider also confirms the token (a recheck), `age` only dates the signature check. The confirmation
+        // may be older than this verifier allows.
         if self.max_age < kept.max_age
             && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())
             && self.max_age < rechecker.lifetime()

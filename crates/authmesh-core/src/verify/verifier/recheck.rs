@@ -1,4 +1,5 @@
-//! Applies [rechecks](crate::verify::recheck) to tokens whose signature, claims and revocations have passed.
+//! Applies [rechecks](crate::verify::recheck), which confirm with the provider that a signed token is still active.
+//! They run after all other checks. A *marker* records that the provider has reported a token as inactive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -211,14 +212,14 @@ impl Verifier {
                     .confirm(&token, &rechecker, &state, Freshness::NotDueForRefresh, timeout)
                     .await
             };
-            // The schedule holds the result.
+            // `confirm` has already recorded the result in the schedule.
             let _ = verifier.shared.node.tasks.shutdown.run_until_cancelled(confirm).await;
         };
         node.tasks.spawn_on(task, runtime);
     }
 
     /// Gets the provider's response from L1, L2 or the provider, and records the result in the token's schedule. If no
-    /// response arrives within `timeout`, a token that was last reported as inactive (it has a marker) stays inactive.
+    /// response arrives within `timeout`, a token with a marker counts as inactive.
     async fn confirm(
         &self,
         token: &[u8],
@@ -231,7 +232,7 @@ impl Verifier {
         let (started_at, signed) = (node.boot(), SignedToken::new(token));
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
-        // Sensitive routes get the reserved calls, so that a backlog of rechecks does not make them fail.
+        // Sensitive routes use the provider's reserved call slots, so that a backlog of rechecks cannot fail them.
         let call = self.upstream_answer(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
         let result = tokio::time::timeout(timeout, call).await;
         let result =

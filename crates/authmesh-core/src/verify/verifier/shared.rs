@@ -35,7 +35,7 @@ pub(crate) struct VerifierState {
     pub(crate) templates: Vec<Arc<Template>>,
     /// Providers that validate tokens, by issuer.
     pub(crate) upstreams: BTreeMap<Arc<str>, Arc<Upstream>>,
-    /// The rechecks, by issuer. They confirm signed tokens with the provider.
+    /// By issuer, the components that confirm with the provider that a signed token is still active.
     pub(crate) rechecks: BTreeMap<Arc<str>, Arc<Rechecker>>,
     pub(crate) latencies: Latencies,
     pub(crate) misses: Misses,

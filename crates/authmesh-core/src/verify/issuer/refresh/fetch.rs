@@ -16,7 +16,7 @@ use crate::ports::{FetchedBody, KeyFetch, UpstreamError, UpstreamFault};
 pub(super) struct JwksResponse {
     pub(super) parsed: ParsedJwks,
     /// When the request was sent.
-    pub(super) asked: Moment,
+    pub(super) sent_at: Moment,
     /// How long the issuer allows the JWKS to be cached, if it says so.
     pub(super) max_age: Option<Duration>,
     /// The newest generation (cluster-wide version) of the JWKS that was known before the request.
@@ -24,7 +24,8 @@ pub(super) struct JwksResponse {
 }
 
 impl Issuer {
-    /// The name for metrics and traces. An issuer from a template uses the pattern, since anyone can choose its URL.
+    /// The name for metrics and traces. An issuer that matched a URL pattern uses that pattern, because forged tokens
+    /// could otherwise create any number of labels.
     pub(super) fn label(&self) -> &str {
         match &self.learned {
             Some(learned) => &learned.template_name,
@@ -96,7 +97,7 @@ impl Issuer {
         };
         Ok(JwksResponse {
             parsed,
-            asked: sent_at.boot,
+            sent_at: sent_at.boot,
             max_age,
             announced,
         })

@@ -22,8 +22,8 @@ const JWKS_NAMESPACE: &str = "authmesh/keys";
 const TICKET_NAMESPACE: &str = "authmesh/keys/ticket";
 const BUDGET_NAMESPACE: &str = "authmesh/keys/budget";
 const OVER_BUDGET_NAMESPACE: &str = "authmesh/keys/drip";
-/// How much longer than a JWKS the announcement of its generation may live. Announcements are stored as revocations,
-/// and nodes reject revocations that live longer than 8 days.
+/// By how much the announcement of a generation may outlive the trust in its JWKS. Announcements are stored as
+/// revocations, and nodes reject revocations that live longer than 8 days.
 const MAX_ANNOUNCEMENT_MARGIN: Duration = Duration::from_secs(12 * 3_600);
 
 /// The keyed hashes that identify an issuer's data: `scope` in the revocation table, and the others in L2.
@@ -59,11 +59,12 @@ pub(super) struct L2State {
     pub(super) stored: StoredSet,
 }
 
-/// The JWKS in L2, which is needed to replace it with a compare-and-swap.
+/// The JWKS entry as it was read from L2. A compare-and-swap needs it as the expected value.
 #[derive(Debug, Default)]
 pub(super) struct StoredSet {
     bytes: Option<Vec<u8>>,
-    /// The state of the revocation log to which a new L2 value must be bound. `None` if L2 did not report it.
+    /// The version of the revocation log, which changes when Redis loses writes or L2 is cleared. An L2 value is only
+    /// valid under the version that it was stored with. `None` if L2 did not report a version.
     place: Option<Place>,
     /// The generation of the stored JWKS, even if this node rejected that JWKS.
     pub(super) generation: u64,
@@ -218,7 +219,7 @@ impl Issuer {
     }
 
     /// Charges a fetch for an unknown `kid` to the cluster's budget. Returns how long to wait if the budget is spent.
-    /// L2 counts a burst in a fixed window, and allows one more attempt per period.
+    /// The budget is `unknown_kid_burst` fetches per fixed window, and then one per `unknown_kid_period`.
     pub(super) async fn charge_budget(&self, node: &Node) -> Option<Duration> {
         let policy = *self.machine.lock().policy();
         let window = policy.unknown_kid_period.saturating_mul(policy.unknown_kid_burst);
@@ -273,7 +274,7 @@ impl Issuer {
     }
 
     /// Whether the generation's announcement expires before a JWKS fetched now would lose its trust. A node that starts
-    /// after that would count from 1 again, and the other nodes would ignore its JWKS.
+    /// after that would number generations from 1 again, and the other nodes would ignore its JWKS.
     fn announcement_expires_soon(&self, node: &Node, generation: u64) -> bool {
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let trusted_until = node.now().wall.saturating_add(max_trust_age.as_secs());

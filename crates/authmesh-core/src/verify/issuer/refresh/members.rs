@@ -1,5 +1,5 @@
-//! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, an issuer's *owners*
-//! fetch its JWKS for the cluster. They are chosen by hashing.
+//! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, a few nodes chosen by
+//! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,7 +158,8 @@ impl Issuer {
         }
     }
 
-    /// Serves a member's request, from memory or after a refresh that waits for no other owner.
+    /// Serves a member's request, from memory or after a refresh that waits for no other owner. `HELD` requests only
+    /// the cached JWKS. In the response, `proof` says that the JWKS was fetched after the request arrived.
     pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &KeyQuestion) -> KeyAnswer {
         if question.have == KeyQuestion::HELD {
             let keys = self.trusted_keys(node.boot());
@@ -184,7 +185,7 @@ impl Issuer {
         {
             return answer;
         }
-        // `Ok(true)` if the issuer was called after the request arrived, which proves that a missing key is absent.
+        // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
         let completed = match kid {
             _ if !self.is_trusted(node.boot()) => self.await_keys_without_owners(node).await,
             Some(kid) => match self.await_key(node, kid, false, |set| set.names(kid)).await {
@@ -220,8 +221,8 @@ impl Issuer {
     }
 }
 
-/// Sends a request, and retries if the member hangs up. Members limit the streams from one address, and after a key
-/// rotation all nodes send their requests at the same time.
+/// Sends a request, and retries if the member hangs up. That happens after a key rotation, when all nodes send their
+/// requests at once and exceed the member's limit on streams per address.
 async fn send_request(node: &Node, port: &dyn Gossip, owner: &GossipPeer, question: Vec<u8>) -> Option<Vec<u8>> {
     for _ in 1..MAX_ATTEMPTS {
         let sent_at = Instant::now();

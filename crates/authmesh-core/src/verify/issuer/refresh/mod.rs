@@ -3,10 +3,10 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! With L2, the node that holds a *lease* (a single-flight lock) fetches the JWKS. Without L2, the nodes (*members*)
-//! ask the issuer's *owner*, which is chosen by rendezvous hashing (Thaler and Ravishankar, 1998). Nodes only ask
-//! members that come before them in that order, so no two wait for each other. If nodes disagree about who is alive,
-//! there are more fetches.
+//! With L2, the node that holds a *lease* (a single-flight lock) fetches the JWKS. It then replaces the lease with a
+//! *ticket*, which records the outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes
+//! (*members*) for each issuer, and the first ones (its *owners*) fetch for the others. A node only asks members that
+//! rank before it, so no two nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 
@@ -55,7 +55,7 @@ pub(super) struct Refresh {
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
-    /// The state of the log to which the lease is bound. `None` until this refresh has taken the lease.
+    /// The version of the revocation log under which the lease is valid. `None` until this refresh takes the lease.
     lease_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
@@ -77,7 +77,7 @@ enum ActionResult {
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
     LeaseRenewed(bool),
     Published(bool),
-    Nothing,
+    NoInput,
 }
 
 impl Refresh {
@@ -208,7 +208,7 @@ impl Refresh {
             }
             Action::Search => Box::pin(async move { ActionResult::PeerJwks(Box::new(issuer.search(&node).await)) }),
             Action::Fetch { no_cache } => {
-                // A new JWKS is known to exist, so a 304 response would be useless.
+                // If the refresh expects a new JWKS, a 304 response would be useless.
                 let use_etag = !self.request.why.no_cache();
                 Box::pin(async move {
                     let fetch_result = issuer.fetch_timed(&node, no_cache, use_etag).await;
@@ -247,12 +247,12 @@ impl Refresh {
                 Box::pin(async move {
                     let ttl = ttl.max(Duration::from_millis(1));
                     issuer.write_ticket(&node, nonce, place, failed, ttl).await;
-                    ActionResult::Nothing
+                    ActionResult::NoInput
                 })
             }
             Action::Release => Box::pin(async move {
                 node.release_lease(issuer.names.ticket, nonce).await;
-                ActionResult::Nothing
+                ActionResult::NoInput
             }),
         })
     }
@@ -278,7 +278,7 @@ impl Refresh {
             ActionResult::Fetch(fetch_result) => Input::Fetched(self.on_fetched(*fetch_result)),
             ActionResult::LeaseRenewed(has_lease) => Input::Holds(has_lease),
             ActionResult::Published(stored) => Input::Published(stored),
-            ActionResult::Nothing => return None,
+            ActionResult::NoInput => return None,
         })
     }
 
@@ -312,7 +312,7 @@ impl Refresh {
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
         FetchEnd::Brought {
-            asked: response.asked,
+            asked: response.sent_at,
             max_age: response.max_age,
             changed: self.assign_generation(&response, changed),
             removed: keys_removed || is_outdated,
@@ -361,7 +361,8 @@ impl Refresh {
         self.issuer.install(&self.node, parsed, source);
     }
 
-    fn end(&mut self, end: End, proof: bool) {
+    /// Reports the result to the issuer. `proves_absence` says that the JWKS was fetched after this refresh began.
+    fn end(&mut self, end: End, proves_absence: bool) {
         self.has_ended = true;
         let outcome = match &end {
             End::Fetched { .. } => "fetched",
@@ -394,7 +395,7 @@ impl Refresh {
             }
         };
         let (issuer, node) = (&self.issuer, &self.node);
-        self.retry_at = issuer.complete_refresh(node, self.request, end, proof, error);
+        self.retry_at = issuer.complete_refresh(node, self.request, end, proves_absence, error);
     }
 }
 
