@@ -15,7 +15,7 @@ use crate::verify::verifier::Verifier;
 #[derive(Default)]
 pub(super) struct KeyRevocations {
     marks: BTreeMap<MarkKey, Mark>,
-    /// The number of JWKS changes at the last update. `None`: an update is due.
+    /// The sum of all issuers' JWKS change counters (editions) at the last update. `None`: an update is due.
     jwks_changes: Option<u64>,
 }
 
@@ -56,7 +56,8 @@ impl KeyRevocations {
                 rows.extend(marks.map(|mark| row(mark, by_kid)));
             }
         }
-        // A revoked key is *withdrawn* once no JWKS has it. While a JWKS is missing, that cannot be decided.
+        // A revoked key is *withdrawn* once no JWKS has it: followers then reject its tokens whatever their `iat`.
+        // While a JWKS is missing, no key counts as withdrawn.
         let is_withdrawn = |scope: &ScopeId| has_every_jwks && !published.contains(scope);
         let scopes = self.marks.keys().map(|key| key.scope);
         let withdrawn: BTreeSet<String> = scopes.filter(is_withdrawn).map(encode_scope).collect();

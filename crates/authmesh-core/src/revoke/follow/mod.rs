@@ -1,7 +1,9 @@
 //! The revocation stream for services that verify tokens themselves (followers). It carries revocations and leases.
 //!
-//! `docs/follow.md` describes the messages. A lease is read before the revocations and sent after them, so a follower
-//! with a lease rejects every token that this node rejects. The *feed* lists newly applied revocations (*marks*).
+//! `docs/follow.md` describes the messages. A *lease* tells the follower until when it may trust its revocations to be
+//! complete. The node reads its lease before the revocations and sends it after them, so a follower with a lease
+//! rejects every token that this node rejects. The stream sends the whole table first, and then the *feed*, the node's
+//! list of newly applied revocations (*marks*). A *cursor* lets a follower resume later.
 
 mod cursor;
 mod keys;
@@ -29,7 +31,7 @@ use crate::verify::verifier::Verifier;
 
 const LEASE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_LEASE: Duration = Duration::from_secs(3);
-/// How many revocations one message has, and how many are scanned for it under one lock.
+/// The maximum number of revocations in one message, and of table entries scanned for it under one lock.
 const MAX_PER_MESSAGE: usize = 500;
 const MAX_SCANNED: usize = 16_384;
 /// A follower has to reconnect after this time, because clocks drift apart. The jitter keeps followers from
@@ -56,7 +58,7 @@ pub struct Follower {
     page: Option<Option<MarkKey>>,
     /// The channels of the table that the follower already has.
     skipped_channels: Vec<ChannelId>,
-    /// The digests behind the last cursor that was sent.
+    /// The digest of each channel of the table when the last cursor was sent.
     sent_roots: Vec<Digest>,
     /// The JSON pointers of revoked claims that the follower already knows.
     sent_claims: BTreeSet<String>,
@@ -190,7 +192,7 @@ impl Follower {
     fn issuers(&self) -> Vec<Value> {
         let shared = &self.verifier.shared;
         let issuers = &self.verifier.policy().issuers;
-        let row = |regex: String, rules: &Rules, is_upstream: bool| {
+        let row = |regex: String, rules: &Rules, ignores_trailing_slash: bool| {
             let claim_names = [
                 (ScopeKind::Subject, "subject"),
                 (ScopeKind::Client, "client"),
@@ -204,7 +206,7 @@ impl Follower {
                 .chain(second_id)
                 .map(|(kind, pointer)| json!([kind as u8, pointer]))
                 .collect();
-            match is_upstream {
+            match ignores_trailing_slash {
                 false => json!([regex, pointers]),
                 true => json!([regex, pointers, true]),
             }

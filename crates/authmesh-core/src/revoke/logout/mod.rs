@@ -152,7 +152,7 @@ impl Revoker {
         };
         let (logout, rules, known_issuer) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
         let algorithm = jws.header().algorithm();
-        let algorithms = logout.accepted(rules.algorithms);
+        let algorithms = logout.accepted_algorithms(rules.algorithms);
         if !algorithms.contains(algorithm) {
             return Err(VerifyError::from(JwsError::AlgorithmNotAllowed(algorithm)).into());
         }

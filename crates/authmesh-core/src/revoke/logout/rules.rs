@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::base::error::BuildError;
 use crate::jose::{Algorithm, AlgorithmSet};
 
-/// The lifetime of a logout token without `exp`, as the specification recommends for `exp` (section 4).
+/// The lifetime of a logout token without `exp`: what Back-Channel Logout 1.0 (section 4) recommends as the maximum.
 pub(super) const DEFAULT_LIFETIME: Duration = Duration::from_secs(120);
 /// The most client IDs that one issuer's rules can list.
 const MAX_CLIENTS: usize = 64;
@@ -30,8 +30,8 @@ pub struct LogoutRules {
 }
 
 impl LogoutRules {
-    /// Rules for logout tokens whose `aud` has one of these clients: 1 to 64 `client_id`s under which this service, or
-    /// the one that signs its users in, is registered with the issuer.
+    /// Rules for logout tokens whose `aud` contains one of these 1 to 64 client IDs. Pass the `client_id` of the
+    /// application that signs the users in, which may be this service itself.
     #[must_use]
     pub fn for_clients<S: Into<String>>(client_ids: impl IntoIterator<Item = S>) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl LogoutRules {
         }
     }
 
-    pub(super) fn accepted(&self, for_access_tokens: AlgorithmSet) -> AlgorithmSet {
+    pub(super) fn accepted_algorithms(&self, for_access_tokens: AlgorithmSet) -> AlgorithmSet {
         match self.algorithms.is_empty() {
             true => for_access_tokens.iter().chain([Algorithm::RS256]).collect(),
             false => self.algorithms,

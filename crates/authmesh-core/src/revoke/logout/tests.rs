@@ -101,11 +101,11 @@ fn rs256_is_accepted_unless_algorithms_are_set() {
     );
     let mut logout = logout_rules();
     assert_eq!(
-        logout.accepted(es256),
+        logout.accepted_algorithms(es256),
         AlgorithmSet::of(&[Algorithm::RS256, Algorithm::ES256])
     );
     logout.algorithms = es256;
-    assert_eq!(logout.accepted(rs256), es256);
+    assert_eq!(logout.accepted_algorithms(rs256), es256);
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn check_times(
         return Err(VerifyError::expired(now, expires_at));
     }
     claims::check_not_before(now, leeway, claims::time(claims, "nbf")?, Some(issued_at))?;
-    // A revocation outlives `iat` plus this limit, so the revocation of a valid logout token has not expired yet.
+    // Revocations last at least until `iat` plus this limit. A logout token must not outlive its revocation.
     let limit = rules.max_token_lifetime;
     if expires_at.saturating_sub(issued_at) > limit.as_secs() {
         return Err(VerifyError::LifetimeTooLong { limit });

@@ -21,7 +21,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 const MIN_PORTION: usize = 32;
 const FIRST_PORTION: usize = 64;
 pub(super) const MAX_PORTION: usize = 512;
-/// Limits the node's uncommitted statements, including a new portion. The limit for other callers is 8,192.
+/// A portion waits until it fits within this many uncommitted statements. Other callers may queue up to 8,192.
 pub(super) const MAX_UNCOMMITTED: usize = 1024;
 /// How long to wait for room in the queue, or for the commit of a portion.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,8 +109,9 @@ pub struct BulkRevocation<'a, I> {
     portion: VecDeque<(usize, RevocationOrder)>,
     /// Submitted, and not confirmed by all members yet.
     submitted: VecDeque<PendingOrder>,
-    /// The members that have missed a confirmation, by the ID of their run. See [`BulkProgress`] for the counts.
+    /// The members that have missed a confirmation, by `incarnation`, which identifies one run of a node.
     missing: BTreeMap<String, Confirmer>,
+    /// This field and the next are the counts of [`BulkProgress`].
     committed: u64,
     everywhere: u64,
     /// The receipts of the orders that have left `submitted`, if the caller wants them.

@@ -16,11 +16,12 @@ use crate::base::limits::TOKENS_OF_A_SUBJECT;
 /// Beyond this limit, the subject with the fewest revoked tokens is dropped.
 const MAX_SUBJECTS: usize = 4096;
 
-/// The suffix of the issuer name under which token records issue API keys.
+/// The suffix of the issuer name under which `authmesh-tokens` issues API keys.
 pub const API_KEYS_SUFFIX: &str = "/api-keys";
 
-/// A subject revocation that replaces token revocations exempts this made-up ID. Every token record has it, and no
-/// token does. The caller did not ask to sign the user out, so the user's session records must survive.
+/// A made-up session ID that every token record (a session or API key in the database) matches, and no token does. A
+/// subject revocation that replaces token revocations exempts this ID, so that the user's records survive: the caller
+/// did not ask to sign the user out.
 pub(super) const TOKEN_RECORDS_SCOPE: ScopeId = ScopeId([0xff; 16]);
 
 /// The subject and `iat` of a verified token, for collapsing its revocation into a revocation of the subject.
@@ -42,8 +43,8 @@ struct RevokedToken {
 pub(crate) struct SubjectCounts(Mutex<BTreeMap<ScopeId, BTreeMap<ScopeId, RevokedToken>>>);
 
 impl SubjectCounts {
-    /// Counts a token whose revocation lives until `expires`. If the subject has too many, returns the `not_before`
-    /// with which to revoke the subject instead.
+    /// Counts a token whose revocation lives until `expires`. If the subject has too many, returns the `iat` up to
+    /// which all of the subject's tokens should be revoked instead.
     pub(super) fn count(&self, now: Unix, token: ScopeId, owner: TokenSubject, expires: Unix) -> Option<Unix> {
         let mut subjects = self.0.lock();
         if subjects.len() >= MAX_SUBJECTS && !subjects.contains_key(&owner.subject) {

@@ -94,9 +94,9 @@ pub(super) fn check_claim_limit<'a>(
     revoker: &Revoker,
     mut claims: impl Iterator<Item = &'a ClaimPlace>,
 ) -> Result<(), RevokeError> {
-    let marks = revoker.node().revocations();
+    let revocations = revoker.node().revocations();
     let exceeds_limit = |claim: &'a ClaimPlace| {
-        let used_pointers = marks.claims_of(claim.issuer);
+        let used_pointers = revocations.claims_of(claim.issuer);
         used_pointers.len() >= limits::REVOKED_CLAIMS && !used_pointers.contains(&&*claim.pointer)
     };
     match claims.any(exceeds_limit) {
@@ -149,7 +149,7 @@ macro_rules! only {
 only!(Session Subject Claim Client);
 
 impl Scope {
-    /// The intersection of two scopes. All nodes put the two in the same order, so that equal revocations merge.
+    /// The intersection of two scopes. They are sorted, so that "A and B" and "B and A" are the same revocation.
     pub(super) fn combine(one: Self, other: Self) -> Result<Self, RevokeError> {
         let order = [
             ScopeKind::Session,
@@ -166,7 +166,7 @@ impl Scope {
         if first.issuer != second.issuer {
             return Err(RevokeError::BadValue("both values must belong to the same issuer"));
         }
-        // No token has two subjects.
+        // A token has only one subject, session and client.
         if first.kind == second.kind && first.kind != ScopeKind::Claim {
             return Err(NOT_COMBINED);
         }

@@ -1,8 +1,8 @@
 //! Follow-up revocations, which repeat a revocation at a later time.
 //!
-//! The plan to do so must survive the node that made it. It is therefore stored as a *reminder*: an entry of the
-//! revocation table (a `Mark`) whose scope (the hashed ID that it revokes) no token has. Nodes commit, distribute and
-//! save a reminder like any revocation, and every node executes the reminders that are due. See
+//! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a *reminder*:
+//! an entry of the revocation table (a `Mark`) that matches no token, because its scope (hashed ID) is made up. Nodes
+//! commit, distribute and save a reminder like any revocation, and every node executes the reminders that are due. See
 //! `docs/decisions/0067-follow-up-revocations-are-stored.md`.
 
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use super::bulk::{MAX_PORTION, MAX_UNCOMMITTED};
 use crate::base::error::RevokeError;
 use crate::cluster::node::Node;
 
-/// Takes the place of the issuer in the scopes of reminders. It is also their author, for nodes that list them.
+/// Takes the place of the issuer in the scopes of reminders. Also the author (`by`) of every reminder.
 const REMINDER_NAME: &str = "authmesh:follow-up";
-/// Members reject a revocation whose `not_before` is further ahead than this.
+/// Other nodes reject a revocation whose cutoff time (`not_before`) is further in the future than this.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan, as a multiple of the scan's duration. It bounds the CPU time if there are many reminders.

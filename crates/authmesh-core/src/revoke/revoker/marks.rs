@@ -258,7 +258,8 @@ impl Revoker {
         Ok(matches.map(MarkInfo::from).collect())
     }
 
-    /// The kind of revocation, if any, that covers a token record with these IDs, such as its subject and session.
+    /// The kind of revocation, if any, that covers a token record (a session or API key in the database) with these
+    /// IDs, such as its subject and session.
     pub(crate) fn revoked_by(&self, issuer: &str, issued_at: Unix, values: &[(ScopeKind, &[u8])]) -> Option<ScopeKind> {
         self.revoked_by_claims(issuer, issued_at, values, &Vec::new)
     }

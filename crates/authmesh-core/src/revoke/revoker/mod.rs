@@ -48,7 +48,7 @@ pub use order::RevocationOrder;
 use submission::Tickets;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 
-/// How far `not_before` may be ahead of our wall clock. The `iat` of an accepted token can be this far ahead.
+/// How far a revocation's cutoff time (`not_before`) may be in the future: as far as an accepted token's `iat`.
 pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
 
 /// The clocks of Redis and the issuer count as agreeing if they differ by at most this many seconds.
@@ -59,10 +59,10 @@ const MAX_CLOCK_DIFFERENCE: Unix = 60;
 pub(crate) struct Revoker {
     /// Uses the default policy. Only tokens that this policy accepts can be revoked.
     pub(crate) verifier: Verifier,
-    /// The maximum over all policies. Revocations are kept for this long.
+    /// The longest token lifetime that any policy may accept. Revocations are kept for this long.
     pub(crate) max_token_lifetime: Duration,
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
-    by_claim: bool,
+    allows_claim_revocations: bool,
     pub(crate) reminders: Reminders,
     /// Counts the revoked tokens of each subject.
     subjects: SubjectCounts,
@@ -72,12 +72,12 @@ pub(crate) struct Revoker {
 }
 
 impl Revoker {
-    pub(crate) fn new(verifier: Verifier, max_token_lifetime: Duration, by_claim: bool) -> Self {
+    pub(crate) fn new(verifier: Verifier, max_token_lifetime: Duration, allows_claim_revocations: bool) -> Self {
         Self {
             reminders: Reminders::new(&verifier.shared.node.codec.namer),
             verifier,
             max_token_lifetime,
-            by_claim,
+            allows_claim_revocations,
             subjects: SubjectCounts::default(),
             pace: tokio::sync::Mutex::default(),
             newest: Mutex::default(),
@@ -176,7 +176,7 @@ pub struct Receipt {
     pub missing: Vec<Confirmer>,
 }
 
-/// The field's type is spelled `std::primitive::str`, because serde would borrow a plain `&str` from the input.
+/// Parses `Receipt::scope`. Its type says `std::primitive::str`, because serde borrows a plain `&str` from the input.
 fn deserialize_scope<'de, D: Deserializer<'de>>(deserializer: D) -> Result<&'static str, D::Error> {
     let kind = ScopeKind::from_word(&String::deserialize(deserializer)?);
     Ok(kind.map_or("unknown", ScopeKind::as_str))

@@ -73,8 +73,8 @@ impl RevocationOrder {
     }
 
     /// Exempts one token of the same issuer, normally that of the current request, if tokens have no `sid`. The token
-    /// is verified first. Tokens that are issued later, for example by a refresh, also stay valid. A token that
-    /// belongs to a session of the token records exempts that whole session.
+    /// is verified first. Tokens that are issued later, for example by a refresh, also stay valid. If `authmesh-tokens`
+    /// issued the token for a session, that whole session is exempt.
     #[must_use]
     pub fn except_token(mut self, token: impl Into<Vec<u8>>) -> Self {
         self.except_token = Some(Token::new(token));
@@ -91,7 +91,7 @@ impl RevocationOrder {
     /// Repeats the revocation after this time, at most one hour, to cover the tokens that were issued meanwhile. Use it
     /// if the provider keeps issuing tokens for a while after a sign-out. Until then, newer tokens are accepted.
     ///
-    /// The plan is committed together with the revocation, so any node of the cluster can execute it.
+    /// A reminder is committed together with the revocation, so any node of the cluster can do the repetition.
     #[must_use]
     pub fn repeat_after(mut self, delay: Duration) -> Self {
         self.repeat_after = delay;
@@ -139,7 +139,7 @@ impl RevocationOrder {
                 condition: scope.only.map(|(kind, _)| kind),
             })
         });
-        if extension.is_some() && !revoker.by_claim {
+        if extension.is_some() && !revoker.allows_claim_revocations {
             return Err(RevokeError::ClaimRevocationsOff);
         }
         let claims = extension.iter().flat_map(|extension| &extension.claims);
@@ -207,7 +207,7 @@ async fn exception_scope(
             if verified.issuer != issuer {
                 return Err(RevokeError::BadValue("the token to exclude belongs to another issuer"));
             }
-            // A session's record does not know its access tokens, so only an exception for the session keeps it alive.
+            // `authmesh-tokens` would revoke the token's session in its database unless the whole session is exempt.
             let spans_sessions = matches!(
                 target.kind,
                 ScopeKind::Subject | ScopeKind::Client | ScopeKind::Claim | ScopeKind::Issuer

@@ -16,7 +16,7 @@ const MAX_WARNINGS: u32 = 10;
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
     pub(super) receipts: Vec<PendingReceipt>,
-    /// The revocations, and the reminders to repeat them.
+    /// The entries for the revocation table: the revocations, and any reminders to repeat them later.
     pub(super) marks: Vec<Mark>,
 }
 
@@ -36,7 +36,7 @@ pub(super) fn submit(
         bodies.extend(order.marks.into_iter().map(Body::Mark));
     }
     let mut tickets = submit_all(bodies)?.into_iter();
-    let submitted = receipts.into_iter().filter_map(|(form_receipts, statements)| {
+    let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {
         form_receipts.iter().for_each(PendingReceipt::log);
         let forms = form_receipts.len();
         // A key always has several forms: its thumbprint and its `kid`.
@@ -48,7 +48,7 @@ pub(super) fn submit(
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
             );
         }
-        let tickets = Tickets(tickets.by_ref().take(statements).collect());
+        let tickets = Tickets(tickets.by_ref().take(entry_count).collect());
         Some((form_receipts.into_iter().next()?, tickets))
     });
     Ok(submitted.collect())
@@ -62,6 +62,7 @@ impl Tickets {
             let mut progress = ticket.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
+                // `whole`: every coherent node has applied the revocation.
                 progress.whole &= slowest.whole;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);

@@ -1,4 +1,5 @@
-//! The targets of revocations, and how each resolves to a [`Scope`].
+//! The targets of revocations. Each resolves to a [`Scope`], the keyed hash that a revocation stores instead of the
+//! revoked ID. *Token records* are the sessions and API keys that `authmesh-tokens` keeps in a database.
 
 use std::collections::BTreeSet;
 
@@ -31,8 +32,8 @@ macro_rules! targets {
                 /// An ID together with its issuer, since another issuer may use the same ID for something else.
                 ///
                 /// A revocation covers the ID as given. It also covers the ID without surrounding quotation marks and
-                /// white space, and its percent-decoded form, as identity headers need. It fails if the ID is empty or
-                /// a whole token.
+                /// white space, and its percent-decoded form, in case the ID was copied from an HTTP header. It fails
+                /// if the ID is empty or a whole token.
                 #[must_use]
                 pub fn new(issuer: impl Into<String>, value: impl Into<String>) -> Self {
                     Self { issuer: issuer.into(), value: value.into(), is_exact: false }
@@ -141,9 +142,9 @@ impl SigningKey {
         }
     }
 
-    /// The scopes of the key's `kid`s. Services that follow the revocation stream see only the `kid` of a token, and
-    /// once the key has left the JWKS, no node can look it up for them. For a key that has already left, this assumes
-    /// that its `kid` was its thumbprint, as it is for the keys of token records.
+    /// The scopes of the key's `kid`s. They are revoked too, because services that verify tokens themselves know a key
+    /// only by its `kid`, which no node can look up after the key has left the JWKS. For a key that has already left,
+    /// this assumes that its `kid` was its thumbprint, as it is for the keys of token records.
     fn kid_scopes(&self, revoker: &Revoker) -> Result<Vec<Scope>, RevokeError> {
         let thumbprint = self.resolve_thumbprint(revoker)?;
         let issuer = revoker.verifier.shared.issuer(&self.issuer);
@@ -242,7 +243,7 @@ impl Token {
         let verdict = match verifier.answer_without_proof(&self.0).await {
             Ok(answer) => Some(answer.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
-            // The signature is valid, and the provider can make the token active again.
+            // A signed token that is inactive at the provider may become active again, so it is worth revoking.
             Err(VerifyError::Inactive) if verifier.provider_query(&self.0)?.is_none() => None,
             Err(error) => return Err(error.into()),
         };
@@ -266,13 +267,14 @@ impl Token {
                 )
             }
         };
-        // A revocation of the subject invalidates every token without `iat`, however new.
-        let owner = subject.as_ref().zip(issued_at);
-        let owner = owner.filter(|_| !verifier.accepts_without_issued_at(&issuer));
-        // An API key outlives every revocation, so its revocation must cover its own record, and no other.
-        let owner = owner.filter(|_| !issuer.ends_with(API_KEYS_SUFFIX));
+        // Decide whether a revocation of the subject may replace this one (see `collapse`). It may not if the issuer's
+        // tokens can lack `iat`, because it would also cover all such tokens in the future.
+        let collapsible = subject.as_ref().zip(issued_at);
+        let collapsible = collapsible.filter(|_| !verifier.accepts_without_issued_at(&issuer));
+        // Nor for an API key. The key outlives any revocation, so the revocation must match exactly its record.
+        let collapsible = collapsible.filter(|_| !issuer.ends_with(API_KEYS_SUFFIX));
         let namer = &revoker.node().codec.namer;
-        let token_subject = owner.map(|(subject, issued_at)| TokenSubject {
+        let token_subject = collapsible.map(|(subject, issued_at)| TokenSubject {
             subject: namer.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
             issued_at,
         });
@@ -284,8 +286,8 @@ impl Token {
         })
     }
 
-    /// The token's `sid`, if it names a session of the token records. Their IDs are UUIDs of version 8, so a node
-    /// without the token table recognizes them too. Does not verify the token.
+    /// The token's `sid`, if that session is a token record. Such IDs are UUIDs of version 8, so a node without the
+    /// database recognizes them too. Does not verify the token.
     pub(super) fn token_record_session(&self) -> Option<String> {
         let claims = jose::json::parse_object(CompactJws::parse(&self.0).ok()?.payload()).ok()?;
         let session = claims.get("sid")?.as_str()?;
