@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::verify::verifier::{VerdictSource, VerifierState};
 
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
-/// How often to check whether a node has cleared all verdicts.
+/// How often to check whether any node of the cluster has invalidated all verdicts (`AuthMesh::clear`).
 const CLEAR_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What [`AuthMesh::cleanup`](crate::AuthMesh::cleanup) removed.
@@ -25,7 +25,7 @@ pub struct Cleaned {
 }
 
 /// Removes expired entries from L1. With `is_cleared`, it also removes all invalidated verdicts. Otherwise those stay,
-/// because provider calls about tokens that are still in L1 get reserved capacity.
+/// because a token that is still in L1 counts as known, and may use the provider's reserved call slots.
 pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Cleaned {
     let shared = Arc::clone(shared);
     // Scanning every entry would delay the requests on this thread.

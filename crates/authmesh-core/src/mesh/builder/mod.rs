@@ -39,7 +39,7 @@ pub struct Builder {
     cluster: String,
     unique_names: bool,
     claim_revocations: bool,
-    /// If the cluster is known to have revocations: a message that says why, and how to start without them.
+    /// Set if the node must not start without the cluster's revocations. The message says why, and how to override it.
     revocation_evidence: Option<String>,
     former_ring_file: Option<PathBuf>,
     ring: Option<KeyRing>,
@@ -164,8 +164,8 @@ impl Builder {
     /// ([`Target::only`](crate::Target::only)). Default: yes, as soon as every member has announced that it supports
     /// such revocations.
     ///
-    /// Disable this while you may have to roll back to a build that does not know revocations by claim. Its nodes are
-    /// not ready until the last such revocation has expired. This setting does not affect which revocations a node
+    /// Disable this while you may have to roll back to a version without revocations by claim. Nodes of such a version
+    /// are not ready until the last such revocation has expired. This setting does not affect which revocations a node
     /// enforces.
     pub fn claim_revocations(mut self, allowed: bool) -> Self {
         self.claim_revocations = allowed;
@@ -217,13 +217,13 @@ impl Builder {
         })
     }
 
-    /// Joins a cluster through one adapter for log, bus, store and members. Default: none; the node is a local cache,
-    /// and revocations stay on it.
+    /// Joins a cluster through one adapter, such as Redis, for the revocation log, pub/sub, L2 and the member list.
+    /// Default: none; the node is a local cache, and revocations stay on it.
     pub fn join<A: Log + Bus + Store + Members + 'static>(self, adapter: Arc<A>) -> Self {
         self.join_through(adapter.clone(), adapter.clone(), adapter.clone(), adapter)
     }
 
-    /// Joins a cluster through one adapter per port, for instance to inject faults.
+    /// Like [`Builder::join`], with a separate adapter for each trait, for instance to inject faults.
     pub fn join_through(
         mut self,
         log: Arc<dyn Log>,
@@ -235,8 +235,8 @@ impl Builder {
         self
     }
 
-    /// Joins the cluster by gossip: beside Redis, so that the node stays coherent in an outage of Redis, or instead of
-    /// it.
+    /// Joins the cluster by gossip: either instead of Redis, or in addition to it, so that the node stays coherent
+    /// while Redis is down.
     ///
     /// Either all nodes of a cluster use gossip or none does. Default: none.
     pub fn gossip(mut self, adapter: Arc<dyn Gossip>) -> Self {
@@ -376,9 +376,9 @@ impl Builder {
         self
     }
 
-    /// The maximum token lifetime that any policy of this mesh accepts. Revocations are kept for the maximum over all
-    /// nodes. After the limit is raised, tokens that were issued earlier keep the old limit. Default: the maximum in
-    /// the rules of the issuers.
+    /// The maximum token lifetime that any policy of this mesh accepts. Revocations are kept for the highest such limit
+    /// of all nodes. After the limit is raised, tokens that were issued earlier keep the old limit. Default: the
+    /// maximum in the rules of the issuers.
     pub fn max_token_lifetime(mut self, lifetime: Duration) -> Self {
         self.max_token_lifetime = Some(lifetime);
         self

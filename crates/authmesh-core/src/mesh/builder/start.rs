@@ -72,8 +72,8 @@ impl Builder {
             self = step(self)?;
         }
         let max_token_lifetime = self.check()?;
-        let has_log = self.adapters.is_some();
-        let is_alone = !has_log && self.gossip.is_none();
+        let has_redis = self.adapters.is_some();
+        let is_alone = !has_redis && self.gossip.is_none();
         let snapshot = self.snapshot.as_deref().map(Snapshot::new).transpose()?;
         let ring = self.take_ring(is_alone, snapshot.is_some())?;
         let shared_pool = self.cache_memory.map(CacheMemory::pool);
@@ -81,8 +81,8 @@ impl Builder {
         let entry_pool = pool(self.entry_bytes);
         let adapters = self.adapters.take().unwrap_or_else(|| {
             let entry_pool = Arc::clone(&entry_pool);
-            // This in-process L2 only has to keep what a full L1 does not admit. Its limit shrinks with L1's when the
-            // container is low on memory.
+            // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit is
+            // a quarter of L1's, so both shrink when the container is low on memory.
             let local = memory::Cluster::of_one_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
             let local = Arc::new(local);
             (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
@@ -95,7 +95,7 @@ impl Builder {
             name: self.name,
             unique_names: self.unique_names,
             address: self.address,
-            ports: Ports::new(adapters, self.clock, self.entropy, has_log),
+            ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
             follower: self.follower,
             mark_cap: self.max_revocations,
@@ -108,7 +108,7 @@ impl Builder {
                 ObserverResponder::new(&caches),
             ],
         });
-        if self.gossip.is_some() && !has_log && self.gossip_config.expect == 0 {
+        if self.gossip.is_some() && !has_redis && self.gossip_config.expect == 0 {
             tracing::warn!(
                 target: "authmesh::builder",
                 "without Redis, each node needs the initial cluster size: set `expect` in Builder::gossip_config to \
@@ -316,10 +316,10 @@ impl Builder {
     }
 
     fn random_ring(&self) -> Result<KeyRing, BuildError> {
-        let (mut naming, mut sealing) = ([0; 32], [0; 32]);
-        self.entropy.fill(&mut naming);
-        self.entropy.fill(&mut sealing);
-        KeyRing::new(naming, [sealing]).map_err(|error| BuildError::new("entropy", error.to_string()))
+        let (mut hashing_key, mut encryption_key) = ([0; 32], [0; 32]);
+        self.entropy.fill(&mut hashing_key);
+        self.entropy.fill(&mut encryption_key);
+        KeyRing::new(hashing_key, [encryption_key]).map_err(|error| BuildError::new("entropy", error.to_string()))
     }
 }
 

@@ -47,14 +47,14 @@ impl AuthMesh {
         keys.set.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
     }
 
-    /// As [`keyring::client_secret`](crate::keyring::client_secret), with the node's own key ring.
+    /// Derives a client's secret from the node's key ring. See [`client_secret`](crate::keyring::client_secret).
     #[doc(hidden)]
     #[must_use]
     pub fn client_secret(&self, client: &str) -> String {
         secret_text(&self.node().codec.namer.client_secret(client))
     }
 
-    /// As [`keyring::follower_secret`](crate::keyring::follower_secret), with the node's own key ring.
+    /// Derives a secret for the revocation stream. See [`follower_secret`](crate::keyring::follower_secret).
     #[doc(hidden)]
     #[must_use]
     pub fn follower_secret(&self, follower: &str) -> String {

@@ -142,9 +142,9 @@ impl AuthMesh {
         BulkRevocation::new(&self.0.revoker, orders.into_iter())
     }
 
-    /// Warns if the target probably matches no token, judging by the tokens that this node has accepted since its
-    /// start. For example, revoking an e-mail address has no effect if `sub` is a UUID. `None` means no warning. The
-    /// result is only advice: it never prevents a revocation.
+    /// Returns a warning if the target probably matches no token, judging by the tokens that this node has accepted
+    /// since its start. For example, revoking an e-mail address has no effect if `sub` is a UUID. `None` means no
+    /// warning. The result is only advice: it never prevents a revocation.
     #[must_use]
     pub fn doubt(&self, target: &Target) -> Option<Doubt> {
         target.doubt(&self.0.revoker)
@@ -164,8 +164,8 @@ impl AuthMesh {
         self.0.shared.issuer_urls()
     }
 
-    /// The later of this node's clock and the clock of Redis, or without Redis that of the members. For authmesh's own
-    /// crates, which compare it with [`Receipt::not_before`].
+    /// The later of this node's time and the cluster's: that of Redis or, without Redis, of the other nodes. For
+    /// authmesh's own crates, which compare it with [`Receipt::not_before`].
     #[doc(hidden)]
     #[must_use]
     pub fn cluster_time(&self) -> Unix {
@@ -186,8 +186,8 @@ impl AuthMesh {
         self.0.revoker.newest(limit)
     }
 
-    /// The revocations of a target's own scope and of its whole issuer. To find out why a specific token is revoked,
-    /// use [`Verifier::explain`](crate::Verifier::explain).
+    /// The revocations of exactly this target, and those of its whole issuer. To find out why a specific token is
+    /// revoked, use [`Verifier::explain`](crate::Verifier::explain).
     ///
     /// # Errors
     /// When the issuer is unknown, or a value or token is invalid.
@@ -363,8 +363,8 @@ impl AuthMesh {
     /// blind.
     ///
     /// # Errors
-    /// When `ring` has a different naming key, with which the node would find none of the cluster's data. The old ring
-    /// stays in use.
+    /// When `ring` has a different naming key. That key hashes all IDs and cache keys, so the node would find none of
+    /// the cluster's data. The old ring stays in use.
     pub fn set_key_ring(&self, ring: &KeyRing) -> Result<(), BuildError> {
         if self.node().set_key_ring(ring) {
             return Ok(());
@@ -464,8 +464,8 @@ impl AuthMesh {
     /// Checks a sample of this node's L1 against its revocations, Redis and other members. See [`Report`] for what this
     /// proves.
     ///
-    /// If there are differences, it waits until they disappear, at most about `Observation::settle`. It scans the whole
-    /// memory on its own thread, about 0.1 s for a million entries.
+    /// If there are differences, it waits until they disappear, at most about `Observation::settle`. It scans all of L1
+    /// on its own thread, about 0.1 s for a million entries.
     ///
     /// Cancel safety: the round continues, and its findings are counted and logged.
     ///

@@ -217,20 +217,20 @@ impl AuthMesh {
         let coherence = self.node().coherence();
         let upstreams: Vec<_> = self.0.shared.upstreams.values().map(|up| up.status()).collect();
         let rechecks: Vec<_> = self.0.shared.rechecks.values().map(|one| one.status(now)).collect();
-        // Learned issuers without a verified token do not count, since anyone can write a token that names one.
-        let mut proven = issuers.iter().filter(|issuer| !issuer.on_trial);
+        // Ignore issuers `on_trial`: they were added for an unverified token that matched a template, and may be fake.
+        let mut real_issuers = issuers.iter().filter(|issuer| !issuer.on_trial);
         let commit_error = self.node().commit_failure().map(|failure| {
             format!(
                 "commits to Redis fail, so other nodes may accept tokens that were revoked on this node: {}",
                 failure.error
             )
         });
-        let is_degraded = proven.any(|issuer| !issuer.trusted || issuer.failures > 0)
+        let is_degraded = real_issuers.any(|issuer| !issuer.trusted || issuer.failures > 0)
             || upstreams.iter().any(|upstream| upstream.open)
             || rechecks.iter().any(|recheck| recheck.open || recheck.all_inactive)
             || commit_error.is_some();
         let log_error = self.node().log_error();
-        // Redis may report the positions of the logs, and yet reject another call that a blind node needs.
+        // Even if reading the log works, Redis may reject another command, and so keep the node blind.
         let call_error = self.node().reports.call_error(now).filter(|_| !coherence.is_coherent());
         let counts = self.node().counters.read();
         Health {

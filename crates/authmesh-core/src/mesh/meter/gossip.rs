@@ -1,4 +1,4 @@
-//! Gossip metrics.
+//! Gossip metrics. The metric table in `base::telemetry` says what each one means.
 
 use std::sync::Arc;
 

@@ -155,7 +155,7 @@ fn register_counters(meter: &Meter, node: &Arc<Node>) {
     }
 }
 
-/// JWKS metrics. A learned issuer has none until one of its tokens is verified, or forged tokens could create labels.
+/// JWKS metrics. Skips issuers that are `on_trial` (known only from unverified tokens), so forgeries create no labels.
 fn register_issuers(meter: &Meter, shared: &Arc<VerifierState>) {
     type Gauge = (&'static str, fn(&IssuerStatus) -> Option<u64>);
     let gauges: [Gauge; 4] = [

@@ -62,10 +62,10 @@ async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
         ..Reply::default()
     };
     {
-        let marks = node.revocations();
+        let table = node.revocations();
         for (channel, root) in ChannelId::all().zip(&question.roots) {
-            if marks.root(channel) != *root {
-                reply.channels.push((channel.number(), marks.digests(channel).to_vec()));
+            if table.root(channel) != *root {
+                reply.channels.push((channel.number(), table.digests(channel).to_vec()));
             }
         }
     }
@@ -97,7 +97,7 @@ fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<Held> 
     })
 }
 
-/// A revocation's element, which nodes compare, with its scope and creation time for the report.
+/// A revocation's element, which nodes compare, with its hashed ID (`scope`) and creation time for the report.
 pub(super) struct BucketEntry {
     pub(super) element: Element,
     pub(super) scope: ScopeId,

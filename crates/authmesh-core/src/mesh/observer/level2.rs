@@ -72,7 +72,7 @@ pub(super) async fn compare(
     suspects
 }
 
-/// Keeps only the suspects that still differ.
+/// Compares the mismatches again, and keeps only those that still differ.
 pub(super) async fn recheck(shared: &Arc<VerifierState>, suspects: &mut Vec<L2Mismatch>) {
     let suspected = std::mem::take(suspects);
     let entries = suspected.into_iter().map(|suspect| (suspect.name, suspect.entry));
@@ -106,7 +106,7 @@ async fn compare_entries(
 
 async fn compare_entry(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>) -> Comparison {
     let l2_value = cache::summarize_l2(&shared.node, &shared.caches, name, entry.summary.namespace_tag).await;
-    // If the entry was invalidated meanwhile, L2 may have its successor.
+    // If the entry was invalidated meanwhile, L2 may already have a newer value.
     if !is_still_served(shared, name, entry) {
         return Comparison::Gone;
     }

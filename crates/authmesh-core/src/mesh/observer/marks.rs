@@ -1,4 +1,4 @@
-//! Compares the verdicts in L1 with this node's revocations, for the consistency check.
+//! Compares the verdicts in L1 with this node's revocations (*marks*), for the consistency check.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,10 +37,10 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
 /// Whether a hit would serve the verdict without checking the revocations again.
 fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
     let now = node.now();
-    let edition = entry.key_edition.load(Ordering::Acquire);
+    let jwks_change_count = entry.key_edition.load(Ordering::Acquire);
     (entry.from..entry.verdict.until).contains(&now.wall)
         && node.validity.versions.all_current(&entry.stamps)
-        && entry.source.is_valid(edition, now.boot)
+        && entry.source.is_valid(jwks_change_count, now.boot)
         && entry.revocation_counter.load(Ordering::Acquire) == node.validity.revocation_counter.load()
 }
 

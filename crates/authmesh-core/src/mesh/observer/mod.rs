@@ -2,7 +2,7 @@
 //!
 //! A round compares a random sample of L1 with the node's revocations, L2 and other nodes (members). It also compares
 //! the revocations with Redis and other members. Differences are normal while an update propagates, so they only count
-//! after `Observation::settle`. The observer repairs nothing, and reports only keyed hashes.
+//! if they last for `Observation::settle`. The observer repairs nothing, and reports only keyed hashes.
 
 mod answer;
 mod level2;

@@ -1,5 +1,6 @@
-//! Compares this node with other nodes (members), for the consistency check. Revocations are compared by digests: first
-//! one per *bucket* of a channel, then one per revocation (an *element*). Cached values are compared by digests too.
+//! Compares this node with other nodes (members), for the consistency check. Revocations (*marks*) are compared by
+//! digests: first one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an
+//! *element*). Cached values are compared by digests too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,11 +40,11 @@ struct MissingElement {
     element: Element,
     /// Whether this node or the member lacks the revocation.
     lacks: Lacks,
-    /// The revocation's scope and creation time. `None` if this node does not have it.
+    /// The keyed hash of the revoked ID, and the revocation's creation time. `None` if this node does not have it.
     scope_and_time: Option<(ScopeId, Unix)>,
 }
 
-/// Returns the differences from `peers` random members. `failure_count` counts those that could not be compared.
+/// Compares this node with `peers` random members. `failure_count` counts the members that could not be compared.
 pub(super) async fn compare(
     shared: &VerifierState,
     sample: &[(EntryName, Arc<Entry>)],
@@ -117,9 +118,9 @@ async fn find_missing(node: &Node, peer: &GossipPeer, buckets: Vec<(u8, u8)>) ->
 }
 
 fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingElement> {
-    // Nodes remove expired revocations by their own clocks.
+    // Ignore revocations that expire soon, because a node whose clock is ahead may already have removed them.
     let min_expiry = node.now().wall.saturating_add(node.max_skew.as_secs());
-    let guarantee_scope = lifetimes::scope(&node.codec.namer);
+    let lifetime_limit_scope = lifetimes::scope(&node.codec.namer);
     let mut differences = Vec::new();
     for ((channel, bucket), peer_elements) in question.asked_buckets().zip(&reply.buckets) {
         let entries = elements(node, channel, bucket, MAX_ELEMENTS);
@@ -132,7 +133,7 @@ fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingE
         for (element, lacks) in unequal(&elements, peer_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
             // Ignore token lifetime limits: they are stored as revocations but revoke nothing, and members renew them.
-            if entry.is_some_and(|entry| entry.scope == guarantee_scope) {
+            if entry.is_some_and(|entry| entry.scope == lifetime_limit_scope) {
                 continue;
             }
             differences.push(MissingElement {

@@ -11,12 +11,12 @@ use super::{Observation, Observer, level2, marks, peers, sample, table};
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
-/// The longest delay between applying a revocation and incrementing the revocation counter.
+/// The longest delay between applying a revocation and incrementing the counter that makes L1 hits notice it.
 const MAX_COUNTER_DELAY: Duration = Duration::from_secs(1);
 /// How long a revocation may be known only by gossip: if the node that made it has died, other nodes wait up to 6 s
 /// before they commit it.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(8);
-/// How often a difference is checked again before it counts.
+/// How many times a difference is checked again during the `settle` time, for which it must last to count.
 const RECHECKS: u32 = 4;
 /// How many differences each comparison tracks.
 pub(super) const MAX_TRACKED: usize = 200;

@@ -14,12 +14,12 @@ pub(super) struct Sample {
     pub(super) entries: Vec<(EntryName, Arc<Entry>)>,
 }
 
-/// Takes a uniform sample of `size` verdicts and `size` entries. This scans all of L1.
+/// Takes a uniform sample of `size` verdicts and `size` entries of the generic cache. This scans all of L1.
 pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
     let seeds = [(); 2].map(|()| u64::from_le_bytes(shared.node.random()));
     let shared = Arc::clone(shared);
     let task = tokio::task::spawn_blocking(move || {
-        // Nodes may hold different valid values for entries that are refreshed before they expire.
+        // Skip entries that are refreshed before they expire (`renews`): nodes may hold different valid values.
         let entries = shared.caches.entries.rows().filter(|entry| !entry.summary.renews);
         Sample {
             verdicts: reservoir(size, seeds[0], shared.verdicts.rows()),

@@ -13,7 +13,7 @@ use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;
 use crate::cluster::node::{Node, compare_table};
 
-/// A revocation that one side lacks. If it is extended meanwhile, it counts as a different revocation.
+/// A revocation that one side lacks. If its times change between two comparisons, it counts as a different one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MissingRevocation {
     /// Whether this node or Redis lacks the revocation.
@@ -35,13 +35,13 @@ pub(super) async fn compare(
     checked: &mut Checked,
     failure_count: &mut u64,
 ) -> Vec<TableMismatch> {
-    // Without Redis there is no shared log.
+    // A cluster that uses only gossip has no table in Redis.
     if node.gossip().is_some() && !node.ports.has_log {
         return Vec::new();
     }
     let mut suspects = Vec::new();
     for channel in reservoir(channels, u64::from_le_bytes(node.random()), ChannelId::all()) {
-        // A channel that is being repaired loads its table anyway.
+        // Skip a channel that this node is resynchronizing, which reloads its table anyway.
         if node.machine().follower().settled(channel).is_none() {
             continue;
         }
@@ -58,6 +58,7 @@ pub(super) async fn compare(
 
 async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMismatch>> {
     let differences = compare_table(node, channel).await?;
+    // `whole`: the table in Redis agrees with its log.
     let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
     let to_difference = |lacks| {
         move |mark: Mark| {
