@@ -1,6 +1,6 @@
 //! The settings of a session's access tokens, which are stored in the session's row.
 //!
-//! With them, a revocation by claim or by client finds the session even after its last access token has expired.
+//! They let a revocation by claim or by client match the session even after its last access token has expired.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The clock for the timestamps in token records.
 //!
-//! Nodes compare timestamps that other nodes wrote: when a refresh token was replaced, which code is the newest,
-//! whether a link has expired. A node with a wrong clock would sign users out. So each node uses the median of its own
-//! clock, the database's and that of Redis, which tolerates one wrong clock.
+//! Nodes compare timestamps that other nodes wrote: when a refresh token was replaced, which one-time code is the
+//! newest, whether a token has expired. A node with a wrong clock would sign users out. So each node uses the corrected
+//! time: the median of its own clock, the database's and that of Redis, which tolerates one wrong clock.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl TableClock {
         }
     }
 
-    /// The uncorrected time, which the node's verifier uses.
+    /// The time of the node's own clock, which the node's verifier uses.
     pub(crate) fn uncorrected(&self) -> Unix {
         self.local.exactly().wall
     }
@@ -54,7 +54,7 @@ impl TableClock {
         }
     }
 
-    /// The earlier of this clock's time and the database's, so that a fast clock deletes nothing early.
+    /// The earlier of the corrected time and the database's time, so that a fast clock deletes nothing early.
     pub(crate) async fn earlier_of_local_and_database(&self, store: &dyn Store) -> Result<Unix, StoreError> {
         let database = store.now().await?;
         let local_time = self.now().wall;
@@ -68,7 +68,7 @@ impl Clock for TableClock {
         let last_comparison = *self.last_comparison.read();
         let median = last_comparison.map(|(at, wall)| wall.saturating_add(now.boot.since(at).as_secs()));
         Now {
-            // Prefer the local clock, because only that clock is exact to the second.
+            // The median is accurate only to a second or so. Use it only if the local clock is clearly wrong.
             wall: median
                 .filter(|median| median.abs_diff(now.wall) > MAX_SKEW_SECS)
                 .unwrap_or(now.wall),

@@ -3,10 +3,10 @@
 use authmesh::{API_KEYS_SUFFIX, AuthMesh};
 use authmesh_proto::time::Unix;
 
+use crate::cache::is_announced;
 use crate::new::DAY;
 use crate::tokens::Revoked;
 use crate::value::{TokenId, api_key_id};
-use crate::views::is_announced;
 
 /// A session lasts at most 90 days, and its row is kept for a day longer. One more day is a margin.
 const MAX_SESSION_ROW_DAYS: u64 = 92;
@@ -38,12 +38,13 @@ impl Elsewhere {
         };
         let issuers = [Some(issuer), main_issuer].into_iter().flatten();
         for issuer in issuers.filter(|name| !name.is_empty()) {
+            // Nodes that have an issuer's table announce this in L2.
             if is_announced(mesh, issuer, now).await {
                 return Some(Self::Ends);
             }
         }
         let command = |arguments: &[&str]| Some(Self::Lacks(arguments.iter().map(|&text| text.to_owned()).collect()));
-        // Only the format of its session IDs distinguishes an issuer with token records from others.
+        // Without an announcement, only the format of its session IDs shows that an issuer has token records.
         let has_record_sessions = || {
             let example = mesh.example_session(issuer).and_then(|id| id.parse::<TokenId>().ok());
             example.is_some_and(|id| id.may_be_record_id(now, false))

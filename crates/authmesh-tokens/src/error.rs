@@ -14,8 +14,8 @@ pub enum Error {
     /// The presented token is rejected.
     #[error("the token is rejected: {0}")]
     Refused(Refusal),
-    /// Too many links or codes were created for this owner and purpose. Respond to the user as if another had been
-    /// sent.
+    /// Too many single-use links or one-time codes were created for this owner (the user) and purpose (such as
+    /// `reset`). Respond to the user as if another had been sent.
     #[error("too many links or codes were made for this owner and purpose; try again in {} s", .retry_after.as_secs())]
     TooMany {
         /// How long to wait before creating another.

@@ -26,7 +26,7 @@ pub(crate) struct Failures {
 }
 
 impl Failures {
-    /// Logs an error without affecting the node's health. For calls that no request depends on, such as a sweep.
+    /// Logs an error without affecting the node's health. For calls that no request depends on, such as cleanup.
     pub(crate) fn log(&self, operation: &'static str, error: &StoreError) {
         if self.try_reserve_log(error) {
             tracing::warn!(target: "authmesh::tokens", operation, %error, "a call to the token records database failed");

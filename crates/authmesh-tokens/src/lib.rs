@@ -1,4 +1,5 @@
-//! Token records for authmesh: API keys, links, codes, refresh tokens and signing keys in one table of your database.
+//! Token records for authmesh, in one table of your database: API keys, single-use links (such as for a password
+//! reset), one-time codes, refresh tokens and signing keys.
 //!
 //! ```no_run
 //! # #[cfg(feature = "sql")] mod doc {
@@ -29,7 +30,7 @@
 //! | operation | state after a crash |
 //! | --- | --- |
 //! | create | nothing, or a record whose value was never returned |
-//! | consume | the link still works, or it is consumed and the tokens that it revokes are revoked |
+//! | consume | the link still works, or it is consumed and the tokens of [`New::ends`] are revoked |
 //! | refresh | the refresh token can be exchanged again |
 //! | revoke (`end`) | every node rejects the token, and another node updates its record |
 //! | replace a compromised key | all nodes can still sign and verify; repeat the call |
@@ -40,6 +41,7 @@
 #![deny(missing_docs)]
 
 mod access;
+mod cache;
 mod clock;
 mod elsewhere;
 mod error;
@@ -56,7 +58,6 @@ mod table;
 mod tokens;
 mod uses;
 mod value;
-mod views;
 
 #[doc(hidden)]
 pub use access::Access;

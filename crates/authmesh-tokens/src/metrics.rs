@@ -16,7 +16,7 @@ use crate::signing::SigningKeys;
 use crate::store::{Row, Store, StoreError, Sweep};
 use crate::value::TokenId;
 
-/// Histogram buckets in seconds, from a read of a cached row to a timeout.
+/// Histogram buckets in seconds, from a row in the database's memory to a timeout.
 const DURATION_BUCKETS: [f64; 13] = [
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
 ];
@@ -31,6 +31,7 @@ struct Instruments {
     query_times: Histogram<f64>,
     /// Refresh tokens that were presented again after their successor was used.
     reuses: Counter<u64>,
+    /// Old rows that the background cleanup (the sweep) has deleted.
     deletions: Counter<u64>,
 }
 

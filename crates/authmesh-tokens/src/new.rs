@@ -40,7 +40,7 @@ impl TokenType {
     }
 }
 
-/// An API key, link, code or session to pass to [`Tokens::create`](crate::Tokens::create).
+/// An API key, single-use link, one-time code or session to pass to [`Tokens::create`](crate::Tokens::create).
 #[derive(Debug, Clone)]
 #[must_use = "pass it to `Tokens::create`"]
 pub struct New {
@@ -173,6 +173,7 @@ impl New {
             return reject(format!("the lifetime must be at least 1 s{max}"));
         }
         let lifetime_secs = self.lifetime.map(|lifetime| lifetime.as_secs());
+        // A session expires at its idle timeout, which refreshes can extend up to the deadline.
         let deadline = lifetime_secs.map(|secs| now.saturating_add(secs).min(NEVER));
         let expires_at = match self.token_type {
             TokenType::Session => deadline.map(|at| at.min(now + SESSION_IDLE_TIMEOUT.as_secs())),

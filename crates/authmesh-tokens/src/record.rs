@@ -1,4 +1,4 @@
-//! The contents of the `data` and `secret` columns, and the public view of a row.
+//! The contents of the `data` and `secret` columns, and [`Record`], the public form of a row.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::refresh::{Chain, ReplacedTokens};
 use crate::store::{NEVER, Row};
 use crate::value::TokenId;
 
-/// The reserved kinds of rows. Any other kind is the purpose of a link or code.
+/// The reserved kinds of rows. Any other kind is the purpose, such as `reset`, of a single-use link or one-time code.
 pub(crate) const API_KEY: &str = "api-key";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const SIGNING_KEY: &str = "signing-key";
@@ -98,8 +98,8 @@ pub(crate) struct RowData {
     pub(crate) ends: Option<String>,
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) data: Json,
-    /// When an imported key was revoked. It replaces the `ended_at` column, with which the row would be deleted, so
-    /// that a repeated import cannot revive the key.
+    /// When an imported key was revoked. A row whose `ended_at` column is set is eventually deleted, and a repeated
+    /// import could then revive the key. So the time is moved here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended_at: Option<Unix>,
     /// The settings of a session's latest access token. `None` if the Rust SDK or an older release signs its tokens.
@@ -137,7 +137,7 @@ impl From<Row> for Record {
 pub(crate) enum Secret {
     /// SHA-256 of the value of an API key or link.
     Digest([u8; 32]),
-    /// The number of guesses at a code so far, and the code's MAC.
+    /// How many times a user has tried to enter a one-time code, and the code's MAC.
     Code { guesses: u8, mac: [u8; 32] },
     /// The state of a session's refresh tokens.
     Session(Chain),

@@ -1,4 +1,4 @@
-//! The token table's own key ring, which authenticates refresh tokens and codes, and encrypts signing keys.
+//! The token table's own key ring, which authenticates refresh tokens and one-time codes, and encrypts signing keys.
 
 use std::sync::Arc;
 
@@ -42,6 +42,7 @@ impl Ring {
     /// Switches to a newer version of the ring. Returns `false`, and changes nothing, if `ring` is a different ring.
     pub(crate) fn update(&self, ring: &KeyRing) -> bool {
         let mut keys = self.0.write();
+        // The naming key is the one key of a ring that is never rotated, so its ID identifies the ring.
         let is_same_ring = keys.ring.naming_id() == ring.naming_id();
         if is_same_ring {
             *keys = Arc::new(ring.clone().into());

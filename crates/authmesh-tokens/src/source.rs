@@ -33,6 +33,7 @@ pub(crate) struct ApiKeys {
     pub(crate) accepts_imported: bool,
     /// This node's audiences. Every key of the table is valid for them.
     pub(crate) audiences: Vec<String>,
+    /// For checking revocations. Empty until the node has started.
     pub(crate) tokens_handle: Arc<TokensHandle>,
 }
 
@@ -98,21 +99,21 @@ impl ApiKeys {
     }
 
     /// Builds the introspection response. A key may live for years, but the response expires within a day. Its times
-    /// come from the node's uncorrected clock, which the verifier uses too.
+    /// come from the node's own clock, like the verifier's. `now` is corrected for clock skew, like the row's times.
     fn to_active_token(&self, row: Row, now: u64) -> ActiveToken {
         let row_data = RowData::from_row(&row);
         let remaining = row.expires_at.saturating_sub(now).min(DAY.as_secs());
-        let now = self.clock.uncorrected();
-        let expires_at = now + remaining;
+        let issued_at = self.clock.uncorrected();
+        let expires_at = issued_at + remaining;
         let mut claims = key_claims(&row, &row_data, &self.audiences);
-        claims["iat"] = now.into();
+        claims["iat"] = issued_at.into();
         claims["exp"] = expires_at.into();
         ActiveToken {
             subject: Some(row.owner),
             audiences: Some(self.audiences.clone()),
             jwt_id: Some(row.id.to_string()),
             scopes: row_data.scopes,
-            issued_at: Some(now),
+            issued_at: Some(issued_at),
             expires_at: Some(expires_at),
             claims: claims.to_string().into_bytes(),
             ..ActiveToken::default()

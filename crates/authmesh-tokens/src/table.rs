@@ -30,7 +30,7 @@ use crate::value::{Brand, ValueKind, api_key_id};
 #[derive(Debug, Clone)]
 pub struct Table {
     pub(crate) store: Arc<dyn Store>,
-    /// The table's own key ring. Without it, this process can neither sign nor handle codes and refresh tokens.
+    /// The table's own key ring. Signing, one-time codes and refresh tokens need it.
     pub(crate) ring: Option<Arc<Ring>>,
     pub(crate) clock: Arc<TableClock>,
     /// The prefix of new token values.
@@ -60,7 +60,8 @@ impl Table {
         Ok(Self::read_only(url).await?.ring(ring))
     }
 
-    /// Opens the table without a key ring, for services that verify API keys and tokens, or create API keys and links.
+    /// Opens the table without a key ring. Despite the name, the table is writable: a service can verify tokens, and
+    /// create API keys and single-use links. It cannot sign, or use one-time codes or refresh tokens.
     ///
     /// # Errors
     /// As [`Table::open`].
@@ -154,8 +155,8 @@ impl Table {
         self
     }
 
-    /// Returns the handle for a node that was built with this table ([`WithTokens::tokens`]). Starts the table's
-    /// background tasks, which stop with the node.
+    /// Returns the token API for a node that was built with this table ([`WithTokens::tokens`]). Starts the
+    /// table's background tasks, which stop with the node.
     ///
     /// # Errors
     /// When the node was built without the table.
@@ -170,7 +171,7 @@ impl Table {
         Tokens::start(self.clone(), Arc::clone(signing), mesh.clone()).await
     }
 
-    /// Counts what still needs each key of the table's ring. Reads the whole table.
+    /// Counts the records that still depend on each key of the table's key ring. Reads the whole table.
     ///
     /// # Errors
     /// When the database is unavailable.

@@ -1,6 +1,6 @@
 //! Finds out which keys of the table's key ring are still needed, so that an operator can remove the others.
 //!
-//! The MAC of a refresh token or a code does not show which key created it, so each row lists the IDs of those keys.
+//! The MAC of a refresh token or a one-time code does not show which key created it, so each row lists the key IDs.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::cache::MAX_ROWS;
 use crate::error::Error;
 use crate::record::{SESSION, SIGNING_KEY, Secret};
 use crate::signing::PublicKeyInfo;
 use crate::store::{Row, Store};
 use crate::value::TokenId;
-use crate::views::MAX_ROWS;
 
 /// The JSON field of [`MacKeys`] in the `data` column. Nodes of older releases leave it unchanged.
 pub(crate) const MAC_KEYS_FIELD: &str = "made_by";
@@ -48,7 +48,7 @@ impl MacKeys {
     }
 }
 
-/// Counts what still needs one key of the table's ring.
+/// Counts the records that still depend on one key of the table's ring.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyUse {
@@ -56,7 +56,7 @@ pub struct KeyUse {
     pub signing_keys: u64,
     /// Live sessions with a refresh token that was created with the key.
     pub sessions: u64,
-    /// Codes that can still be used.
+    /// One-time codes that can still be used.
     pub codes: u64,
 }
 
@@ -68,7 +68,7 @@ impl KeyUse {
     }
 }
 
-/// What still needs each key of the table's key ring.
+/// The records that still depend on each key of the table's key ring.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyUses {
@@ -83,7 +83,7 @@ impl KeyUses {
         let secret = Secret::from_row(row).filter(|_| row.is_live(now));
         let mac_keys = match secret {
             Some(Secret::Session(_)) if row.kind == SESSION => MacKeys::from_row(row),
-            // A guess increments the row's version, but does not change the key.
+            // Each attempt to enter the code increments the row's version, but the list stays correct.
             Some(Secret::Code { .. }) => MacKeys {
                 version: row.version,
                 ..MacKeys::from_row(row)
@@ -104,8 +104,8 @@ impl KeyUses {
         }
     }
 
-    /// Counts the ring keys that encrypt signing keys. A retired signing key is only published, so it needs no ring
-    /// key.
+    /// Counts each signing key for the ring key that encrypts it. Skips a signing key whose successor already signs,
+    /// because its private part is no longer needed.
     fn add_signing_keys(&mut self, rows: &[Row], now: Unix) {
         let keys = rows.iter().filter_map(|row| {
             let Some(Secret::Key(sealed)) = Secret::from_row(row) else {

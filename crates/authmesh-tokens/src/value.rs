@@ -4,8 +4,8 @@
 //! acme_key_ | base62 of (row ID, secret) | base62 of the CRC32 of the preceding characters
 //! ```
 //!
-//! Secret scanners find a value by its prefix and confirm it by its checksum. Both parts have a fixed width, so a value
-//! has exactly one encoding.
+//! Secret scanners find a value by its prefix and confirm it by its checksum. Both base62 parts have a fixed width, so
+//! a value has exactly one encoding.
 
 use std::fmt;
 use std::ops::Deref;
@@ -182,7 +182,7 @@ impl ValueKind {
     }
 }
 
-/// The first word of a table's token values, such as `acme` in `acme_key_..`.
+/// The configurable first word of a table's token values, such as `acme` in `acme_key_..`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Brand(String);
 
@@ -203,7 +203,7 @@ impl Brand {
         format!("{}_{}_", self.0, kind.as_str())
     }
 
-    /// Builds the value of an API key or a link.
+    /// Builds the value of an API key or a single-use link.
     pub(crate) fn encode_secret(&self, kind: ValueKind, id: TokenId, secret: &[u8; SECRET_BYTES]) -> Value {
         let mut bytes = Zeroizing::new([0; 16 + SECRET_BYTES]);
         bytes[..16].copy_from_slice(&id.0);

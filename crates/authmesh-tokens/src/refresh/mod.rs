@@ -5,7 +5,7 @@
 //! token. From then on the old token is rejected, and using it shows that someone has a copy. For two more minutes the
 //! old token still returns the latest successor, because the requests of browser tabs arrive in any order.
 //!
-//! This module only decides. It reads no clock, and the caller stores the result.
+//! This module has only the rules. It reads no clock, and the caller stores the result.
 
 #[cfg(test)]
 mod tests;
@@ -127,8 +127,8 @@ impl Chain {
                 ..self
             });
         }
-        // The token is a successor. After a failover that lost the last write, the table may not know that its parent
-        // was used. In a session whose tags are entirely random, only `next` identifies such a parent.
+        // Accept a successor of the current token, and also a successor of such a successor, because a database
+        // failover may have lost the last write. Older releases made entirely random tags, so compare with `next` too.
         let parent_is_successor =
             tags.parent == self.next || tags.parent[..HALF_TAG_BYTES] == self.current[HALF_TAG_BYTES..];
         if tags.parent == self.current || (has_next && parent_is_successor) {

@@ -32,7 +32,7 @@ pub use claims::Claims;
 use plan::{Step, live, next_step};
 pub use signature::Signature;
 
-/// Limit on the keys that are read. One key is created per month, and stays for two months.
+/// Limit on the keys that are read. One key is created per month, and its row stays for about two months.
 const MAX_KEYS: u32 = 64;
 /// How many times to try a step that races with other nodes.
 const MAX_ATTEMPTS: usize = 8;
@@ -80,7 +80,7 @@ pub(crate) struct Rotation {
 
 /// The keys as last read from the table.
 #[derive(Debug, Clone)]
-struct KeySnapshot {
+struct CachedKeys {
     /// The `kid` and key pair that this process signs with. `None` without the ring.
     signer: Option<(String, Arc<KeyPair>)>,
     /// When the issuer's current key started to sign.
@@ -97,7 +97,7 @@ pub(crate) struct SigningKeys {
     clock: Arc<TableClock>,
     issuer: String,
     signature: Signature,
-    snapshot: RwLock<Option<Arc<KeySnapshot>>>,
+    cached: RwLock<Option<Arc<CachedKeys>>>,
 }
 
 impl SigningKeys {
@@ -114,7 +114,7 @@ impl SigningKeys {
             clock,
             issuer,
             signature,
-            snapshot: RwLock::default(),
+            cached: RwLock::default(),
         }
     }
 
@@ -122,39 +122,39 @@ impl SigningKeys {
         &self.issuer
     }
 
-    fn snapshot(&self) -> Option<Arc<KeySnapshot>> {
-        self.snapshot.read().clone()
+    fn cached(&self) -> Option<Arc<CachedKeys>> {
+        self.cached.read().clone()
     }
 
     /// The JWKS as last read, or `None` before the first read.
     pub(crate) fn document(&self) -> Option<Arc<str>> {
-        self.snapshot().map(|snapshot| Arc::clone(&snapshot.jwks))
+        self.cached().map(|cached| Arc::clone(&cached.jwks))
     }
 
     pub(crate) fn signer_kid(&self) -> Option<String> {
-        Some(self.snapshot()?.signer.as_ref()?.0.clone())
+        Some(self.cached()?.signer.as_ref()?.0.clone())
     }
 
     /// Stops signing with this key. Signing resumes after the next read of the keys.
     pub(crate) fn drop_signer(&self, kid: &str) {
-        let mut snapshot = self.snapshot.write();
-        if let Some(current) = snapshot.as_ref()
+        let mut cached = self.cached.write();
+        if let Some(current) = cached.as_ref()
             && current.signer.as_ref().is_some_and(|(signer_kid, _)| signer_kid == kid)
         {
-            *snapshot = Some(Arc::new(KeySnapshot {
+            *cached = Some(Arc::new(CachedKeys {
                 signer: None,
-                ..KeySnapshot::clone(current)
+                ..CachedKeys::clone(current)
             }));
         }
     }
 
-    pub(crate) fn is_snapshot_older_than(&self, age: Duration) -> bool {
-        self.snapshot().is_some_and(|snapshot| snapshot.read_at.elapsed() > age)
+    pub(crate) fn is_cache_older_than(&self, age: Duration) -> bool {
+        self.cached().is_some_and(|cached| cached.read_at.elapsed() > age)
     }
 
     /// How long the issuer's current key has been signing.
     pub(crate) fn signer_age_secs(&self) -> Option<Unix> {
-        let signing_since = self.snapshot()?.signing_since?;
+        let signing_since = self.cached()?.signing_since?;
         Some(self.clock.now().wall.saturating_sub(signing_since))
     }
 
@@ -163,8 +163,8 @@ impl SigningKeys {
             Some(_) => Error::unavailable("the signing keys could not be read yet"),
             None => Error::Invalid("this process cannot sign: open the table with its key ring".into()),
         };
-        let snapshot = self.snapshot().ok_or_else(no_signer)?;
-        let (kid, pair) = snapshot.signer.as_ref().ok_or_else(no_signer)?;
+        let cached = self.cached().ok_or_else(no_signer)?;
+        let (kid, pair) = cached.signer.as_ref().ok_or_else(no_signer)?;
         let claims = claims.to_json(&self.issuer, self.clock.now().wall)?;
         Ok(pair.access_token(kid, claims.to_string().as_bytes())?)
     }
@@ -185,8 +185,8 @@ impl SigningKeys {
         Ok(rows.into_iter().filter_map(key).collect())
     }
 
-    /// Reads the keys and, if this process has the ring, runs the steps that are due. Returns the JWKS, and whether a
-    /// key was added, promoted or removed.
+    /// Reads the keys and, if this process has the ring, adds or removes keys as the schedule requires. Returns the
+    /// JWKS, and whether it changed any key.
     pub(crate) async fn load(&self) -> Result<(Arc<str>, bool), Error> {
         let mut has_changed = false;
         let mut retries = 1..MAX_ATTEMPTS;
@@ -278,20 +278,20 @@ impl SigningKeys {
         let signing_key = plan::signer(live(keys).filter(|key| key.is_decryptable || key.is_in_use), now);
         let signer = signing_key.and_then(|key| {
             let kid = &key.public.kid;
-            let old_signer = self.snapshot().and_then(|snapshot| snapshot.signer.clone());
+            let old_signer = self.cached().and_then(|cached| cached.signer.clone());
             if let Some(old_signer) = old_signer.filter(|(signer_kid, _)| signer_kid == kid) {
                 return Some(old_signer);
             }
             let pair = Key::decrypt(self.ring.as_deref()?, &key.row, &key.public).ok()?;
             Some((kid.clone(), Arc::new(pair)))
         });
-        let snapshot = KeySnapshot {
+        let cached = CachedKeys {
             signer,
             signing_since: plan::signer(live(keys), now).map(|key| key.public.signs_at),
             jwks: Arc::clone(&document),
             read_at: Instant::now(),
         };
-        *self.snapshot.write() = Some(Arc::new(snapshot));
+        *self.cached.write() = Some(Arc::new(cached));
         document
     }
 
@@ -324,8 +324,9 @@ impl SigningKeys {
                 None => plan::earliest_start(created_at, now),
             };
             let mut signs_at = now;
+            // `false` means that another node changed the keys first.
             let is_scheduled = match successor {
-                // No successor is needed. Report success, because an earlier caller may not have notified the nodes.
+                // The key does not sign, so it needs no successor. Succeed, so the caller still notifies the nodes.
                 _ if old_key.row.ended_at.is_some() || !is_signer => true,
                 Some(successor) => {
                     signs_at = start_time(successor.row.created_at).min(successor.public.signs_at);
@@ -337,8 +338,8 @@ impl SigningKeys {
                     self.add_key(ring, id, signs_at, now).await?
                 }
             };
-            let must_withdraw = compromised.is_some() && old_key.row.ended_at.is_none();
-            if !is_scheduled || (must_withdraw && !self.update(old_key, Some(now), old_key.public.signs_at).await?) {
+            let must_remove = compromised.is_some() && old_key.row.ended_at.is_none();
+            if !is_scheduled || (must_remove && !self.update(old_key, Some(now), old_key.public.signs_at).await?) {
                 continue;
             }
             self.load().await?;

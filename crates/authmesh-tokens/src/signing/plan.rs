@@ -32,8 +32,8 @@ pub(super) fn live(keys: &[Key]) -> impl Iterator<Item = &Key> + Clone {
 /// Returns `None` if no change is due.
 pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
     if !live(keys).any(|key| key.is_decryptable) {
-        // The first key signs immediately, because no verifier has a JWKS yet. A node that still has a private key in
-        // memory keeps signing with that key until verifiers know the new one.
+        // There is no key yet, or the key ring decrypts none. A new key signs immediately, unless this node still has a
+        // private key in memory: then it keeps signing with that key until verifiers know the new one.
         let is_in_use = live(keys).any(|key| key.is_in_use);
         let signs_at = if is_in_use { earliest_start(now, now) } else { now };
         return Some(Step::Add { signs_at });
@@ -70,7 +70,7 @@ pub(super) fn signer<'a>(live: impl Iterator<Item = &'a Key> + Clone, now: Unix)
     latest.or_else(|| live.min_by_key(|key| key.public.signs_at))
 }
 
-/// Derives the next key's ID from that of the latest key, so that only one node can insert it.
+/// Derives the next key's ID from that of the latest key, so that racing nodes pick one ID and one insert wins.
 pub(super) fn next_id(issuer: &str, keys: &[Key], now: Unix) -> TokenId {
     let plausible_keys = keys.iter().filter(|key| !is_future_dated(key, now));
     let latest = plausible_keys.max_by_key(|key| (key.public.signs_at, key.row.created_at));

@@ -1,4 +1,4 @@
-//! The contract of [`Store`], as checks for any implementation.
+//! The contract of [`Store`], as checks for any implementation. A row "ends" when its token is revoked or consumed.
 //!
 //! ```no_run
 //! # async fn doc(table: std::sync::Arc<dyn authmesh_tokens::Store>) {
@@ -135,7 +135,7 @@ async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
 async fn pages_follow_each_other(store: &dyn Store) -> Result<(), Broken> {
     let first = new_row("pages")?;
     let mut rows = Vec::new();
-    // These deletion times make the IDs sort before all real rows in the table.
+    // An ID starts with its row's deletion time, so these IDs sort before all real rows in the table.
     for second in [40, 10, 30, 20] {
         rows.push(Row {
             id: random_id(second)?,

@@ -91,6 +91,7 @@ impl Store for MemoryStore {
 
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
         let mut rows = self.0.lock();
+        // An ID starts with its row's deletion time.
         let is_due = |row: &&Row| match filter {
             Sweep::Old {
                 life_before,

@@ -1,7 +1,7 @@
 //! Schema migrations, and the check that this release supports a table's schema.
 //!
-//! The last two digits of a migration's number count additions that older releases can ignore. Only a change of the
-//! other digits requires a new release, so a rolling upgrade migrates first.
+//! Migrations 100 to 199 only add things that older releases can ignore, so a rolling upgrade can migrate first. A
+//! migration from 200 on would be incompatible, and this release rejects a table that has one.
 
 use std::collections::BTreeMap;
 

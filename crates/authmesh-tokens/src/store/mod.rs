@@ -47,7 +47,7 @@ pub struct Row {
     pub id: TokenId,
     /// The user's ID, or the issuer for a signing key.
     pub owner: String,
-    /// `api-key`, `session`, `signing-key`, or the purpose of a link or code.
+    /// `api-key`, `session`, `signing-key`, or the purpose (such as `reset`) of a single-use link or one-time code.
     pub kind: String,
     /// Incremented by every change except [`Store::touch`], for the compare-and-swap of [`Store::swap`].
     pub version: u32,
@@ -99,8 +99,8 @@ pub enum Sweep<'a> {
 
 /// Storage for the table. [`conformance::suite`] tests an implementation.
 ///
-/// Every method is one atomic statement. If its future is dropped, or it returns [`StoreError::Unavailable`], the
-/// statement may still take effect.
+/// Every method except [`Store::sweep`] is atomic. If a method's future is dropped, or it returns
+/// [`StoreError::Unavailable`], its change may still take effect.
 pub trait Store: fmt::Debug + Send + Sync {
     /// Inserts a row. Returns `false`, and changes nothing, if a row with this ID exists.
     fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>>;

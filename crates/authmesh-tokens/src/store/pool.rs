@@ -25,19 +25,20 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server that takes longer than this to accept a connection counts as unreachable.
 const SLOW_CONNECT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-/// The reconnect delay after a rejection, which lasts until an operator fixes the cause.
+/// The reconnect delay after a rejection, such as a wrong password, which only an operator can fix.
 const REJECTED_RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Idle connections are closed, because other nodes may need them. The last idle connection is kept for longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections are recycled, so that nodes with connections cannot lock out other nodes indefinitely.
+/// Older connections are closed (recycled), so that some nodes cannot hold all of the server's connections forever.
 const MAX_LIFETIME: Duration = Duration::from_secs(30);
 /// The lifetime of a connection that rejects writes. It limits how often a read-only database causes new connections.
 const READ_ONLY_LIFETIME: Duration = Duration::from_millis(500);
-/// The lifetime while the server is out of connections and callers are waiting in this pool.
+/// The lifetime of a connection while the server is out of connections (a shortage) and callers are waiting in this
+/// pool. Without a shortage, this is also how often idle connections are checked.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(1);
-/// The lifetime and idle timeout while the server is out of connections and no caller is waiting. Also the minimum time
-/// between two recycled connections.
+/// During a shortage: the idle timeout, and the lifetime of a connection if no caller is waiting. Also the minimum time
+/// between recycling two connections, except during a shortage with no caller waiting.
 const SHORTAGE_IDLE: Duration = Duration::from_millis(200);
 /// How long a shortage lasts after the server has reported that it is out of connections.
 const SHORTAGE_DURATION: Duration = Duration::from_secs(60);

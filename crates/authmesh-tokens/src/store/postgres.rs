@@ -1,7 +1,7 @@
-//! Runs statements through a pooler, such as PgBouncer, and on the caller's connections.
+//! Runs statements through a pooler, such as PgBouncer, and on connections that the application supplies.
 //!
-//! Each statement is an unnamed prepared statement. It runs in a transaction, because sqlx sends it in two parts, and
-//! a pooler must pass both to the same server connection.
+//! Each statement is an unnamed prepared statement. It runs in a transaction, because sqlx sends it in two parts
+//! (prepare and execute), and a pooler must pass both to the same server connection.
 
 use std::fmt;
 use std::io;
@@ -20,7 +20,7 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// Selects how a transaction begins, so that it fails on a standby (a read replica).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Begin {
-    /// `BEGIN READ WRITE`, which a standby rejects. A standby may still have rows that were ended on the primary.
+    /// `BEGIN READ WRITE`, which a standby rejects. A lagging standby may still show a revoked token as valid.
     ForRead,
     /// Plain `BEGIN`. A read-only server rejects the write itself.
     ForWrite,
@@ -117,7 +117,7 @@ macro_rules! in_own_transaction {
 }
 pub(super) use in_own_transaction;
 
-/// Whether the caller has begun a transaction, through sqlx or with its own `BEGIN`, which sqlx does not track.
+/// Whether the application has begun a transaction, through sqlx or with its own `BEGIN`, which sqlx does not track.
 async fn is_in_transaction(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
     if connection.is_in_transaction() {
         return Ok(true);

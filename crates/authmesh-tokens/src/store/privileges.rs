@@ -1,4 +1,4 @@
-//! Keeps other database roles from writing to the table, with which they could create API keys.
+//! Keeps other database roles from writing to the token table, because any writer could create API keys.
 //!
 //! Supabase and other hosts of PostgREST serve tables over HTTP, and grant their API roles all privileges on each new
 //! table. Row-level security would also hide all rows from nodes that do not log in as the table's owner, so those
@@ -25,8 +25,8 @@ const LIST_REVOKES: &str = concat!(
 );
 
 /// Lists the roles that can write to the table and probably serve an API: `PUBLIC`, the known API roles, and roles that
-/// cannot log in and that this connection does not use. Roles that bypass row-level security are meant to have full
-/// access.
+/// cannot log in and that this connection does not use. Of the latter, it omits roles that bypass row-level security,
+/// which are meant to have full access.
 pub(super) const LIST_OTHER_WRITERS: &str = concat!(
     "SELECT string_agg(DISTINCT coalesce(r.rolname::text, 'PUBLIC'), ', ') \
      FROM pg_class c CROSS JOIN aclexplode(c.relacl) a LEFT JOIN pg_roles r ON r.oid = a.grantee \

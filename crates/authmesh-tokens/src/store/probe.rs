@@ -11,10 +11,10 @@ const LACKS_STANDBY: &str = "SELECT current_setting('synchronous_standby_names')
     AND current_setting('synchronous_commit') NOT IN ('off', 'local') \
     AND NOT EXISTS (SELECT FROM pg_stat_get_wal_senders())";
 
-/// The outer error is that of a statement. The inner error is a fault for which the database reports no error.
+/// The outer error means that a statement failed. The inner error is a silent fault, such as an ignored write.
 type ProbeResult = Result<Result<(), StoreError>, sqlx::Error>;
 
-/// Runs the main statements with `row`, and rolls them back. The nested result is that of [`ProbeResult`].
+/// Runs the main SQL statements with `row`, and rolls them back. The result is a [`ProbeResult`].
 pub(super) trait Probe {
     fn probe<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, Result<(), StoreError>>;
 }

@@ -30,8 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ATTEMPTS: usize = 5;
 const MAX_PASSWORD_BYTES: u64 = 4096;
 
-/// A startup setting that marks a direct connection, because poolers ignore or reject it. It is harmless, since the
-/// table has no floating-point column. No other client uses this value.
+/// A startup setting that detects poolers: they ignore or reject it, so it reaches PostgreSQL only on a direct
+/// connection. It is harmless, since the table has no floating-point column. No other client uses this value.
 const MARKER_SETTING: &str = "extra_float_digits";
 const MARKER_VALUE: i8 = -11;
 /// Queries whether the server is a standby, the marker has arrived, and writes are allowed. Works through any pooler.
@@ -95,7 +95,7 @@ impl Server {
         }
     }
 
-    /// Connects to the first host that accepts writes, or else to a read-only primary.
+    /// Connects to the first host that accepts writes, or else to a primary that is set to read-only.
     pub(super) async fn open(self: &Arc<Self>) -> Result<NewConnection, sqlx::Error> {
         let host_count = self.url.host_count();
         let preferred_host = self.preferred_host.load(Ordering::Relaxed);
@@ -186,7 +186,7 @@ impl Server {
     }
 }
 
-/// Parses the file in the same way as the server's other secret files.
+/// Parses the file in the same way as authmesh's other secret files.
 fn read_password(path: &Path) -> Result<Zeroizing<String>, String> {
     let mut bytes = Zeroizing::new(Vec::new());
     let result = File::open(path).and_then(|file| file.take(MAX_PASSWORD_BYTES).read_to_end(&mut bytes));

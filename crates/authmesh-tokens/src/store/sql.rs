@@ -44,15 +44,15 @@ pub struct SqlStore {
     pub(super) timeout: Duration,
     /// The circuit breaker, which makes calls fail immediately while the database is down.
     pub(super) outage: Arc<Outage>,
-    /// Whether the store may reopen a read-only SQLite connection. `false` for a caller's pool, whose connections may
-    /// have their own settings.
+    /// Whether the store may reopen a read-only SQLite connection. `false` for the application's own pool, whose
+    /// connections may have their own settings.
     may_reopen: bool,
 }
 
 #[derive(Clone)]
 pub(super) enum Pool {
     Postgres(ConnectionPool),
-    /// The caller's pool, which may connect through a pooler.
+    /// The application's own PostgreSQL pool, which may connect through a pooler such as PgBouncer.
     External(PgPool),
     Sqlite(SqlitePool),
 }
@@ -67,8 +67,8 @@ impl fmt::Debug for SqlStore {
     }
 }
 
-/// Uses your own pool. It must connect to the primary, because a replica may still have revoked keys. It may connect
-/// through a pooler, so each statement runs in its own transaction.
+/// Uses your own pool. It must connect to the primary, because a replica may show a revoked key as valid. It may
+/// connect through a pooler, so each statement runs in its own transaction.
 impl From<PgPool> for SqlStore {
     fn from(pool: PgPool) -> Self {
         Self::from_pool(Pool::External(pool))
@@ -90,10 +90,11 @@ impl Connection for SqliteConnection {}
 /// Runs a statement on a connection of the pool, within the timeout.
 ///
 /// A server restart breaks all connections, so a statement that fails on a broken connection is retried. `$has_changed`
-/// tells from the result whether the retry changed anything. If it did not, the first attempt may have made the change.
+/// tells from the result whether the retry changed a row. If it did not, the first attempt may have made the change, so
+/// the outcome is unknown and the call fails.
 ///
 /// A connection can stay read-only after the database has become writable again, so it is replaced when it rejects a
-/// write. Of the short forms, the one with `$has_changed` is for writes, and the one without it is for reads.
+/// write. The form `(store, statement, has_changed)` is for writes, and `(store, statement)` is for reads.
 macro_rules! run_statement {
     ($store:ident, $begin:expr, $statement:ident ( $($argument:expr),* ), $has_changed:expr) => {
         Box::pin(async move {
@@ -323,7 +324,7 @@ impl SqlStore {
     }
 
     /// Checks everything that a node needs from the database, without changing it. Returns warnings about problems
-    /// with which tokens can still be created, verified and revoked. For `authmesh doctor`.
+    /// that do not prevent creating, verifying or revoking tokens. For `authmesh doctor`.
     ///
     /// # Errors
     /// Says why token records do not work.

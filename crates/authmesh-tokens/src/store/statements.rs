@@ -35,6 +35,7 @@ const SWAP: &str = "UPDATE authmesh_tokens \
     WHERE id = $1 AND version = $2 - 1";
 const TOUCH: &str = "UPDATE authmesh_tokens SET used_at = $2 WHERE id = $1";
 
+/// Sets `ended_at` on an owner's valid tokens of two kinds, which revokes or consumes them.
 /// Rows are locked in key order, so that two callers cannot deadlock. A join is a fifth faster than `id IN (..)`.
 const END_POSTGRES: &str = "WITH live AS (\
         SELECT id FROM authmesh_tokens WHERE owner = $1 AND kind IN ($2, $3) AND ended_at IS NULL AND expires_at > $4 \
@@ -75,7 +76,7 @@ pub(super) trait Statements {
     fn other_writers(&mut self) -> SqlFuture<'_, Option<String>>;
 }
 
-/// The statements that `Tokens::consume_in` runs on the caller's connection: `Store::get` and `Store::end`.
+/// The statements that `Tokens::consume_in` runs on the application's connection: `Store::get` and `Store::end`.
 pub trait CallerStatements {
     fn row(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>>;
     fn end_rows<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
@@ -119,7 +120,7 @@ impl<'c> PgSession<'c> {
 /// Implements [`Statements`] for one database. This is a macro, because sqlx has no trait bound that fits.
 ///
 /// `$named` says whether to use named prepared statements. The arguments after it are the SQL that differs between the
-/// databases. The three sweeps delete rows by their deletion time, by `ended_at`, and by owner.
+/// databases. The three sweeps delete rows by the deletion time at the start of their ID, by `ended_at`, and by owner.
 macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,

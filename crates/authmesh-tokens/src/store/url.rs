@@ -86,7 +86,7 @@ impl PostgresUrl {
             }
             "hostaddr" => self.set_per_host(value, |host, address| host.address = address),
             "port" => self.set_per_host(value, |host, port| host.port = port),
-            // Only the primary is ever used, because a replica may still have revoked tokens.
+            // Only the primary is ever used, because a replica may show a revoked token as valid.
             "target_session_attrs" if matches!(value, "any" | "primary" | "read-write") => {}
             // The driver always trusts the public certificate authorities.
             "sslrootcert" if value == "system" => {}

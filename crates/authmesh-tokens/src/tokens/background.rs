@@ -17,7 +17,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const KEY_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// How often old rows are deleted. Each time, only one node of the cluster does so.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
-/// How long the row of a revoked or consumed token is kept. This matches how long keys stay in the key ring.
+/// How long the row of a revoked or consumed token is kept.
 const ENDED_RETENTION: Duration = Duration::from_secs(35 * 86_400);
 
 impl Tokens {
@@ -38,7 +38,7 @@ impl Tokens {
     }
 
     async fn run_maintenance(&self, node_started_at: Moment) {
-        let views = &self.0.views;
+        let cache = &self.0.cache;
         let issuer = self.0.signing.issuer();
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -50,6 +50,7 @@ impl Tokens {
         let has_only_local_clock = matches!(self.store().now().await, Ok(None));
         let mut tombstoned_at = None;
         loop {
+            // A compromised signing key is "withdrawn": revoked on all nodes.
             let is_withdrawn = tokio::select! {
                 _ = ticks.tick() => self.stop_signing_if_withdrawn(),
                 () = self.0.key_withdrawn.notified() => true,
@@ -59,7 +60,7 @@ impl Tokens {
                 next_read_at = now;
             }
             // A node that changes the keys invalidates the issuer's cache entry, to make the other nodes read them.
-            if now >= next_read_at || !views.is_cached(issuer) {
+            if now >= next_read_at || !cache.is_cached(issuer) {
                 match self.read_keys().await {
                     Ok(()) => next_read_at = now + KEY_RELOAD_INTERVAL,
                     Err(error) => {
@@ -68,14 +69,15 @@ impl Tokens {
                 }
             }
             if now >= next_announce_at {
-                views.announce(issuer, self.now()).await;
+                // Tells nodes without the table that this issuer has one.
+                cache.announce(issuer, self.now()).await;
                 next_announce_at = now + KEY_RELOAD_INTERVAL;
             }
             if now < next_sweep_at || (has_only_local_clock && clock.boot().since(node_started_at) < SWEEP_INTERVAL) {
                 continue;
             }
             next_sweep_at = now + SWEEP_INTERVAL / 10;
-            if views.claim_job("sweep", SWEEP_INTERVAL).await
+            if cache.claim_job("sweep", SWEEP_INTERVAL).await
                 && let Err(error) = self.sweep(&mut tombstoned_at).await
             {
                 tracing::debug!(target: "authmesh::tokens", %error, "could not delete old rows");
@@ -84,11 +86,11 @@ impl Tokens {
     }
 
     async fn read_keys(&self) -> Result<(), Error> {
-        let (views, signing) = (&self.0.views, &self.0.signing);
+        let (cache, signing) = (&self.0.cache, &self.0.signing);
         self.compare_clocks().await?;
         // Cache the issuer's entry before reading the keys, so that a later change invalidates the entry and is
         // noticed.
-        views.by_owner(signing.issuer()).await?;
+        cache.by_owner(signing.issuer()).await?;
         let (_, has_changed) = signing.load().await?;
         if has_changed {
             self.announce_key_change().await;
@@ -99,7 +101,7 @@ impl Tokens {
     /// Makes all nodes reload the signing keys, both for signing and for verification.
     pub(super) async fn announce_key_change(&self) {
         let issuer = self.0.signing.issuer();
-        self.0.views.invalidate_owner(issuer).await;
+        self.0.cache.invalidate_owner(issuer).await;
         if let Some(Err(error)) = self.0.mesh.refresh_keys(issuer).await {
             tracing::warn!(target: "authmesh::tokens", %error, "this node could not load the new signing keys for verification yet");
         }
@@ -113,8 +115,8 @@ impl Tokens {
         Ok(())
     }
 
-    /// Deletes old rows. Once a day it first turns revoked imported keys into permanent rows (tombstones), and notes
-    /// the time in `tombstoned_at`.
+    /// Deletes old rows. Once a day it first turns the rows of revoked imported API keys into permanent tombstones,
+    /// so that a repeated import cannot revive the keys. `tombstoned_at` is when it last did so.
     async fn sweep(&self, tombstoned_at: &mut Option<Instant>) -> Result<(), Error> {
         if tombstoned_at.is_none_or(|at| at.elapsed() >= DAY) {
             self.tombstone_ended_imports().await?;

@@ -8,12 +8,12 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 
 use super::{DELETE_BATCH_ROWS, MAX_SWAP_ATTEMPTS, Tokens};
+use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::new::{DAY, check_kind, check_owner};
 use crate::record::{API_KEY, Record, SESSION, SIGNING_KEY};
 use crate::store::{Row, StoreError, Sweep};
 use crate::value::TokenId;
-use crate::views::MAX_ROWS;
 
 /// How long to wait for the cluster to confirm a revocation. On this node it takes effect immediately.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
@@ -30,7 +30,7 @@ pub struct Ended {
     pub confirmed: bool,
 }
 
-/// Logs the revocation to the audit trail. `authmesh tokens restored` reads this line to repeat it after a restore.
+/// Logs the revocation to the audit trail. After a restore, `authmesh tokens restored` repeats logged revocations.
 pub(super) fn audit_key_end(id: TokenId, cause: &'static str) {
     tracing::info!(target: "authmesh::audit", %id, of = API_KEY, cause, "revoked an API key");
 }
@@ -50,7 +50,7 @@ impl Tokens {
 
     /// [`Tokens::end`] without the metric.
     pub(super) async fn end_one(&self, id: TokenId) -> Result<Ended, Error> {
-        let kind = self.0.views.cached_by_id(id).map(|view| view.record.kind);
+        let kind = self.0.cache.cached_by_id(id).map(|cached| cached.record.kind);
         let (started_at, was_revoked) = (self.now(), self.is_revoked_in_mesh(id));
         // Revoke in the mesh first, so that a stolen token is rejected even while the database is down.
         let confirmed = self.revoke_in_mesh([(id, kind.as_deref())]).await?;
@@ -59,8 +59,8 @@ impl Tokens {
         // Signing keys are revoked with `rotate`.
         let row = row.filter(|row| row.kind != SIGNING_KEY);
         let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
-        // Another node that has seen this revocation may already have updated the row, which still counts for this
-        // call.
+        // Another node may have seen this revocation and updated the row first. Still count the token as revoked by
+        // this call.
         let is_ended_by_this_call = !was_revoked && row.ended_at.is_none_or(|at| at >= started_at);
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_end(id, "its ID was revoked");
@@ -101,11 +101,12 @@ impl Tokens {
             }
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
-        self.0.views.write(&owner, swap).await
+        self.0.cache.write(&owner, swap).await
     }
 
-    /// Revokes an owner's tokens of one kind: `session`, `api-key` or a purpose. Also revokes the access tokens of
-    /// sessions that ended within the last day, for example through a link ([`New::ends`](crate::New::ends)).
+    /// Revokes an owner's tokens of one kind: `session`, `api-key`, or the purpose of single-use links and codes, such
+    /// as `reset`. Also revokes the access tokens of sessions that ended within the last day, for example because the
+    /// user consumed a link with [`New::ends`](crate::New::ends).
     ///
     /// # Errors
     /// As [`Tokens::end`].
@@ -123,8 +124,8 @@ impl Tokens {
             let is_recent = |at: Unix| now < at.saturating_add(DAY.as_secs());
             record.kind == kind && record.ended_at.is_none_or(is_recent)
         };
-        let views = match self.0.views.by_owner(owner).await {
-            Ok(views) => views,
+        let cached_records = match self.0.cache.by_owner(owner).await {
+            Ok(cached_records) => cached_records,
             Err(error) if kind == SESSION => {
                 // The session IDs cannot be read, so revoke the access tokens by their subject, which is the owner.
                 let subject = Subject::exact(self.0.signing.issuer(), owner);
@@ -134,14 +135,19 @@ impl Tokens {
             }
             Err(error) => return Err(error),
         };
-        let records = || views.iter().map(|view| &view.record).filter(may_still_be_accepted);
+        let records = || {
+            cached_records
+                .iter()
+                .map(|cached| &cached.record)
+                .filter(may_still_be_accepted)
+        };
         let revoked_ids: Vec<TokenId> = records().map(|record| record.id).collect();
         let mut confirmed = self
             .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
             .await?;
         let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
-        let ended_ids = self.0.views.write(owner, end).await;
+        let ended_ids = self.0.cache.write(owner, end).await;
         let ended_ids = ended_ids.map_err(Error::after_revocation)?;
         // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
@@ -173,7 +179,7 @@ impl Tokens {
         for kind in [API_KEY, SESSION] {
             confirmed &= self.end_kind(owner, kind).await?.confirmed;
         }
-        // Imported keys leave anonymous rows behind, so that a repeated import does not revive them.
+        // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
         let tombstones = self.import_tombstones(owner).await.map_err(Error::after_revocation)?;
         let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
         let delete = async move {
@@ -190,7 +196,7 @@ impl Tokens {
             }
             Ok(rows)
         };
-        let rows = self.0.views.write(owner, delete).await;
+        let rows = self.0.cache.write(owner, delete).await;
         let rows = rows.map_err(Error::after_revocation)?;
         Ok(Ended { rows, confirmed })
     }

@@ -9,13 +9,13 @@ use serde_json::Value as Json;
 use tokio::time::{Instant, sleep};
 
 use super::Tokens;
+use crate::cache::MAX_ROWS;
 use crate::error::Error;
 use crate::new::{DAY, New};
 use crate::record::{API_KEY, Record, Secret, with_json_field};
 use crate::source::imported_id;
 use crate::store::{NEVER, Row};
 use crate::value::TokenId;
-use crate::views::MAX_ROWS;
 
 /// The end of the year 9999. This limit catches timestamps in milliseconds, unless they are before 1979.
 const MAX_TIMESTAMP: Unix = 253_402_300_799;
@@ -98,7 +98,7 @@ impl Tokens {
         let row = key.into_row(now)?;
         let (store, new_row) = (Arc::clone(self.store()), row.clone());
         let insert = async move { store.insert(&new_row).await };
-        if self.0.views.write(&row.owner, insert).await? {
+        if self.0.cache.write(&row.owner, insert).await? {
             let is_expired = !row.is_live(now);
             return Ok(ImportOutcome::New { is_expired });
         }
@@ -116,8 +116,8 @@ impl Tokens {
 
     /// Turns revoked imported keys into tombstones, so that repeating an import does not revive them.
     ///
-    /// Every release deletes a row with `ended_at` after 35 days. A row that is merely expired stays, because the ID of
-    /// an imported key has no deletion time.
+    /// Nodes delete a row 35 days after its `ended_at`, or at the deletion time that its ID starts with. A tombstone is
+    /// an expired row without `ended_at`, and the ID of an imported key has no deletion time, so the row stays.
     pub(super) async fn tombstone_ended_imports(&self) -> Result<(), Error> {
         let store = self.store();
         let now = self.now();

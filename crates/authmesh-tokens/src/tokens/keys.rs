@@ -48,7 +48,7 @@ impl Tokens {
         if self.stop_signing_if_withdrawn() {
             self.0.key_withdrawn.notify_one();
         }
-        if signing.is_snapshot_older_than(MAX_UNCONFIRMED_KEY_AGE) && !self.0.mesh.health().coherent {
+        if signing.is_cache_older_than(MAX_UNCONFIRMED_KEY_AGE) && !self.0.mesh.health().coherent {
             let what =
                 "the signing key may have been withdrawn: this node can reach neither the other nodes nor the database";
             return Err(Error::unavailable(what));
@@ -73,10 +73,11 @@ impl Tokens {
     }
 
     /// Switches to a newer version of the table's key ring, so that its keys can be rotated without a restart. The
-    /// first key creates refresh tokens and codes, and encrypts signing keys. The other keys still verify and decrypt.
+    /// first key creates refresh tokens and one-time codes, and encrypts signing keys. The others verify and decrypt.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if this process has no key ring, or if `ring` is a different ring (by its naming key).
+    /// [`Error::Invalid`] if this process has no key ring, or if `ring` is a different ring. All versions of a ring
+    /// share one key that is never rotated, the naming key.
     pub fn set_key_ring(&self, ring: &KeyRing) -> Result<(), Error> {
         let problem =
             "has a different naming key than the current key ring, so it is not a newer version of that key ring";
@@ -101,7 +102,7 @@ impl Tokens {
         Ok(self.rotate_key(compromised).await?.map(|rotated| rotated.replaced))
     }
 
-    /// Switches to another signing key after 6 min, because until then verifiers may have a cached JWKS without it.
+    /// Switches to another signing key. It starts to sign within 6 min, once verifiers' cached JWKS must contain it.
     /// With `compromised`, the key with that `kid` leaves the JWKS on every node immediately, its tokens are rejected,
     /// and another key signs from now on. Returns `None` if no key has that `kid`.
     ///

@@ -1,10 +1,12 @@
-//! Single-use links and codes. Each has a purpose, such as `reset`, which is stored as the `kind` of its row.
+//! Single-use links, and one-time codes of six digits. Each has a purpose, such as `reset`, which is stored as the
+//! `kind` of its row. A row "ends" when its token is consumed or revoked.
 
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 
 use super::ends::audit_key_end;
 use super::{MAX_SWAP_ATTEMPTS, Tokens};
+use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::new::check_owner;
 use crate::record::{API_KEY, Record, RowData, SESSION, Secret};
@@ -13,8 +15,8 @@ use crate::store::Row;
 #[cfg(feature = "sql")]
 use crate::store::{Connection, to_store_error};
 use crate::value::{Brand, TokenId, Value, ValueKind, constant_time_eq, digest, random};
-use crate::views::MAX_ROWS;
 
+/// How many times a user may try to enter a code.
 const MAX_GUESSES: u8 = 5;
 /// The number of possible six-digit codes.
 const CODE_COUNT: u32 = 1_000_000;
@@ -62,9 +64,9 @@ impl Tokens {
     /// [`Error::Refused`] gives the reason.
     pub async fn peek(&self, purpose: &str, value: &str) -> Result<Record, Error> {
         let (id, digest) = self.parse_link(value)?;
-        let view = self.0.views.by_id(id).await?;
-        let view = view.filter(|view| view.has_digest(&digest) && view.record.kind == purpose);
-        let record = view.ok_or(Error::Refused(Refusal::Unknown))?.record;
+        let cached = self.0.cache.by_id(id).await?;
+        let cached = cached.filter(|cached| cached.has_digest(&digest) && cached.record.kind == purpose);
+        let record = cached.ok_or(Error::Refused(Refusal::Unknown))?.record;
         match record.is_live(self.now()) {
             true => Ok(record),
             false if record.ended_at.is_some() => Err(Error::Refused(Refusal::Ended)),
@@ -108,7 +110,7 @@ impl Tokens {
         let now = self.now();
         let row = connection.row(id).await.map_err(|error| to_store_error(&error))?;
         let row = validate_link(row, purpose, &digest, now)?;
-        self.0.views.suspend_caching(&row.owner).await?;
+        self.0.cache.suspend_caching(&row.owner).await?;
         let kinds = kinds_to_end(&row);
         let ended_ids = connection.end_rows(&row.owner, [&kinds[0], &kinds[1]], now).await;
         let ended_ids = ended_ids.map_err(|error| to_store_error(&error))?;
@@ -162,13 +164,13 @@ impl Tokens {
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
         let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_end(&row));
         let kind = kinds[1].clone();
-        // The statement below returns the IDs of links and keys together, and the audit trail needs those of the keys.
+        // `store.end` returns the IDs of links and API keys together, and the audit trail needs only the keys.
         let links = match kind == API_KEY {
             true => store.list(&owner, Some(&row.kind), MAX_ROWS as u32).await?,
             false => Vec::new(),
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
-        let ended_ids: Vec<TokenId> = self.0.views.write(&row.owner, end).await?;
+        let ended_ids: Vec<TokenId> = self.0.cache.write(&row.owner, end).await?;
         let is_key = |id: &&TokenId| kind == API_KEY && links.iter().all(|link| link.id != **id);
         for id in ended_ids.iter().filter(is_key) {
             audit_key_end(*id, "its owner used a link or code");
@@ -215,7 +217,7 @@ fn validate_link(row: Option<Row>, purpose: &str, digest: &[u8; 32], now: Unix) 
     }
 }
 
-/// Only the caller whose statement ended the row has consumed it.
+/// Of concurrent calls, only the one whose SQL statement ended the row has consumed the token.
 fn confirm_consumed(row: Row, ended_ids: &[TokenId], now: Unix) -> Result<Record, Error> {
     if !ended_ids.contains(&row.id) {
         return Err(Error::Refused(Refusal::Ended));

@@ -22,6 +22,7 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use crate::access::Access;
+use crate::cache::RecordCache;
 use crate::error::Error;
 use crate::new::{HOUR, New, TokenType};
 use crate::record::{Record, SESSION, Secret, with_json_field};
@@ -31,7 +32,6 @@ use crate::store::{Row, Store, StoreError};
 use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
-use crate::views::Views;
 
 pub use ends::Ended;
 pub use import::{ImportOutcome, Imported};
@@ -42,9 +42,9 @@ pub use unused::Unused;
 
 /// A session's revocation also covers tokens that are issued up to this many seconds later.
 const REVOCATION_LEAD_SECS: Unix = 240;
-/// A node accepts a revocation only if its cutoff is less than 5 minutes ahead of the node's clock.
+/// A node rejects a revocation that covers tokens issued 5 minutes or more ahead of the node's clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
-/// Limit on new links and codes for one owner and purpose.
+/// Limit on new single-use links and one-time codes for one owner (a user) and purpose (such as `reset`).
 const MAX_PER_HOUR: u32 = 5;
 /// How many times to try a compare-and-swap that races with other writers.
 const MAX_SWAP_ATTEMPTS: usize = 16;
@@ -59,9 +59,9 @@ struct Inner {
     signing: Arc<SigningKeys>,
     mesh: AuthMesh,
     /// The cache of records. Writes go through it, so that they invalidate it.
-    views: Views,
+    cache: RecordCache,
     api_key_issuer: String,
-    /// Notified when the current signing key was withdrawn, so that the next key is read immediately.
+    /// Notified when the current signing key was revoked as compromised, so that the next key is read at once.
     key_withdrawn: Notify,
 }
 
@@ -118,7 +118,7 @@ impl Issued {
 
 impl Tokens {
     pub(crate) async fn start(table: Table, signing: Arc<SigningKeys>, mesh: AuthMesh) -> Result<Self, Error> {
-        let views = Views::new(&mesh, Arc::clone(&table.store))?;
+        let cache = RecordCache::new(&mesh, Arc::clone(&table.store))?;
         let api_key_issuer = table::api_key_issuer(signing.issuer());
         if !mesh.issuers().any(|issuer| issuer == api_key_issuer) {
             return Err(Error::Invalid(
@@ -129,7 +129,7 @@ impl Tokens {
             table,
             signing,
             mesh,
-            views,
+            cache,
             api_key_issuer,
             key_withdrawn: Notify::new(),
         }));
@@ -161,6 +161,7 @@ impl Tokens {
         &self.0.table.store
     }
 
+    /// The time, corrected for the skew of this node's clock.
     fn now(&self) -> Unix {
         self.0.table.clock.now().wall
     }
@@ -216,7 +217,7 @@ impl Tokens {
         let (id, record) = (row.id, Record::from(row.clone()));
         let (writer, new_row) = (Arc::clone(store), row.clone());
         let insert = async move { writer.insert(&new_row).await };
-        if !self.0.views.write(&row.owner, insert).await? {
+        if !self.0.cache.write(&row.owner, insert).await? {
             return Err(Error::unavailable(
                 "the random ID of the token already exists; try again",
             ));
@@ -289,17 +290,17 @@ impl Tokens {
     /// # Errors
     /// When the record is not cached and the database is unavailable.
     pub async fn get(&self, id: TokenId) -> Result<Option<Record>, Error> {
-        Ok(self.0.views.by_id(id).await?.map(|view| view.record))
+        Ok(self.0.cache.by_id(id).await?.map(|cached| cached.record))
     }
 
-    /// Lists up to 1,000 API keys, sessions, links and codes of an owner, newest first, including ended ones. The list
-    /// may come from the cache, so it may not show the uses and refreshes of the last hour.
+    /// Lists up to 1,000 API keys, sessions, links and codes of an owner, newest first, even if revoked or consumed.
+    /// The list may come from the cache, so it may not show the uses and refreshes of the last hour.
     ///
     /// # Errors
     /// As [`Tokens::get`].
     pub async fn list(&self, owner: &str) -> Result<Vec<Record>, Error> {
-        let views = self.0.views.by_owner(owner).await?;
-        Ok(views.iter().map(|view| view.record.clone()).collect())
+        let cached_records = self.0.cache.by_owner(owner).await?;
+        Ok(cached_records.iter().map(|cached| cached.record.clone()).collect())
     }
 
     /// Like [`Tokens::list`], for one kind: `api-key`, `session`, or a purpose.

@@ -6,16 +6,16 @@ use tokio::time::Instant;
 
 use super::Tokens;
 use super::unused::SCAN_TIME_LIMIT;
+use crate::cache::MAX_ROWS;
 use crate::error::Error;
 use crate::record::{API_KEY, SESSION, SIGNING_KEY};
 use crate::value::TokenId;
-use crate::views::MAX_ROWS;
 
 /// What [`Tokens::restored`] did.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Restored {
-    /// The number of links and codes that were revoked.
+    /// The number of single-use links and one-time codes that were revoked.
     pub links: u64,
     /// The cursor for the next call, or `None` when the recovery is complete.
     pub next: Option<TokenId>,
@@ -38,9 +38,9 @@ pub enum EndedEarlier {
 
 impl Tokens {
     /// Secures a table that was restored from a backup. A new key signs, and all keys from the backup leave the JWKS,
-    /// because one of them may have been withdrawn since. All sessions are revoked, without an alert about token reuse.
-    /// So are links and codes, which may have been consumed. Call this with `None` first, then with [`Restored::next`]
-    /// until that is `None`. Only then are all rows updated.
+    /// because one may have been compromised since. All sessions are revoked, without an alert about token reuse. Links
+    /// and codes are revoked too, because they may have been consumed. Call this with `None` first, then with
+    /// [`Restored::next`] until that is `None`. Only then are all rows updated.
     ///
     /// API keys stay valid: see [`Tokens::end_again`].
     ///
@@ -84,8 +84,8 @@ impl Tokens {
             for row in rows {
                 after = row.id;
                 if row.is_live(now) && ![API_KEY, SIGNING_KEY].contains(&&*row.kind) {
-                    let is_link = row.kind != SESSION;
-                    links += u64::from(self.write_end(row).await? && is_link);
+                    let is_link_or_code = row.kind != SESSION;
+                    links += u64::from(self.write_end(row).await? && is_link_or_code);
                 }
                 if started_at.elapsed() >= SCAN_TIME_LIMIT {
                     let next = Some(after);

@@ -1,4 +1,4 @@
-//! Ends the records of revoked tokens: sets their `ended_at` before the revocation expires, which takes about a day.
+//! Ends the records of revoked tokens: sets their `ended_at`, because the revocation itself expires after about a day.
 //!
 //! Every node has all revocations, and a row has every value that a revocation can match. So each node with the table
 //! scans for rows that a revocation covers, and needs no message from the node that revoked them.
@@ -13,18 +13,18 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::Tokens;
 use super::background::POLL_INTERVAL;
 use crate::access::Access;
+use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::record::{API_KEY, RowData, SESSION, Secret};
 use crate::signing::Claims;
 use crate::source::{imported_id, key_claims};
 use crate::store::Row;
 use crate::value::{TokenId, api_key_id, digest};
-use crate::views::MAX_ROWS;
 
 const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
 /// The longest time between two scans of the table. A revocation lasts hours longer, so no scan misses it.
 const MAX_SCAN_PAUSE: Duration = Duration::from_secs(1800);
-/// The pause after a scan, as a multiple of the scan's duration.
+/// The pause between scans, as a multiple of the scan's duration.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
 /// The target of a revocation, for [`Tokens::end_revoked`].
@@ -181,8 +181,8 @@ impl Tokens {
                 None => {}
             }
         }
-        // A node that received the revocation late may have queried the table meanwhile. Its verdict has the time of
-        // that query as `iat`, so only a revocation by ID covers it.
+        // A node that received the revocation late may have cached an API key meanwhile, with the time of its query as
+        // `iat`. A revocation that compares `iat` misses that verdict, so also revoke the key by its ID.
         let keys_to_revoke_by_id: Vec<_> = covered_rows
             .iter()
             .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())
@@ -219,7 +219,7 @@ impl Tokens {
             ticks.tick().await;
             // Read the revision first, so that a revocation during the scan triggers another scan.
             let revision = self.0.mesh.revocations_revision();
-            if revision == scanned_revision || !self.0.views.claim_urgent_job("revoked", pause).await {
+            if revision == scanned_revision || !self.0.cache.claim_urgent_job("revoked", pause).await {
                 continue;
             }
             let started_at = Instant::now();
@@ -233,8 +233,8 @@ impl Tokens {
         }
     }
 
-    /// Scans the whole table, because a revocation has only a keyed hash of its target. With `owner`, skips the rows of
-    /// other users.
+    /// Scans the whole table, because a revocation has only a keyed hash of its target, which cannot be looked up. With
+    /// `owner`, skips the rows of other users.
     async fn scan_table(&self, owner: Option<&str>) -> Result<ScanReport, Error> {
         let (mut after, mut total) = (TokenId::lower_bound(self.now()), ScanReport::default());
         loop {

@@ -1,4 +1,5 @@
-//! Issues and exchanges the refresh tokens of sessions. [`crate::refresh`] has the rotation rules, and explains tags.
+//! Issues and exchanges the refresh tokens of sessions. A "tag" identifies a refresh token within its session, and the
+//! "chain" is the session's rotation state. [`crate::refresh`] has the rotation rules.
 
 use authmesh_proto::crypto::SealKeyId;
 
@@ -121,7 +122,7 @@ impl Tokens {
                         data: with_json_field(&data, MAC_KEYS_FIELD, mac_keys),
                         ..row
                     };
-                    // Another tab refreshed first. The next round returns the same successor.
+                    // A concurrent refresh, such as from another browser tab, won. The retry returns its successor.
                     if !store.swap(&new_row).await? {
                         continue;
                     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Tokens;
+use crate::cache::MAX_ROWS;
 use crate::error::Error;
 use crate::record::{Record, SIGNING_KEY};
 use crate::store::Row;
 use crate::value::TokenId;
-use crate::views::MAX_ROWS;
 
 /// A scan of the table returns a partial result after this time.
 pub(super) const SCAN_TIME_LIMIT: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
-//! entry.
+//! entry. The same cache holds the locks for cluster-wide jobs, and the announcement that an issuer has a table.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 
@@ -22,28 +22,28 @@ use crate::value::{TokenId, constant_time_eq};
 
 /// Limit on the rows that one query returns: an owner's list, or a page of the table.
 pub(crate) const MAX_ROWS: usize = 1000;
+/// How long an owner's records stay out of the caches while the application's own transaction may change them.
 #[cfg(feature = "sql")]
-/// How long an owner's records stay out of the caches during a caller's transaction.
 const TRANSACTION_CACHE_PAUSE: Duration = Duration::from_secs(10);
 
-/// A record as it is cached. `digest` is the SHA-256 of an API key's or link's value in base64url, and otherwise
-/// `None`.
+/// A record as it is cached. For an API key or a single-use link, `digest` is the SHA-256 of the secret value, in
+/// base64url.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct View {
+pub(crate) struct CachedRecord {
     #[serde(flatten)]
     pub(crate) record: Record,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
 }
 
-impl View {
+impl CachedRecord {
     pub(crate) fn has_digest(&self, digest: &[u8; 32]) -> bool {
         let hash = self.digest.as_ref().and_then(|hash| base64url::decode(hash.as_bytes()));
         hash.is_some_and(|hash| constant_time_eq(&hash, digest))
     }
 }
 
-impl From<Row> for View {
+impl From<Row> for CachedRecord {
     fn from(row: Row) -> Self {
         let digest = match Secret::from_row(&row) {
             Some(Secret::Digest(digest)) => Some(base64url::encode(&digest)),
@@ -65,9 +65,9 @@ enum LoadError {
 }
 
 #[derive(Debug)]
-pub(crate) struct Views {
+pub(crate) struct RecordCache {
     store: Arc<dyn Store>,
-    records_by_owner: Cache<Vec<View>>,
+    records_by_owner: Cache<Vec<CachedRecord>>,
     owner_by_id: Cache<String>,
     /// Cluster-wide locks for periodic jobs that only one node needs to run.
     job_locks: Cache<()>,
@@ -96,7 +96,7 @@ pub(crate) async fn is_announced(mesh: &AuthMesh, issuer: &str, now: Unix) -> bo
     false
 }
 
-impl Views {
+impl RecordCache {
     pub(crate) fn new(mesh: &AuthMesh, store: Arc<dyn Store>) -> Result<Self, BuildError> {
         Ok(Self {
             store,
@@ -107,21 +107,21 @@ impl Views {
     }
 
     /// The newest records of an owner.
-    pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<View>>, Error> {
+    pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<CachedRecord>>, Error> {
         let (store, owner_id) = (Arc::clone(&self.store), owner.to_owned());
         let load = move || async move {
             let rows = store.list(&owner_id, None, MAX_ROWS as u32).await?;
             let token_rows = rows.into_iter().filter(|row| row.kind != SIGNING_KEY);
-            Ok::<_, StoreError>(token_rows.map(View::from).collect::<Vec<_>>())
+            Ok::<_, StoreError>(token_rows.map(CachedRecord::from).collect::<Vec<_>>())
         };
-        let views = self.records_by_owner.get_or_load(owner, load).await;
-        views.map_err(|error| match error {
+        let cached_records = self.records_by_owner.get_or_load(owner, load).await;
+        cached_records.map_err(|error| match error {
             CacheError::Load(error) => error.into(),
             other => Error::unavailable(other.to_string()),
         })
     }
 
-    pub(crate) async fn by_id(&self, id: TokenId) -> Result<Option<View>, Error> {
+    pub(crate) async fn by_id(&self, id: TokenId) -> Result<Option<CachedRecord>, Error> {
         let store = Arc::clone(&self.store);
         let load = move || async move {
             let row = store.get(id).await?;
@@ -133,21 +133,21 @@ impl Views {
             Err(CacheError::Load(LoadError::Failed(error))) => return Err(error.into()),
             Err(other) => return Err(Error::unavailable(other.to_string())),
         };
-        let views = self.by_owner(&owner).await?;
-        if let Some(view) = views.iter().find(|view| view.record.id == id) {
-            return Ok(Some(view.clone()));
+        let cached_records = self.by_owner(&owner).await?;
+        if let Some(cached) = cached_records.iter().find(|cached| cached.record.id == id) {
+            return Ok(Some(cached.clone()));
         }
         // The record may be missing because the list was truncated.
-        let is_complete = views.len() < MAX_ROWS;
+        let is_complete = cached_records.len() < MAX_ROWS;
         let row = if is_complete { None } else { self.store.get(id).await? };
-        Ok(row.filter(|row| row.kind != SIGNING_KEY).map(View::from))
+        Ok(row.filter(|row| row.kind != SIGNING_KEY).map(CachedRecord::from))
     }
 
     /// Looks a record up in L1 only.
-    pub(crate) fn cached_by_id(&self, id: TokenId) -> Option<View> {
+    pub(crate) fn cached_by_id(&self, id: TokenId) -> Option<CachedRecord> {
         let owner = self.owner_by_id.try_hit(id.as_bytes())?;
-        let views = self.records_by_owner.try_hit(&*owner)?;
-        views.iter().find(|view| view.record.id == id).cloned()
+        let cached_records = self.records_by_owner.try_hit(&*owner)?;
+        cached_records.iter().find(|cached| cached.record.id == id).cloned()
     }
 
     /// Whether L1 has a valid entry for the owner.
@@ -187,7 +187,7 @@ impl Views {
         }
     }
 
-    /// Keeps the owner's records out of all caches for 10 s, while the caller's transaction runs.
+    /// Keeps the owner's records out of all caches for 10 s, while the application's own transaction runs.
     #[cfg(feature = "sql")]
     pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
         let rules = WriteRules::default().linger(TRANSACTION_CACHE_PAUSE);
@@ -207,7 +207,7 @@ impl Views {
         self.try_lock_job(job, period).await.unwrap_or(false)
     }
 
-    /// Like [`Views::claim_job`], for a job that cannot wait: while L2 is unavailable, every node runs it.
+    /// Like [`RecordCache::claim_job`], for a job that cannot wait: while L2 is unavailable, every node runs it.
     pub(crate) async fn claim_urgent_job(&self, job: &str, period: Duration) -> bool {
         self.try_lock_job(job, period).await.unwrap_or(true)
     }
