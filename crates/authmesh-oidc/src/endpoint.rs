@@ -22,7 +22,8 @@ pub(crate) struct Endpoint {
     pub(crate) url: Url,
 }
 
-/// Why a URL is rejected. The caller puts the URL's role before the message. The URL itself may contain a password.
+/// Why a URL is rejected. The caller puts a subject such as "the issuer" before the message. The message omits the URL,
+/// which may contain a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UrlError {
     #[error("is not a URL; write it in full, such as https://login.example.com")]

@@ -28,7 +28,7 @@ pub(crate) enum Document {
     /// A signed introspection response (RFC 9701).
     SignedIntrospection,
     UserInfo,
-    /// An access token of this service (RFC 6749 section 5.1).
+    /// An access token with which this service calls the provider's API (RFC 6749 section 5.1).
     AccessToken,
 }
 
@@ -136,7 +136,7 @@ pub(crate) async fn send(
     }
     let exchange = async {
         let response = match document {
-            // The SDK retries JWKS fetches itself, and counts each attempt against its rate limit.
+            // The node retries JWKS fetches itself, and counts each attempt against its rate limit.
             Document::KeySet => client.execute(request).await,
             _ => http.execute_repeatable(request).await,
         };

@@ -1,6 +1,6 @@
 //! Parses response headers: `Cache-Control`, `ETag`, `Date`, `Retry-After`, `Content-Type`, `WWW-Authenticate`.
 //!
-//! An invalid header counts as absent. Headers affect only *when* to fetch again, never what to trust.
+//! An invalid header counts as absent. Caching headers affect only *when* to fetch again, never what to trust.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -142,8 +142,8 @@ pub(crate) fn etag(headers: &HeaderMap) -> Option<String> {
     (!tag.is_empty() && tag.len() <= MAX_ETAG_BYTES).then(|| tag.to_owned())
 }
 
-/// `If-None-Match` for an entity tag. `None` if it is not a valid header value, because it may come from a store that
-/// others can write to. The request is then unconditional.
+/// `If-None-Match` for an entity tag. The tag may come from a shared cache, so it is validated again. `None` means that
+/// it is invalid, and the request is then unconditional.
 pub(crate) fn if_none_match(etag: &str) -> Option<HeaderValue> {
     if etag.is_empty() || etag.len() > MAX_ETAG_BYTES {
         return None;

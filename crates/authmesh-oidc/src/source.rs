@@ -28,7 +28,7 @@ use crate::headers;
 /// | `Unreachable` | no connection, a TLS error, a connection that broke before the last byte, or a response that is not HTTP |
 /// | `Timeout` | the connect timeout or the request timeout expired |
 /// | `Answer` | any other status, a redirect, a body that is too long or not JSON, another issuer, or an invalid `jwks_uri` |
-/// | `Configuration` | the client does not allow the URL |
+/// | `Configuration` | the [`HttpClient`] does not allow the URL |
 ///
 /// `retry_after` is set if a response with 429 or 503 has `Retry-After` (RFC 9110 section 10.2.3), at most one hour.
 pub struct HttpKeySource {
@@ -50,7 +50,7 @@ impl HttpKeySource {
     /// `iss` in its tokens, including that slash.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when the client does not allow
+    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
     /// the URL `issuer`, or when it has a query.
     pub fn discover(issuer: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         Location::discover(EndpointKind::JwksUri, issuer, None, http).map(Self::new)
@@ -60,7 +60,7 @@ impl HttpKeySource {
     /// must still belong to `issuer`.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when the client does not allow
+    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
     /// `metadata_url`.
     pub fn discover_at(issuer: &str, metadata_url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         Location::discover(EndpointKind::JwksUri, issuer, Some(metadata_url), http).map(Self::new)
@@ -72,7 +72,7 @@ impl HttpKeySource {
     /// before the first fetch.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when the client does not allow
+    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
     /// `url`.
     pub fn jwks_url(url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         Location::at(EndpointKind::JwksUri, url, http).map(Self::new)

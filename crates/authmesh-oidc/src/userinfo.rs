@@ -43,7 +43,7 @@ impl UserInfo {
     /// Finds the endpoint by discovery, as [`Introspection::discover`](crate::Introspection::discover) does.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow the URL `issuer`, or when it has a query.
+    /// [`UpstreamFault::Configuration`] when `http` does not allow the URL `issuer`, or when it has a query.
     pub fn discover(issuer: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::discover(EndpointKind::UserInfo, issuer, None, http)?;
         Ok(Self { location })
@@ -52,7 +52,7 @@ impl UserInfo {
     /// Like [`discover`](Self::discover), for an issuer whose discovery document has a non-standard URL.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow `metadata_url`.
+    /// [`UpstreamFault::Configuration`] when `http` does not allow `metadata_url`.
     pub fn discover_at(issuer: &str, metadata_url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::discover(EndpointKind::UserInfo, issuer, Some(metadata_url), http)?;
         Ok(Self { location })
@@ -61,7 +61,7 @@ impl UserInfo {
     /// Uses this endpoint, without discovery.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow `url`.
+    /// [`UpstreamFault::Configuration`] when `http` does not allow `url`.
     pub fn at(url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::at(EndpointKind::UserInfo, url, http)?;
         Ok(Self { location })

@@ -20,7 +20,7 @@ use crate::endpoint::UrlPolicy;
 
 /// The largest allowed timeout. It bounds how long a request can wait for a JWKS.
 pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
-/// Far above the size of any real JWKS. Bounds the memory that a wrong setting can cost.
+/// The largest allowed body limit, far above any real JWKS. Bounds the memory that a wrong setting can cost.
 pub(super) const MAX_BODY_LIMIT: usize = 16 * 1024 * 1024;
 
 /// Keep-alive connections per host. Introspection requests come in bursts, and each new connection costs a handshake.
@@ -255,7 +255,7 @@ impl HttpClientBuilder {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .redirect(Policy::none())
             .referer(false)
-            // The SDK rate-limits requests to the provider, and cannot count retries that reqwest makes.
+            // The node rate-limits requests to the provider, and cannot count retries that reqwest makes.
             .retry(reqwest::retry::never())
             // Another crate in the build may enable these features. The limits would then count decompressed bytes.
             .no_gzip()

@@ -22,7 +22,7 @@ use crate::credentials::TokenFileCache;
 /// Build one and share it between all issuers. Cloning is cheap and shares the pool.
 ///
 /// If a connection closes before the response begins, the client repeats the request once on a new connection. It does
-/// not repeat JWKS requests, which the SDK retries.
+/// not repeat JWKS requests, which the node retries.
 ///
 /// After a response times out, the client discards all pooled connections, because they may all lead to a dead server.
 #[derive(Clone)]
@@ -70,7 +70,8 @@ impl HttpClient {
     /// The same client, restricted to [public addresses](HttpClientBuilder::public_addresses_only). The addresses of
     /// [`HttpClientBuilder::resolve`] still apply.
     ///
-    /// It has its own connection pool, because this one may have connections to private addresses. All clones share it.
+    /// The restricted client has its own connection pool, because the pool of `self` may have connections to private
+    /// addresses. All clones of `self` return the same restricted client.
     ///
     /// # Errors
     /// As [`HttpClientBuilder::build`].

@@ -57,7 +57,7 @@ impl PrivateKeyJwt {
 
     /// Sets the audience of the assertions.
     ///
-    /// Default: [`AssertionAudience::Issuer`]. A source that is configured with only an endpoint does not know the
+    /// Default: [`AssertionAudience::Issuer`]. [`Introspection::at`](crate::Introspection::at) does not know the
     /// issuer, and rejects this default.
     #[must_use]
     pub fn audience(mut self, audience: AssertionAudience) -> Self {

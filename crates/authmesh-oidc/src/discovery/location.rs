@@ -29,7 +29,7 @@ pub(crate) struct ResolvedEndpoint {
     pub(crate) endpoint: Endpoint,
     /// The discovery document, or `None` for a configured URL.
     pub(crate) metadata: Option<Arc<Metadata>>,
-    /// Whether discovery ran for this request, so that running it again would return the same endpoint.
+    /// Whether running discovery again is pointless, because it just ran for this request or the URL is configured.
     pub(super) is_fresh: bool,
 }
 

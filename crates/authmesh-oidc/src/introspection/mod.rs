@@ -24,7 +24,7 @@ use crate::headers;
 
 /// Queries an issuer's introspection endpoint (RFC 7662).
 ///
-/// Each call sends a request; the SDK decides how long to use the response. Build one per issuer, all with the same
+/// Each call sends a request; the node decides how long to use the response. Build one per issuer, all with the same
 /// [`HttpClient`].
 ///
 /// # Request
@@ -45,7 +45,7 @@ use crate::headers;
 /// | `Configuration` | the endpoint rejects the credentials: 401, 403, or 400 with `invalid_client` or `unauthorized_client` |
 /// | `Answer` | any other status, a redirect, a body that is too long, HTML, or an invalid response |
 ///
-/// This type does not check `iss`, `aud` and `client_id`; the SDK does.
+/// This type does not check `iss`, `aud` and `client_id`; the node's verifier does.
 pub struct Introspection {
     location: Location,
     auth: RwLock<ClientAuth>,
@@ -61,7 +61,7 @@ impl Introspection {
     /// credentials go to the address in the issuer's document, even on another host.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow the URL `issuer`, or when it has a query.
+    /// [`UpstreamFault::Configuration`] when `http` does not allow the URL `issuer`, or when it has a query.
     pub fn discover(issuer: &str, auth: ClientAuth, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::discover(EndpointKind::Introspection, issuer, None, http)?;
         Ok(Self::new(location, auth))
@@ -70,7 +70,7 @@ impl Introspection {
     /// Like [`discover`](Self::discover), for an issuer whose discovery document has a non-standard URL.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow `metadata_url`.
+    /// [`UpstreamFault::Configuration`] when `http` does not allow `metadata_url`.
     pub fn discover_at(
         issuer: &str,
         metadata_url: &str,
@@ -84,7 +84,7 @@ impl Introspection {
     /// Uses this endpoint, without discovery.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow `url`, or when `auth` needs discovery: a
+    /// [`UpstreamFault::Configuration`] when `http` does not allow `url`, or when `auth` needs discovery: a
     /// [`PrivateKeyJwt`](crate::PrivateKeyJwt) without an explicit audience.
     pub fn at(url: &str, auth: ClientAuth, http: &HttpClient) -> Result<Self, UpstreamError> {
         let location = Location::at(EndpointKind::Introspection, url, http)?;
@@ -166,7 +166,7 @@ impl Introspection {
         self
     }
 
-    /// Replaces the credentials, for example after a rotation of the client secret. The client must stay the same.
+    /// Replaces the credentials, for example after a rotation of the client secret. The client ID must stay the same.
     /// Requests in flight keep using the old credentials.
     pub fn set_client_auth(&self, auth: ClientAuth) {
         *self.auth.write() = auth;

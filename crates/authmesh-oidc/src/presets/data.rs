@@ -58,7 +58,7 @@ pub(super) struct PresetFile {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct IntrospectionSettings {
-    /// The endpoint, if it belongs to the admin API and the discovery document does not list it.
+    /// The endpoint, if it belongs to the provider's admin API and the discovery document does not list it.
     pub(super) url: Option<String>,
     /// Whether the endpoint reports a token as active to every caller, whatever the token's audience.
     #[serde(default)]
@@ -105,11 +105,13 @@ pub(super) struct LogoutSettings {
 pub(super) struct SignOutRequests {
     /// The credentials and permissions that these requests need.
     pub(super) needs: String,
-    /// Whether the API may have no authentication.
+    /// Whether the API may be called without credentials.
     #[serde(default)]
     pub(super) credentials_optional: bool,
+    /// The requests that end all sessions of a user.
     #[serde(default)]
     pub(super) subject: Vec<String>,
+    /// The requests that end one session.
     #[serde(default)]
     pub(super) session: Vec<String>,
     /// The JSON body of the requests in `session`. It has no parameters.

@@ -25,7 +25,7 @@ pub(super) enum ParameterKind {
     /// Letters, digits, `_`, `-`.
     Word,
     Uuid,
-    /// A whole issuer: an `https` URL without a query.
+    /// A whole issuer: a URL without a query.
     Issuer,
     /// A URL without a query, to which the preset appends paths. A trailing slash is ignored.
     Base,

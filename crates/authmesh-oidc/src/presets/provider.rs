@@ -39,11 +39,11 @@ pub struct Provider {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SignOutPlan {
-    /// The requests for [`SignOut::subject`](crate::SignOut::subject). Empty if the provider ends sessions only one by
-    /// one.
+    /// The requests that end all sessions of a user ([`SignOut::subject`](crate::SignOut::subject)). Empty if the
+    /// provider ends sessions only one by one.
     pub subject: Vec<String>,
-    /// The requests for [`SignOut::session`](crate::SignOut::session). Empty if the provider cannot end individual
-    /// sessions.
+    /// The requests that end one session ([`SignOut::session`](crate::SignOut::session)). Empty if the provider cannot
+    /// end individual sessions.
     pub session: Vec<String>,
     /// The token endpoint, if it is not that of the issuer.
     pub token_url: Option<String>,
@@ -57,7 +57,7 @@ pub struct SignOutPlan {
     pub user: Option<String>,
     /// Whether that user ID is always a UUID.
     pub user_is_uuid: bool,
-    /// Whether the provider's API may have no authentication.
+    /// Whether the provider's API may be called without credentials.
     pub credentials_optional: bool,
     /// Whether the refresh tokens of a session still work after the requests in `session`.
     pub session_keeps_refresh_tokens: bool,
@@ -93,7 +93,7 @@ impl Provider {
     /// [`public_addresses_only`](crate::HttpClientBuilder::public_addresses_only).
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when the client does not allow
+    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
     /// the address.
     pub fn key_source(&self, http: &HttpClient) -> Result<HttpKeySource, UpstreamError> {
         let http = &self.restricted_client(http)?;
@@ -114,15 +114,15 @@ impl Provider {
         rules
     }
 
-    /// Whether its discovery document lacks the introspection endpoint, because the endpoint belongs to the admin API.
+    /// Whether its discovery document lacks the introspection endpoint, which is part of the provider's admin API.
     /// Set the preset's parameter `admin` for [`introspection`](Self::introspection), or use [`Introspection::at`].
     #[must_use]
     pub const fn hides_introspection(&self) -> bool {
         self.introspection_url.is_some()
     }
 
-    /// Whether its introspection endpoint reports a token as active to every caller. Responses without an audience must
-    /// then be rejected.
+    /// Whether its introspection endpoint reports a token as active even if the token is for another service. The node
+    /// must then check the audience itself, and reject responses that have none.
     #[must_use]
     pub const fn introspection_ignores_audience(&self) -> bool {
         self.introspection_ignores_audience

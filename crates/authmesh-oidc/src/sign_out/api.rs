@@ -106,7 +106,7 @@ fn transport_failure(error: &reqwest::Error, template: &Request) -> FailedAttemp
         let cause = root_cause(error);
         (format!("no connection to {template}: {cause}"), Recovery::Retry)
     } else {
-        // The client has already tried a new connection.
+        // `execute_repeatable` has already retried on a new connection.
         (format!("the connection broke during {template}"), Recovery::None)
     };
     let error = UpstreamError::new(UpstreamFault::Unreachable, message);
@@ -152,8 +152,8 @@ fn status_failure(response: &Response, template: &Request) -> FailedAttempt {
 
 /// Whether the body of a 404 is a JSON error about the user or the session.
 ///
-/// A proxy responds with 404 for a path that it does not route, and a provider for a wrong realm or port. Some of these
-/// responses are JSON too, but they mention the user only by repeating the path.
+/// A proxy also returns 404 for a path that it does not route, and a provider does so for a wrong realm or port. Some
+/// of these responses are JSON too, but they mention the user only by repeating the path.
 fn reports_unknown_id(body: &[u8], id: &str) -> bool {
     fn mentions_id(value: &Value, id: &str) -> bool {
         match value {

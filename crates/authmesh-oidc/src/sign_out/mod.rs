@@ -102,7 +102,7 @@ impl SignOut {
     /// The requests that end all sessions of a user, in their order. `{subject}` stands for the user's ID.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when a request is not a method followed by a URL that the client allows.
+    /// [`UpstreamFault::Configuration`] when a request is not a method and a URL that the HTTP client allows.
     pub fn subject<S: AsRef<str>>(mut self, requests: impl IntoIterator<Item = S>) -> Result<Self, UpstreamError> {
         self.subject_requests = self.parse_requests(requests, "subject")?;
         Ok(self)
@@ -139,7 +139,7 @@ impl SignOut {
     /// Gets access tokens by the client credentials grant (RFC 6749 section 4.4) from this token endpoint.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`] when the client does not allow the URL.
+    /// [`UpstreamFault::Configuration`] when the HTTP client does not allow the URL.
     pub fn client_at(mut self, token_url: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
         let token_endpoint = Location::at(EndpointKind::Token, token_url, &self.api.http)?;
         self.api.access = Access::client(token_endpoint, auth);
@@ -156,7 +156,7 @@ impl SignOut {
         Ok(self)
     }
 
-    /// The `scope` and the `audience` to request with the client credentials grant. Call this after setting the client.
+    /// The `scope` and the `audience` to request with the client credentials grant. Set the OAuth client first.
     pub fn access(mut self, scope: Option<String>, audience: Option<String>) -> Self {
         self.api.access.set_token_parameters(scope, audience);
         self
@@ -173,7 +173,7 @@ impl SignOut {
         self
     }
 
-    /// Replaces the credentials of the client, for example after a rotation of its secret. No effect without
+    /// Replaces the OAuth client's credentials, for example after a rotation of its secret. No effect without
     /// [`client_at`](Self::client_at) or [`client_of`](Self::client_of).
     pub fn set_client_auth(&self, auth: ClientAuth) {
         self.api.access.set_client_auth(auth);
@@ -236,8 +236,8 @@ impl SignOut {
         self.send_all(&self.session_requests, "session", session, body).await
     }
 
-    /// Lists the sessions and ends each, until the list has no new ones. A session that the provider did not confirm
-    /// must be missing from the next list.
+    /// Lists the sessions and ends each, until the list has no new ones. If the request to end a session failed, that
+    /// counts as an error only if the next list still has the session.
     async fn end_listed_sessions(&self, subject: &str, kept_session: Option<&str>) -> Result<SignedOut, UpstreamError> {
         let mut results: BTreeMap<String, Result<SignedOut, UpstreamError>> = BTreeMap::new();
         for _ in 0..MAX_ROUNDS {
@@ -257,7 +257,7 @@ impl SignOut {
                     None => {
                         has_new_sessions = true;
                         let result = match self.end_session(&session).await {
-                            // The remaining sessions would fail in the same way.
+                            // An outage, a wrong setting or a rate limit would fail the other sessions too.
                             Err(error) if error.fault != UpstreamFault::Answer || error.retry_after.is_some() => {
                                 return Err(error);
                             }
