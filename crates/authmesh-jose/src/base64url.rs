@@ -5,7 +5,7 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-/// Accepts unused bits after the last byte.
+/// Accepts a last character whose unused bits are not zero.
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new()
@@ -13,8 +13,8 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireNone),
 );
 
-/// Decodes base64url: URL-safe alphabet, no padding, no white space, and no unused bits after the last byte, so that
-/// each byte string has exactly one encoding. `None` for anything else.
+/// Decodes base64url: URL-safe alphabet, no padding, no white space, and zeros in the last character's unused bits, so
+/// that each byte string has exactly one encoding. `None` for anything else.
 pub fn decode(text: &[u8]) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }

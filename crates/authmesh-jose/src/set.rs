@@ -94,7 +94,7 @@ impl KeySet {
         usable.sort_by(|a, b| a.total_cmp(b));
         let mut keys: Vec<Arc<VerificationKey>> = Vec::with_capacity(usable.len());
         for key in usable {
-            // An entry without `alg` sorts first, and covers the entries of the same key that have one.
+            // An entry without `alg` sorts first and allows all algorithms, so later entries of that key are redundant.
             if !keys.iter().any(|other_key| other_key.covers(&key)) {
                 keys.push(key);
             }
@@ -157,8 +157,8 @@ impl KeySet {
             .filter(|key| !other.keys.iter().any(|other_key| other_key == *key))
     }
 
-    /// Prevents a `kid` from changing its key: if a `kid` of `previous` has a new key in this set, the result has the
-    /// keys from `previous` instead. Also returns those `kid`s.
+    /// Returns this set, but keeps the keys of `previous` for each `kid` that now has a different key. This prevents an
+    /// issuer from changing the key of a `kid`. Also returns the affected `kid`s.
     #[must_use]
     #[doc(hidden)]
     pub fn keeping(self, previous: &Self) -> (Self, Vec<Arc<str>>) {
