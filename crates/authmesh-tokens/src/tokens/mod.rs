@@ -22,10 +22,10 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use crate::access::Access;
-use crate::cache::RecordCache;
+use crate::cache::{MAX_ROWS, RecordCache};
 use crate::error::Error;
 use crate::new::{HOUR, New, TokenType};
-use crate::record::{Record, SESSION, Secret, with_json_field};
+use crate::record::{API_KEY, Record, SESSION, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
 use crate::store::{Row, Store, StoreError};
@@ -159,6 +159,19 @@ impl Tokens {
 
     fn store(&self) -> &Arc<dyn Store> {
         &self.0.table.store
+    }
+
+    /// Reads every API key of an owner, newest first. [`Store::list`] has no cursor, so the limit grows until it is not
+    /// reached.
+    async fn list_all_api_keys(&self, owner: &str) -> Result<Vec<Row>, StoreError> {
+        let mut limit = MAX_ROWS as u32;
+        loop {
+            let rows = self.store().list(owner, Some(API_KEY), limit).await?;
+            if rows.len() < limit as usize {
+                return Ok(rows);
+            }
+            limit = limit.saturating_mul(4);
+        }
     }
 
     /// The time, corrected for the skew of this node's clock.

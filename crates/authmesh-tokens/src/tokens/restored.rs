@@ -108,7 +108,7 @@ impl Tokens {
         let rows = match ended {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {
-                let rows = store.list(owner, Some(API_KEY), MAX_ROWS as u32).await?;
+                let rows = self.list_all_api_keys(owner).await?;
                 if rows.iter().all(|row| row.created_at <= *at) {
                     return Ok(self.end_kind(owner, API_KEY).await?.rows);
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh::VerifyError;
 use authmesh_tests::eventually;
 use authmesh_tests::postgres::Postgres;
-use authmesh_tokens::{Error, Imported, MemoryStore, NEVER, New, Row, SqlStore, Store as _, Table, TokenId};
+use authmesh_tokens::{EndedEarlier, Error, Imported, MemoryStore, NEVER, New, Row, SqlStore, Store as _, Table, TokenId};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -72,6 +72,27 @@ async fn ended_keys_stay_ended(store: SqlStore) {
     assert!(of_alice[0].ended_at.is_some(), "people see that it was ended");
     assert_eq!(tokens.list("bob").await.unwrap(), [], "nothing names a deleted user");
     world.node(0).verifier().verify("old-key-of-carol").await.unwrap();
+    world.mesh.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_oldest_key_of_an_owner_with_more_than_a_page_stays_ended() {
+    let world = World::on_table(1, Table::new(MemoryStore::new()).with_imported()).await;
+    let tokens = &world.tokens[0];
+    let import = async || {
+        let key = Imported::from_json(line("old-key-of-alice", "alice")).unwrap();
+        tokens.import(key).await.unwrap()
+    };
+    assert!(import().await);
+    let at = tokens.list("alice").await.unwrap()[0].created_at;
+    world.mesh.clock().skip(Duration::from_secs(5));
+    for _ in 0..1000 {
+        tokens.create(New::api_key("alice")).await.unwrap();
+    }
+    let owner = "alice".to_owned();
+    assert_eq!(tokens.end_again(&EndedEarlier::Owner { owner, at }).await.unwrap(), 1);
+    tokens.delete_owner("alice").await.unwrap();
+    assert!(!import().await, "the key comes back");
     world.mesh.shutdown().await;
 }
 
