@@ -73,7 +73,7 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
         }
         Err(error) => {
             output::say(error);
-            // The error must not be lost. If a signal can still end the process, wait for the output without a limit.
+            // Wait without a limit until the error is written, provided that a signal can still end the process.
             if signals.immediate_stop() {
                 flush_timeout = Duration::MAX;
             }

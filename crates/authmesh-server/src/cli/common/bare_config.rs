@@ -1,6 +1,6 @@
-//! Lets every command that has `--config FILE` also take the bare file, as in `authmesh doctor authmesh.toml`.
+//! Lets every command that has `--config FILE` also take the file alone, as in `authmesh doctor authmesh.toml`.
 //!
-//! A positional argument for the file would collide with the commands' own, such as the ID in `authmesh tokens end`.
+//! Declaring the file as a positional argument would collide with other ones, such as the ID in `authmesh tokens end`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

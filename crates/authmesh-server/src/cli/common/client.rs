@@ -26,7 +26,7 @@ use crate::serve::OWN_CREDENTIAL;
 const DEFAULT_URL: &str = "http://127.0.0.1:8500";
 const URL_VARIABLE: &str = "AUTHMESH_ADMIN_URL";
 const TOKEN_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN";
-/// The next two variables are settings of the node. A command in the node's environment uses them as defaults.
+/// This variable and the next are settings of the node. A command in the node's environment uses them as defaults.
 const LISTEN_VARIABLE: &str = "AUTHMESH_ADMIN_LISTEN";
 const TOKEN_FILE_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN_FILE";
 
@@ -342,7 +342,7 @@ fn config_endpoint(config: &Config) -> Result<Option<(Url, String)>, Failure> {
     Ok(credential.map(|credential| (url, credential)))
 }
 
-/// Reads the credential that the local node has generated. It is only ever sent to a loopback address.
+/// Reads the credential that the local node has generated. Fails unless `url` is loopback, to keep the secret local.
 fn generated_credential(url: &Url) -> std::io::Result<String> {
     if !is_loopback(url) {
         return Err(ErrorKind::NotFound.into());

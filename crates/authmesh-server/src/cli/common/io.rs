@@ -27,7 +27,7 @@ pub(crate) enum Exit {
     No,
     /// Code 2: could not decide, or wrong usage.
     Unknown,
-    /// Code 3: done, but probably without effect.
+    /// Code 3: the command succeeded, but probably revoked no token.
     Doubtful,
 }
 
@@ -113,7 +113,7 @@ impl Io<'_> {
         })
     }
 
-    /// A variable without surrounding quotes, which Docker's `--env-file` keeps. `None` if it is empty.
+    /// Reads an environment variable without the quotes that Docker's `--env-file` leaves. `None` if unset or empty.
     pub(crate) fn var(&self, name: &str) -> Option<&str> {
         let variable = self.env.iter().find(|(key, _)| key == name);
         variable
@@ -227,7 +227,7 @@ impl Token {
     }
 }
 
-/// Why a token is rejected: a stable code and a description.
+/// Why a token is rejected: a stable error code and a description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TokenRejection {
     pub(crate) code: &'static str,

@@ -60,8 +60,8 @@ pub(crate) struct Target<'a> {
 const COMBINABLE_FIELDS: [&str; 4] = ["subject", "session", "client", "claim"];
 
 impl TargetArgs {
-    /// Returns the selected values, or none for `--token`, which reads standard input. Unless `exact` is set, an ID
-    /// that cannot be meant, such as a whole token, is an error.
+    /// Returns the selected values, or none for `--token`, which reads standard input. Unless `exact` is set, a
+    /// value that is clearly not an ID, such as a whole token, is an error.
     pub(crate) fn to_targets<'a>(&'a self, exact: bool) -> Result<Vec<Target<'a>>, Failure> {
         let check_value = |field: &'static str, value: &'a String| match field {
             _ if exact => Ok(value.as_str()),
@@ -158,8 +158,8 @@ impl Target<'_> {
         fields.map(to_entry).collect()
     }
 
-    /// The value that a request must repeat in `confirm` to revoke a broad target. `None` for a whole issuer whose URL
-    /// the command line lacks.
+    /// The value that a request must repeat in `confirm` to revoke a broad target. `None` if the target is a whole
+    /// issuer and `--issuer` was not given.
     pub(crate) fn confirmation_value<'a>(&'a self, issuer: Option<&'a str>) -> Option<&'a str> {
         let claim = self
             .condition

@@ -30,7 +30,7 @@ pub(crate) fn sanitize_up_to(text: &str, max_chars: usize) -> String {
     out
 }
 
-/// Replaces arguments that might be secrets.
+/// The text that is printed in place of an argument that might be a secret.
 pub(crate) const HIDDEN: &str = "(not shown)";
 
 /// Whether to hide a string because it could contain a token: every JWT header begins with the base64url of `{"`.
@@ -74,7 +74,7 @@ pub(crate) fn format_duration(seconds: u64) -> String {
     match seconds {
         0..MINUTE => format!("{seconds} s"),
         MINUTE..HOUR => format!("{} min", seconds / MINUTE),
-        // Hours up to two days, because "1 day" could mean almost two.
+        // Use hours for up to two days, because "1 day" could mean almost two.
         HOUR..172_800 => format!("{} h", seconds / HOUR),
         _ => format!("{} days", thousands(seconds / DAY)),
     }

@@ -123,7 +123,7 @@ pub(crate) struct Member {
     /// Whether gossip reaches the member. `None` if the queried node does not use gossip.
     #[serde(rename = "found")]
     pub(crate) is_reachable: Option<bool>,
-    /// Whether the queried node needs recent evidence from the member to stay coherent through gossip.
+    /// Whether the queried node must keep proving that it has this member's revocations to stay coherent by gossip.
     #[serde(default)]
     pub(crate) in_view: bool,
     /// Age of the latest proof that the queried node has the member's revocations.
@@ -133,7 +133,7 @@ pub(crate) struct Member {
     pub(crate) is_awaiting_ack: bool,
 }
 
-/// Versions without gossip list only registered members and omit the field.
+/// The default of `Member::registered`. Versions without gossip list only registered members and omit that field.
 const fn default_true() -> bool {
     true
 }

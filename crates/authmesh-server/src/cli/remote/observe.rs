@@ -72,13 +72,14 @@ struct ObservationResponse {
     found: Vec<InconsistencyGroup>,
 }
 
-/// How many cached tokens (`verdicts`), data entries, revocation channels and other members (`peers`) were checked.
+/// How many items were checked: cached tokens (`verdicts`), entries of the user's own cached data, `channels` (the
+/// shards of the revocation log) and other members (`peers`).
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct CheckCounts {
     verdicts: u64,
     entries: u64,
-    /// Number of checked entries that L2 also had.
+    /// Number of checked data entries that L2 also had.
     in_l2: u64,
     channels: u64,
     peers: u64,

@@ -125,12 +125,12 @@ struct AgeLimit {
 struct GossipStats {
     /// Number of members that gossip reaches.
     up: u64,
-    /// Number of recent statements (revocations and cache invalidations) that the node keeps for other members.
+    /// Number of recent statements (messages with a revocation or a cache invalidation) kept for other members.
     #[serde(rename = "ring")]
     recent_statements: u64,
-    /// Number of invalidations that the node has not read from the revocation log yet.
+    /// Number of cache invalidations that the node has applied, but has not yet seen in the revocation log.
     unpositioned: u64,
-    /// Number of statements that no member could supply.
+    /// Number of statements that the node missed and that no member could resend.
     lost_statements: u64,
 }
 
@@ -207,6 +207,7 @@ struct GossipHealth {
     waits_for: Vec<String>,
     /// Age of the oldest proof that the node has a member's revocations. `None` if the node is alone or lacks a proof.
     evidence_age_ms: Option<u64>,
+    /// Age of the newest proof from Redis that the node has every revocation. Another member may have relayed it.
     redis_proof_age_seconds: Option<u64>,
 }
 
@@ -258,7 +259,7 @@ pub(crate) struct RecheckHealth {
     pub(crate) lifetime_seconds: u64,
     /// The longest recent delay of a recheck.
     pub(crate) lag_seconds: u64,
-    /// How often a token passed on its signature, because the provider cannot check it.
+    /// Number of times that a token was accepted by its signature alone, because the provider cannot check it.
     pub(crate) unsupported: u64,
 }
 
@@ -404,7 +405,8 @@ fn print(
     Ok(())
 }
 
-/// Prints how the node holds its lease, which members it depends on, and how many recent updates it keeps.
+/// Prints whether Redis or gossip renews the node's lease (the time for which it counts as coherent), which members the
+/// node depends on, and how many recent updates it keeps.
 fn print_gossip(out: &mut dyn Write, health: &GossipHealth, stats: &GossipStats) -> io::Result<()> {
     if health.forgotten {
         let message = "this node was removed from the cluster and stays blind until you restart it";

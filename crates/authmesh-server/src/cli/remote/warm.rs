@@ -20,7 +20,7 @@ const EXTRA_TIMEOUT: Duration = Duration::from_secs(70);
 const MAX_LIST_BYTES: u64 = 256 << 20;
 /// No node accepts a longer token.
 const MAX_TOKEN_BYTES: usize = 1 << 20;
-/// Half of the node's limits for one request.
+/// This limit and the next are half of what the node accepts in one request.
 const MAX_BATCH_TOKENS: usize = 500;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 

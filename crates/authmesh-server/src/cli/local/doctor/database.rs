@@ -1,4 +1,4 @@
-//! The `authmesh doctor` checks of the database and the key ring of token records.
+//! The `authmesh doctor` checks for token records (API keys and sessions): their database and their own key ring.
 
 use authmesh::keyring;
 

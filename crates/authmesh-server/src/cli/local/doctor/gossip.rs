@@ -1,5 +1,5 @@
 //! The `authmesh doctor` checks of this machine's gossip addresses, and of the seeds (the addresses through which a
-//! node joins the cluster).
+//! node joins the cluster). A node is coherent while it can prove that it has every revocation, and blind otherwise.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -94,7 +94,8 @@ async fn resolve_seeds(gossip: &Gossip, has_redis: bool, report: &mut Findings) 
     seed_addresses
 }
 
-/// A seed may not resolve until the first node runs. Without Redis, a node cannot join until a seed resolves.
+/// A seed's name may have no address until the first node runs. That is a failure only without Redis, because a node
+/// then has no other way to find the cluster.
 fn report_unresolved_seed(seed: &str, reason: &str, has_redis: bool, report: &mut Findings) {
     let message = format!("cannot look up seed {seed}: {reason}");
     let advice = "Check the name. A headless service has addresses only once its pods run.";

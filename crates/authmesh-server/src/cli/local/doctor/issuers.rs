@@ -99,7 +99,7 @@ async fn check_upstream(issuer: &Issuer, upstream: &IssuerUpstream, allow_http: 
     }
 }
 
-/// Detects Okta's org authorization server. Its JWKS verifies ID tokens, but no access tokens.
+/// Detects Okta's built-in ("org") authorization server. Its JWKS verifies ID tokens, but no access tokens.
 fn check_okta_server(issuer: &Issuer, report: &mut Findings) {
     let url = issuer.url.trim_end_matches('/');
     if issuer.validate != Validate::Signature || !OKTA_DOMAINS.iter().any(|domain| url.ends_with(domain)) {
@@ -108,7 +108,7 @@ fn check_okta_server(issuer: &Issuer, report: &mut Findings) {
     let message =
         format!("issuer {url}: Okta's org authorization server does not publish the key for its access tokens");
     let advice = "These tokens get 401. Use a custom authorization server (an issuer with /oauth2/), or introspection.";
-    // Only the org server's access tokens have the issuer as their audience, so this configuration expects them.
+    // If the audience is the issuer's URL, the user expects the org server's access tokens, which cannot work.
     match issuer.audience.contains(&issuer.url) {
         true => report.fail(message, advice),
         false => report.warn(message, advice),

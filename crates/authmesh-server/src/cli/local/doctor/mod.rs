@@ -69,19 +69,20 @@ pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(report.exit())
 }
 
-/// Reports the skew of the clock of `owner`, which is Redis or an issuer. Only skew beyond the uncertainty counts.
-fn check_clock(owner: &str, ahead_millis: i64, uncertainty_millis: u64, report: &mut Findings) {
+/// Reports how far the clock of `server` (Redis or an issuer) is ahead of ours or behind it. The measurement error,
+/// `uncertainty_millis`, is subtracted before the skew is compared with the limits.
+fn check_clock(server: &str, ahead_millis: i64, uncertainty_millis: u64, report: &mut Findings) {
     let min_skew = ahead_millis.unsigned_abs().saturating_sub(uncertainty_millis) / 1000;
     let seconds = (ahead_millis.unsigned_abs() + 500) / 1000;
     let direction = if ahead_millis < 0 { "behind" } else { "ahead of" };
-    let message = format!("clock of {owner} is {seconds} s {direction} this machine's (limit {MAX_SKEW_SECONDS} s)");
+    let message = format!("clock of {server} is {seconds} s {direction} this machine's (limit {MAX_SKEW_SECONDS} s)");
     let advice = "Synchronize both clocks with NTP.";
     if min_skew > MAX_SKEW_SECONDS {
         report.fail(message, advice);
     } else if min_skew >= SKEW_WARNING_SECONDS {
         report.warn(message, advice);
     } else {
-        report.ok(format!("clock of {owner} agrees with this machine's"));
+        report.ok(format!("clock of {server} agrees with this machine's"));
     }
 }
 

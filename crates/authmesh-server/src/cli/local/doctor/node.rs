@@ -7,7 +7,8 @@ use crate::cli::common::text::{count, format_duration};
 use crate::cli::remote::status::{FileHealth, Health, IssuerHealth, RecheckHealth, UpstreamHealth};
 use crate::config::{Config, Validate};
 
-/// A node that has been blind for less time may just be catching up. The Helm chart's alert has the same threshold.
+/// Being blind (unable to prove that the node has every revocation) is a failure after this long. Before that, the node
+/// may just be catching up. The Helm chart's alert has the same threshold.
 const BLIND_FAILURE_SECONDS: u64 = 15;
 
 /// Queries the configured admin API. The node's results can differ from this command's, because the node has its own
@@ -168,6 +169,7 @@ fn check_keys(config: &Config, issuer: &IssuerHealth, report: &mut Findings) {
     }
 }
 
+/// Reports whether rechecks work: the background calls in which the provider confirms tokens with a valid signature.
 fn check_rechecks(recheck: &RecheckHealth, report: &mut Findings) {
     let (calls, name) = (&recheck.calls, &recheck.calls.issuer);
     if calls.all_inactive {

@@ -16,7 +16,8 @@ use crate::config::Config;
 use crate::redis;
 
 const TOPIC: &str = "redis";
-/// With a longer `cluster-node-timeout`, nodes without gossip are blind for much of a Redis failover.
+/// A longer `cluster-node-timeout` gets a warning, because during a Redis failover, nodes without gossip are blind:
+/// they cannot prove that they have every revocation.
 const SLOW_NODE_TIMEOUT_MILLIS: u64 = 5_000;
 const MEMORY_WARNING_PERCENT: u64 = 90;
 
@@ -67,7 +68,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
     let (mut revocations, mut other_values) = (0, 0);
     for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;
-        other_values += usage.members + usage.statements;
+        other_values += usage.members + usage.log_entries;
     }
     let advice = "Give this node the same key ring as the other nodes. If you removed the key, running nodes re-encrypt their \
          revocations within a few minutes. If any values remain after that, restore the key. `authmesh keyring \
@@ -103,6 +104,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
 }
 
 fn report_survey(survey: &Survey, allow_any_eviction: bool, report: &mut Findings) {
+    // `silent` lists the servers that did not respond, and `topology` holds the error from listing the servers.
     for failure in &survey.silent {
         if survey.servers.is_empty() || failure.primary {
             report.fail(failure.why.clone(), "");
@@ -258,7 +260,7 @@ fn check_durability(server: &Server, report: &mut Findings) {
     }
 }
 
-/// Fails for the permissions that nodes need, and warns about those that they can do without.
+/// Reports a missing permission as a failure, or as a warning if it has a `limitation`: nodes then only lose a feature.
 fn check_permissions(server: &Server, report: &mut Findings) {
     let permissions = &server.permissions;
     let user = permissions.user.as_deref().unwrap_or("default");
@@ -324,7 +326,7 @@ fn report_test_calls(server: &Server, report: &mut Findings) {
     }
     let known_limitations = || server.permissions.missing.iter().filter_map(Missing::limitation);
     for limitation in &server.limitations {
-        // A missing permission has a warning with better advice.
+        // If a missing permission is the cause, `check_permissions` has already warned with better advice.
         if !known_limitations().any(|known| limitation.starts_with(known)) {
             report.warn(limitation.clone(), "");
         }

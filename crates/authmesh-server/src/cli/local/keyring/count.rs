@@ -13,26 +13,26 @@ use authmesh::proto::log::{LogEntry, Payload};
 use authmesh::proto::time::Unix;
 
 const PAGE_ENTRIES: usize = 512;
-/// Bounds the reading of one log. Nodes trim a log to `redis.log_entries`, which is at most 1,000,000. The rest is
+/// Page limit for one log. Nodes trim a log to `redis.log_entries`, which is at most 1,000,000. The factor 2 allows
 /// for pages that overlap, and for entries that are added during the count.
 const MAX_PAGES: usize = 2 * 1_000_000 / PAGE_ENTRIES;
 
-/// Allowance for clock skew. Nodes ignore revocations that expired longer ago.
+/// Allowance for clock skew. Nodes ignore revocations that expired more than this long ago.
 const EXPIRY_GRACE_SECONDS: Unix = 3600;
-/// Nodes have already applied older log entries, or will reload all revocations anyway.
+/// An older log entry does not need its key: nodes have already applied it, or will reload all revocations anyway.
 const MAX_NEEDED_LOG_AGE_SECONDS: Unix = 3600;
 
 /// How many values in Redis are encrypted with one key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct KeyUsage {
-    /// Revocations and log entries that every node reads when it starts.
+    /// Unexpired revocations, including those that are only in the log so far. Every node reads them when it starts.
     pub(crate) revocations: u64,
     /// Expired revocations that Redis still has. Nodes of earlier versions read them when they start.
     pub(crate) expired: u64,
     /// Registrations of members.
     pub(crate) members: u64,
-    /// Statements in logs.
-    pub(crate) statements: u64,
+    /// Log entries that contain a statement.
+    pub(crate) log_entries: u64,
     /// When the newest statement was committed, by the Redis clock.
     pub(crate) newest: Option<Unix>,
 }
@@ -81,7 +81,7 @@ impl KeyCounts {
         let Some(sealed) = sealed_statement(entry) else { return };
         let commit_time = entry.head.position.id.millis / 1000;
         self.add(Kind::Statement, sealed, |usage| {
-            usage.statements += 1;
+            usage.log_entries += 1;
             usage.newest = usage.newest.max(Some(commit_time));
         });
     }
@@ -112,7 +112,7 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
                 }
             });
         }
-        // These entries were logged during a slot migration, so their revocations may not be in the table yet.
+        // `bare` entries were logged during a Redis slot migration, so their revocations may not be in the table yet.
         // `count_log` counts the foreign values among them.
         for sealed in table.bare.iter().filter_map(sealed_statement) {
             if let Ok(id) = key_of(Kind::Statement, sealed) {
@@ -212,11 +212,11 @@ mod tests {
         let count = count_by_key(&cluster, HOUR * 3600).await.unwrap();
         let two = count.keys[&id(2)];
         assert_eq!(
-            (two.revocations, two.members, two.statements, two.newest),
+            (two.revocations, two.members, two.log_entries, two.newest),
             (3, 1, 0, None)
         );
         let three = count.keys[&id(3)];
-        assert_eq!((three.revocations, three.members, three.statements), (1, 0, 4));
+        assert_eq!((three.revocations, three.members, three.log_entries), (1, 0, 4));
         assert!(three.newest.is_some());
         let four = count.keys[&id(4)];
         assert_eq!((four.revocations, four.expired), (0, 1));
@@ -260,7 +260,7 @@ mod tests {
             mark(&cluster, 0, HOUR + 1, 2, sealed(2, Kind::Statement)).await;
         }
         let count = count_by_key(&cluster, 0).await.unwrap();
-        assert_eq!(count.keys[&id(2)].statements, (2 * PAGE_ENTRIES + 3) as u64);
+        assert_eq!(count.keys[&id(2)].log_entries, (2 * PAGE_ENTRIES + 3) as u64);
         assert_eq!(count.keys[&id(2)].revocations, 1);
 
         let channel = ChannelId::new(5).unwrap();

@@ -85,8 +85,8 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
     show(&file, &ring, count.as_ref(), io)
 }
 
-/// Whether `file` holds a version of `ring`. The naming key, which hashes IDs and cache keys, never changes, so it
-/// identifies a key ring across rotations.
+/// Whether `file` holds the same key ring as `ring`, possibly before or after a rotation. Only the encryption keys
+/// rotate. The "naming key", with which nodes hash IDs and cache keys, never changes.
 fn has_same_naming_key(file: &Path, ring: &KeyRing) -> bool {
     let file_ring = RingFile::read(file).ok().and_then(|file| file.ring().ok());
     file_ring.is_some_and(|file_ring| file_ring.naming_id() == ring.naming_id())
@@ -193,7 +193,7 @@ fn cells(id: SealKeyId, role: &str, usage: &KeyUsage, removable: &str, now: Unix
         role.to_owned(),
         thousands(usage.revocations.saturating_add(usage.expired)),
         thousands(usage.members),
-        thousands(usage.statements),
+        thousands(usage.log_entries),
         usage
             .newest
             .map_or_else(|| "-".to_owned(), |newest| format_time(newest, now)),

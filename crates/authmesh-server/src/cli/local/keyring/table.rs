@@ -1,4 +1,4 @@
-//! `authmesh keyring status` for the key ring of token records: counts the database rows that need each key.
+//! `authmesh keyring status` for token records: counts the signing keys, sessions and one-time codes per key.
 
 use std::path::Path;
 

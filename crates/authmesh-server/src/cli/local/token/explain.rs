@@ -130,10 +130,11 @@ struct Explanation {
     hint: Option<String>,
     /// How the node came to accept the token, such as `hit` or `verified`.
     outcome: Option<String>,
-    /// The cache level that had the verdict, such as `l1`.
+    /// The cache level that had the result, such as `l1`.
     level: Option<String>,
     /// Time since the signature was verified or the provider was called.
     age_seconds: Option<u64>,
+    /// How long the node has been blind (unable to prove that it has every revocation), if it is.
     blind_for_seconds: Option<u64>,
     issuer: Option<IssuerDetails>,
     /// Empty unless the node rejects the token's issuer.

@@ -53,6 +53,7 @@ fn describe_binding(jkt: Option<&str>, certificate: Option<&str>) -> String {
         .join(", and ")
 }
 
+/// Prints the claims and the key of a token that passed the offline verification.
 fn print_token_details(out: &mut dyn io::Write, verdict: &Offline, now: Unix) -> io::Result<()> {
     let or_none = |text: Option<&str>| text.map_or_else(|| "(none)".to_owned(), sanitize);
     row(out, "issuer", &or_none(verdict.issuer.as_deref()))?;

@@ -61,7 +61,7 @@ impl RuleArgs {
         self.now.unwrap_or(io.now)
     }
 
-    /// Checks a token. Standard error mentions omitted checks, which could otherwise be mistaken for passed ones.
+    /// Checks a token. Prints a note for each skipped check, so that the user does not assume that it passed.
     pub(super) fn check(
         &self,
         token: &Token,

@@ -121,7 +121,7 @@ fn report(outcomes: &[RunOutcome], planned_runs: u32, io: &mut Io<'_>) -> Result
         writeln!(io.stdout, "\nA revoked token still worked after {last_accepted}.")?;
         return Ok(Exit::No);
     }
-    // The token may have worked until the first rejected request.
+    // `steady_from` is when the unbroken series of rejections began. The token may have worked until then.
     let max_delay = outcomes.iter().filter_map(|outcome| outcome.steady_from).max();
     writeln!(
         io.stdout,

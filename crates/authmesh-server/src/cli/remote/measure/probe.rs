@@ -1,4 +1,5 @@
 //! One run of `authmesh measure`: sends requests with a token at a fixed rate, and revokes the token meanwhile.
+//! The run ends when the rejections are steady, that is, when no request has been accepted for 2 s.
 
 use std::sync::mpsc;
 use std::thread;
@@ -61,7 +62,7 @@ impl Prober {
         let client = Client::builder()
             .user_agent(concat!("authmesh/", env!("CARGO_PKG_VERSION")))
             .timeout(TIMEOUT)
-            // No other address receives a request or the token.
+            // Disable proxies and redirects, so that the token goes to no other address.
             .no_proxy()
             .redirect(Policy::none())
             .retry(reqwest::retry::never())

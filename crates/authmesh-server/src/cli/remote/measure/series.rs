@@ -33,7 +33,7 @@ pub(super) struct Series {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RunOutcome {
-    /// How long the revocation took to return.
+    /// How long the revoking request or command took.
     pub(super) revocation_time: Duration,
     /// When the last accepted request was sent. `None` if that was before the revocation began.
     pub(super) last_accepted: Option<Duration>,

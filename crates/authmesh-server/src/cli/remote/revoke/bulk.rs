@@ -36,7 +36,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The command stops when the node has rejected this many lines.
 const MAX_REJECTED_LINES: usize = 100;
-/// If the provider knows none of this many users, the list has the wrong IDs.
+/// The second pass stops if the provider has found none of the first this many users: the list has the wrong IDs.
 const MAX_UNKNOWN_USERS: usize = 100;
 /// Batches of the second pass are smaller, because the provider handles only a few users per second.
 const MAX_PROVIDER_BATCH: usize = 100;
@@ -54,7 +54,7 @@ struct RevokeProgress {
     #[serde(default)]
     doubtful: u64,
     first_doubt: Option<IdWarning>,
-    /// Whether the provider can terminate sessions, which needs the second pass.
+    /// Whether the node can terminate sessions at the provider. If so, the second pass is needed.
     #[serde(default)]
     provider: bool,
     #[serde(default)]
@@ -98,7 +98,7 @@ struct BulkProblem {
 
 /// The result of one request.
 enum Step {
-    /// The request changed the journal. Contains the number for the progress line.
+    /// The request changed the journal. Contains the number of entries that are done in this pass.
     Progress(usize),
     /// The request may succeed later. Contains the reason and the node's `Retry-After`.
     Retry(String, Option<Duration>),
@@ -169,12 +169,12 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
     if !args.yes && !io.is_stdin_terminal {
         return Err(Failure::new(format!(
             "{} Nothing was revoked: add --yes, because standard input is not a terminal",
-            run.describe_effect()
+            run.describe_consequences()
         )));
     }
     let admin = AdminClient::new(&args.client, io)?;
     run.check_node(&admin, io)?;
-    if !args.yes && !io.confirm(&run.describe_effect())? {
+    if !args.yes && !io.confirm(&run.describe_consequences())? {
         io.note("nothing was revoked")?;
         return Ok(Exit::No);
     }
@@ -262,7 +262,7 @@ impl BulkRun<'_> {
 
     /// Describes the revocation for the prompt. Includes the first and the last value, so that the user can see whether
     /// the right column was read.
-    fn describe_effect(&self) -> String {
+    fn describe_consequences(&self) -> String {
         let issuer = self.args.describe_issuer();
         let show = |entry: &ListEntry| match id::is_token(&entry.value) {
             true => HIDDEN.to_owned(),
@@ -440,7 +440,7 @@ impl BulkRun<'_> {
         Step::Progress(self.journal.next_index)
     }
 
-    /// Adds the warnings and failures in the receipts of a batch to the summary.
+    /// Counts the effects (the results of a sign-out's steps) in a batch's receipts that are warnings or failures.
     fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutResult], is_counted: impl Fn(&Effect) -> bool) {
         for receipt in receipts {
             let Some(index) = receipt.at.and_then(|at| batch.get(at)) else {

@@ -22,7 +22,7 @@ const MAX_BYTES: u64 = 1 << 20;
 /// The progress and the totals of a list, across all runs of the command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Journal {
-    /// A hash of the values, their kind and the issuer, which detects a changed list.
+    /// A hash of the list's IDs, their kind (such as `subject`) and the issuer. It detects a changed list.
     list: String,
     /// Index of the next entry to revoke.
     #[serde(rename = "finished")]
@@ -38,7 +38,7 @@ pub(super) struct Journal {
     /// Number of revocations that probably match no token. `first_doubt` is the first of them.
     #[serde(default)]
     pub(super) doubtful: u64,
-    /// Whether the provider can terminate sessions.
+    /// Whether the node can also terminate the users' sessions at the identity provider.
     #[serde(default, rename = "provider")]
     pub(super) has_provider: bool,
     /// Index of the next entry whose sessions to terminate at the provider.
@@ -49,10 +49,10 @@ pub(super) struct Journal {
     pub(super) unknown_users: usize,
     #[serde(default)]
     pub(super) first_doubt: Option<EntryProblem>,
-    /// The warnings and failures in the receipts. An effect is one row of a receipt.
+    /// The warnings and failures in the receipts. An effect is the result of a sign-out step, such as the commit.
     #[serde(default)]
     pub(super) effects: Vec<EffectCount>,
-    /// An issuer at which the entries were revoked. A resumed run checks there that the cluster has the revocations.
+    /// The issuer in a receipt. A resumed run needs it to ask the node whether the earlier revocations still exist.
     #[serde(default)]
     pub(super) issuer: Option<String>,
 }

@@ -37,7 +37,7 @@ pub(super) fn is_json(text: &str) -> bool {
         || (starts_with('[', |next| next.is_ascii_digit()) && text.ends_with(']'))
 }
 
-/// `column` is the name of a member, or a JSON pointer. Without it, the rows must be the IDs themselves.
+/// `column` selects the ID in each element, by field name or JSON pointer. Without it, the elements must be the IDs.
 pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
     let (skipped_lines, text) = strip_decoration(text);
     let mut rows = Vec::new();
@@ -147,7 +147,7 @@ fn list_members(object: &Object<'_>) -> String {
     sanitize(&object.keys().map(String::as_str).collect::<Vec<_>>().join(", "))
 }
 
-/// Finds the value of `column` in a row. The column is a member name in any case, or a JSON pointer (RFC 6901).
+/// Finds the value of `column` in a row. The column is a case-insensitive field name, or a JSON pointer (RFC 6901).
 fn find_column<'a>(row: &'a RawValue, column: &str) -> Option<&'a RawValue> {
     let Some(pointer) = column.strip_prefix('/') else {
         let object = parse_object(row)?;

@@ -8,11 +8,11 @@ use super::json;
 use crate::cli::common::text::sanitize;
 use crate::names;
 
-/// The number of revocations that a node holds by default.
+/// Maximum number of values in a list. It equals the default capacity of a node's revocation table.
 pub(super) const MAX_VALUES: usize = 1_000_000;
 /// Spreadsheets round long numeric IDs, which then end in zeros. At most one in this many intact IDs looks that way.
-const IDS_PER_CHANCE_MATCH: usize = 20;
-/// A column counts as rounded if an ID has lost this many digits, or if this many rows look rounded.
+const IDS_PER_FALSE_POSITIVE: usize = 20;
+/// A column counts as rounded only if an ID has lost `MIN_LOST_DIGITS` digits, or `MIN_ROUNDED_ROWS` rows look rounded.
 const MIN_LOST_DIGITS: usize = 5;
 const MIN_ROUNDED_ROWS: usize = 3;
 const MAX_ROWS_BEFORE_HEADER: usize = 20;
@@ -111,8 +111,8 @@ impl List {
         self.skipped.push(RowNote { line, reason });
     }
 
-    /// Notes each continuation line of `row` for which `is_row` is true. Many programs write cells without quoting
-    /// them, so a quotation mark in one cell can pair up with one in a later row, and hide the rows in between.
+    /// Records the extra lines of a multi-line `row` as skipped if they pass `is_row`. Many programs do not quote
+    /// cells, so a quotation mark in one cell can pair up with one in a later row, and hide the rows in between.
     fn skip_swallowed_rows(&mut self, row: &Row<'_>, is_row: impl Fn(&str) -> bool) {
         const REASON: &str = "is inside a quoted cell of an earlier row: remove the stray quotation mark, or the line \
                               break in that cell";
@@ -148,7 +148,7 @@ impl List {
         }
         // Rounding changes a whole column, while a few real IDs end in zeros by chance.
         let exceeds_chance = max_lost_digits >= MIN_LOST_DIGITS || self.rounded.len() >= MIN_ROUNDED_ROWS;
-        if !exceeds_chance || self.rounded.len() <= self.entries.len() / IDS_PER_CHANCE_MATCH {
+        if !exceeds_chance || self.rounded.len() <= self.entries.len() / IDS_PER_FALSE_POSITIVE {
             self.warnings.append(&mut self.rounded);
         }
         self.warnings.sort_by_key(|note| note.line);
@@ -230,8 +230,9 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     // Real text rarely has all columns and an ID that resembles `own_id`, the ID of the enclosing row.
     let is_row = |text: &str, own_id: Option<&String>| {
         let cells: Vec<_> = text.split(separators).map(text::bare).collect();
-        let is_id =
-            |id: &&str| !id.is_empty() && own_id.is_none_or(|own_id| describe_shape(own_id) == describe_shape(id));
+        let is_id = |id: &&str| {
+            !id.is_empty() && own_id.is_none_or(|own_id| character_classes(own_id) == character_classes(id))
+        };
         width == 1 || (cells.len() >= width && (separators == ['\t'] || cells.get(index).is_some_and(is_id)))
     };
     let mut list = List::default();
@@ -268,8 +269,8 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     Ok(list)
 }
 
-/// Whether an ID has digits, an `@` and spaces.
-fn describe_shape(id: &str) -> [bool; 3] {
+/// Which of these an ID contains: a digit, an `@`, a space. IDs with the same result resemble each other.
+fn character_classes(id: &str) -> [bool; 3] {
     [id.contains(char::is_numeric), id.contains('@'), id.contains(' ')]
 }
 

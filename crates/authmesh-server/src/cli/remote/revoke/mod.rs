@@ -159,7 +159,7 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     {
         return Err(Failure::new(format!(
             "{} Nothing was revoked: add --yes, because standard input is not a terminal",
-            args.describe_effect(broad_target, args.issuer.as_deref())
+            args.describe_consequences(broad_target, args.issuer.as_deref())
         )));
     }
 
@@ -313,7 +313,7 @@ impl RevokeArgs {
             confirmations += 1;
             let question = format!(
                 "{} This node has {}, and other nodes may have more.",
-                self.describe_effect(target, Some(&confirmation.confirm)),
+                self.describe_consequences(target, Some(&confirmation.confirm)),
                 count(confirmation.verdicts, "matching token cached", "matching tokens cached"),
             );
             if !self.yes && !io.confirm(&question)? {
@@ -331,8 +331,8 @@ impl RevokeArgs {
         }
     }
 
-    /// Describes a broad revocation. For a whole issuer, `name` is the issuer's URL, if known.
-    fn describe_effect(&self, target: &Target<'_>, name: Option<&str>) -> String {
+    /// Describes a revocation that covers many users. For a whole issuer, `name` is the issuer's URL, if known.
+    fn describe_consequences(&self, target: &Target<'_>, name: Option<&str>) -> String {
         let issuer = self.describe_issuer();
         if target.field == "whole_issuer" && name.is_some_and(|name| name.ends_with(API_KEYS_SUFFIX)) {
             return format!("This permanently revokes every API key of {issuer}. Their owners need new keys.");

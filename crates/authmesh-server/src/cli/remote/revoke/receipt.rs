@@ -5,7 +5,7 @@ use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};
 use crate::serve::{EffectStatus, SignOutResult};
 
-/// Enough for a command with the longest ID.
+/// The text of an effect may suggest a shell command that contains an ID. This limit fits the longest ID.
 pub(super) const MAX_EFFECT_CHARS: usize = 4096;
 
 /// Prints one row for each effect. `target` says what was revoked.

@@ -1,4 +1,5 @@
-//! Prints the result of `authmesh revoke --from` and selects the exit code.
+//! Prints the result of `authmesh revoke --from` and selects the exit code. An effect is the result of one step of a
+//! sign-out, such as the commit. An ID is "doubtful" if it probably matches no token.
 
 use serde_json::json;
 

@@ -74,7 +74,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         if kinds.is_empty() {
             continue;
         }
-        // The owner exists. A kind that is built in or in use is not a typing error, so nothing was left to revoke.
+        // If the kind is built in or the owner has records of it, it is not a typo: there was just nothing to revoke.
         if kinds.contains(kind) || ["api-key", "session"].contains(&kind) {
             return print(&result, io);
         }

@@ -43,7 +43,7 @@ pub(crate) struct ImportArgs {
     client: ClientArgs,
 }
 
-/// Rejects a TOML file as the input, so that `parse_with_bare_config` takes it as the value of `--config`.
+/// Rejects a TOML file as the input. `parse_with_bare_config` then retries with that file as the value of `--config`.
 fn reject_config(path: PathBuf) -> Result<PathBuf, &'static str> {
     match has_toml_extension(&path) {
         true => Err("the keys must be JSON, and this is a configuration file"),

@@ -1,4 +1,4 @@
-//! `authmesh tokens`: manages token records through a node's admin API.
+//! `authmesh tokens`: manages token records (API keys, sessions and the like in a database) through the admin API.
 
 mod end;
 mod import;

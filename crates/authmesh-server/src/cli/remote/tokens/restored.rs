@@ -15,7 +15,7 @@ use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, path_name};
 use crate::serve::parse_revoked_keys;
 
-/// The node may need a quarter of a second for each line.
+/// Lines of the audit trail per request. The node may need a quarter of a second for each line.
 const MAX_BATCH_LINES: usize = 20;
 const MAX_LINE_BYTES: u64 = 1 << 20;
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub(crate) struct RestoredArgs {
 
 #[derive(Deserialize)]
 struct RestoreProgress {
-    /// Number of links and one-time codes that this request revoked.
+    /// Number of one-time links (such as password reset links) and one-time codes that this request revoked.
     links: u64,
     /// The cursor for the next request. `None` when all records are done.
     next: Option<String>,
