@@ -8,7 +8,7 @@
 //!
 //! Rules for the whole module:
 //! - All problems are reported at once, at most [`Problems::MAX`] of them.
-//! - Variables override the file, and the file overrides defaults.
+//! - Environment variables override the file, and the file overrides defaults.
 //! - A section may have a second name, which `alias` translates.
 //! - Messages do not repeat values, which may be misplaced secrets. They name the location instead.
 

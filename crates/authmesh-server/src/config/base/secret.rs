@@ -16,7 +16,7 @@ const PLACEHOLDER_ERROR: &str = "is a placeholder that was never filled in";
 pub struct Secret(String);
 
 impl Secret {
-    /// Shorter credentials can be guessed.
+    /// Minimum length of the credentials of authmesh's own APIs. Shorter ones can be guessed.
     pub const MIN_BYTES: usize = 16;
     pub const MAX_BYTES: usize = 4096;
 

@@ -1,6 +1,6 @@
-//! Finds empty variables that leave a route more open than its author meant.
+//! Finds empty environment variables that make a route less strict than its author intended.
 //!
-//! An empty variable counts as not set. In `AUTHMESH_ROUTES_0_ROLES_ANY=${ROLE}`, that would silently drop the role.
+//! An empty variable counts as not set. `AUTHMESH_ROUTES_0_ROLES_ANY=${ROLE}` would require no role if `ROLE` is unset.
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::engine::inputs::Inputs;

@@ -10,11 +10,11 @@ use crate::config::base::problem::Diagnostics;
 use crate::config::base::source;
 use crate::config::engine::value_map::ValueMap;
 
-/// The bundle of all public CAs has 250 KB.
+/// Generous, because even the bundle of all public CAs has only 250 KB.
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
-/// Reads CA certificates from a file and returns them as clean PEM. The error continues a sentence that begins with the
-/// setting.
+/// Reads CA certificates from a file and returns only their PEM blocks. The error continues a sentence that begins with
+/// the name of the setting.
 pub(crate) fn read_certificates(path: &Path) -> Result<String, String> {
     let pem = read_pem(path, text::certificates)?;
     // The certificates are valid if a client that trusts only them can be built.

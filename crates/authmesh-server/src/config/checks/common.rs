@@ -7,7 +7,7 @@ use crate::config::engine::schema::Fallback;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::catalog;
 
-/// Rejects the listener at `setting` if it needs the same port as one of `others`. `purpose` names it in the message.
+/// Rejects the listener at `setting` if it needs the same port as one of `others`. `purpose` is for the message.
 pub(crate) fn check_port(
     settings: &ValueMap,
     setting: &str,
@@ -33,7 +33,7 @@ fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
 pub(crate) fn reject_if_set(settings: &ValueMap, switch: &str, message: &str, problems: &mut Diagnostics) {
     let section = switch.split('.').next().unwrap_or_default();
     for setting in catalog::settings_in(None).filter(|setting| setting.section() == section) {
-        // Explicit defaults, as printed by `config print`, are harmless.
+        // Skip settings that have a default, except non-empty lists, because `config print` writes all defaults out.
         let is_custom = matches!(setting.fallback, Fallback::Unset { .. }) || !settings.list(setting.path).is_empty();
         if is_custom && setting.path != switch && settings.is_set(setting.path) {
             problems.report(settings, setting.path, message);

@@ -79,7 +79,7 @@ fn check_listener(settings: &ValueMap, problems: &mut Diagnostics) {
     check_port(settings, "gossip.bind", &others, "gossip", problems);
 }
 
-/// Requires `probe_rtt` < `probe_period` <= `suspicion`, and reports the setting that the user has set.
+/// Requires `probe_rtt` < `probe_period` <= `suspicion`, and blames a setting that the user has set, not a default.
 fn check_durations(settings: &ValueMap, problems: &mut Diagnostics) {
     for (lesser, greater, may_be_equal) in [
         ("gossip.probe_rtt", "gossip.probe_period", false),

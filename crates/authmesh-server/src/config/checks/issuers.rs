@@ -1,5 +1,5 @@
-//! Checks the settings of issuers. The SDK detects conflicts within `keys`, and within `upstream` (the calls to the
-//! introspection or userinfo endpoint).
+//! Checks the settings of issuers. The SDK detects conflicts within the sections `keys` and `upstream` (the calls to
+//! the introspection or userinfo endpoint). With `recheck`, the provider also confirms tokens with a valid signature.
 //!
 //! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`.
 
@@ -103,7 +103,7 @@ fn warn_unused_upstream(section: &str, settings: &ValueMap, warnings: &mut Diagn
     }
 }
 
-/// Whether a sign-out also terminates the user's sessions at the issuer.
+/// Whether the section `sign_out` is enabled, so that revoking a user also terminates their sessions at the provider.
 pub(crate) fn has_sign_out(settings: &ValueMap, index: usize) -> bool {
     let path = |key: &str| format!("issuers[{index}].sign_out.{key}");
     let has_credentials = ["client_id", "token_file"]
@@ -226,7 +226,7 @@ fn check_credentials(
     } else if has_client {
         check_client(path, settings, problems, warnings);
     } else if preset_provider(index, settings).is_some_and(|provider| provider.hides_introspection()) {
-        // The endpoint belongs to an admin API, which has no clients.
+        // The introspection endpoint is part of the provider's admin API, which needs no client credentials.
     } else if settings.is_set(&endpoint) {
         let message = "is called without credentials, which most providers reject. Set upstream.client_id or \
                        upstream.token_file, unless the endpoint needs none.";

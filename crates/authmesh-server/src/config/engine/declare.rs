@@ -40,7 +40,7 @@ pub(crate) trait HasSection: FromSettings {
 ///
 /// ```text
 /// settings! {
-///     /// What the section is for. Without this line, the settings continue the previous section.
+///     /// What the section is for. Without this comment, the settings are listed under the previous section's header.
 ///     KeyPolicy in "issuers[].keys" {
 ///         /// What the setting means.
 ///         attempts: count(1, 10);

@@ -13,11 +13,11 @@ pub(crate) struct Inputs {
     pub(crate) values: BTreeMap<String, InputValue>,
     /// For each value that was given under an alias, the path that the user wrote.
     aliases: BTreeMap<String, String>,
-    /// The settings whose variables are empty, and so count as not set.
+    /// The settings whose environment variables are empty, and so count as not set.
     pub(crate) empty_variables: BTreeMap<String, Location>,
     /// For each repeated section, such as `issuers`, where each of its instances begins.
     pub(crate) instances: BTreeMap<&'static str, Vec<Location>>,
-    /// Repeated sections with a syntax error. They get no second error about missing sections.
+    /// Repeated sections that are not TOML arrays, such as `[issuers]`. They are not also reported as missing.
     pub(crate) malformed: BTreeSet<&'static str>,
 }
 

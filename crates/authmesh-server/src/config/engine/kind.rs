@@ -53,13 +53,13 @@ pub(crate) enum ValueKind {
         /// Whether a single string may contain spaces. If not, such a string is reported as a mistyped list.
         allow_spaces: bool,
     },
-    /// "deny", "serve", or "serve" with a duration.
+    /// What a node does while it may be missing revocations: "deny", "serve", or "serve" with a duration.
     WhenBlind,
-    /// A credential that is valid in a header. Only a variable can set it.
+    /// A credential that is valid in a header. Only an environment variable can set it.
     Secret {
         min_bytes: usize,
     },
-    /// Any single line. Only a variable can set it.
+    /// Any single line. Only an environment variable can set it.
     Password,
 }
 
@@ -103,7 +103,7 @@ impl ValueKind {
         matches!(self, Self::Secret { .. } | Self::Password)
     }
 
-    /// Parses a variable or a default, which have the same syntax. Keywords are case-insensitive: `True`, `INFO`.
+    /// Parses an environment variable's value or a default. Keywords are case-insensitive: `True`, `INFO`.
     pub(crate) fn read(self, text: &str, location: Location) -> InputValue {
         let raw = match self {
             Self::Bool => match text.to_ascii_lowercase().as_str() {
@@ -184,6 +184,7 @@ impl ValueKind {
         }
     }
 
+    /// Validates a value that is not a list. `text::unfit` finds paste mistakes, such as an unfilled placeholder.
     fn check_scalar(self, raw: &RawValue) -> Result<Value, String> {
         if let RawValue::Text(text) = raw
             && !self.is_secret()

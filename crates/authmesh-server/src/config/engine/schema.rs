@@ -9,11 +9,12 @@ pub(crate) struct Setting {
     pub(crate) path: &'static str,
     pub(crate) kind: ValueKind,
     pub(crate) fallback: Fallback,
-    /// Description for users. Limits, default and variable are added when it is shown.
+    /// Description for users. Limits, default and environment variable are added when it is shown.
     pub(crate) doc: &'static str,
 }
 
-/// What applies if the user does not set a setting. Values are written like environment variables.
+/// What applies if the user does not set a setting. Values are strings such as `30s` or `RS256,ES256`, which are
+/// parsed in the same way as the value of an environment variable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fallback {
     /// A fixed default.
@@ -54,7 +55,7 @@ impl Fallback {
 #[derive(Debug)]
 pub(crate) struct DefaultContext<'a> {
     pub(crate) host_name: &'a str,
-    /// Value of `sensitive` in the same section.
+    /// Value of the route's setting `sensitive`. False outside of routes.
     pub(crate) sensitive: bool,
     /// Value of `cluster.when_blind`.
     pub(crate) when_blind: &'a str,

@@ -123,7 +123,7 @@ fn name_and_value(pair: &str) -> Option<(String, String)> {
     Some((name.to_owned(), value.to_owned()))
 }
 
-/// Formats a default of the SDK like an environment variable.
+/// Formats a default of the SDK as the string that a user would put in an environment variable, such as `30s`.
 pub(crate) trait ToVariable {
     fn to_variable(&self) -> String;
 }

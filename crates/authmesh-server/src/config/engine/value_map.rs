@@ -71,7 +71,7 @@ impl ValueMap {
         }
     }
 
-    /// Replaces defaults by these amounts, if all are within their limits.
+    /// Sets new defaults by path, as counts or milliseconds. Changes nothing if one is outside its setting's limits.
     pub(crate) fn replace_defaults(&mut self, amounts: &BTreeMap<String, u64>) {
         let new_values: Option<Vec<_>> = amounts
             .iter()

@@ -1,4 +1,4 @@
-//! Builds the typed configuration from checked values, including the fields that the table cannot declare.
+//! Builds the typed configuration from checked values, including special cases such as secrets in files.
 
 use std::path::PathBuf;
 
@@ -33,7 +33,7 @@ pub(crate) fn config(
         logout: section(settings)?,
         redis: section_if(settings, "redis.url")?,
         gossip: section_if(settings, "gossip.bind")?,
-        marks: section(settings)?,
+        marks: section(settings)?, // The section `[revocations]`.
         cache: section(settings)?,
         cache_api: CacheApi {
             // `checks` has already read this file.

@@ -1,6 +1,6 @@
 //! Reads settings from `AUTHMESH_` variables.
 //!
-//! Empty variables count as not set, because Compose, Helm and example files often pass them on unfilled.
+//! Empty variables count as not set, because Compose, Helm and example files often define variables with no value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -70,7 +70,13 @@ fn node_name(host_name: &str) -> String {
         .trim()
         .bytes()
         .take(64)
-        .map(|b| if rules::is_node_byte(b) { char::from(b) } else { '-' })
+        .map(|b| {
+            if rules::is_node_name_byte(b) {
+                char::from(b)
+            } else {
+                '-'
+            }
+        })
         .collect();
     if name.is_empty() { "node".to_owned() } else { name }
 }
@@ -103,6 +109,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             continue;
         }
+        // `bare` strips surrounding white space and quotation marks.
         let text = bare(value);
         let (setting, index) = match match_variable(name, text) {
             VariableMatch::Setting(setting, index) if text.is_empty() && !setting.is_off_when_empty() => {
@@ -172,7 +179,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
     }
 }
 
-/// Adds instances of a repeated section from variables. Their indexes must continue those of the file.
+/// Adds the repeated sections, such as `issuers[2]`, that only variables define. The indexes must have no gaps.
 fn add_instances(
     group: &'static str,
     indexes: &BTreeMap<usize, Location>,
@@ -212,7 +219,7 @@ fn match_variable(name: &str, value: &str) -> VariableMatch {
     if let Some(setting) = catalog::settings_in(None).find(|setting| setting.variable(0) == preferred) {
         return VariableMatch::Setting(setting, 0);
     }
-    if is_service_link(name, value) {
+    if is_kubernetes_service_variable(name, value) {
         return VariableMatch::Ignored;
     }
     if let Some((group, number, _)) = split_indexed(name) {
@@ -240,11 +247,11 @@ fn split_indexed(name: &str) -> Option<(&'static Group, &str, &str)> {
     })
 }
 
-/// Whether Kubernetes set this variable. It describes every Service of the namespace to every container, so a Service
+/// Whether Kubernetes set this variable. Every container gets variables for each Service in its namespace, so a Service
 /// whose name begins with `authmesh` leads to variables with our prefix (`pkg/kubelet/envvars/envvars.go`).
 ///
 /// The name of the Service is arbitrary, so only the end of the variable name counts.
-fn is_service_link(name: &str, value: &str) -> bool {
+fn is_kubernetes_service_variable(name: &str, value: &str) -> bool {
     const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
     if name.ends_with("_SERVICE_HOST") || name.ends_with("_SERVICE_PORT") || name.contains("_SERVICE_PORT_") {
         return true;
@@ -460,7 +467,7 @@ mod tests {
     fn settings_do_not_collide_with_other_variables() {
         for setting in SETTINGS.iter() {
             let name = setting.variable(0);
-            let is_link = is_service_link(&name, "tcp://10.0.0.9:80");
+            let is_link = is_kubernetes_service_variable(&name, "tcp://10.0.0.9:80");
             assert!(!is_link && !NON_SETTING_VARIABLES.contains(&name.as_str()), "{name}");
         }
     }

@@ -50,7 +50,7 @@ struct TomlWalker<'a> {
 
 impl TomlWalker<'_> {
     /// `indexed_path` is like `issuers[3].keys`, and `path` is like `issuers[].keys`, as in the table of settings. The
-    /// depth of that table bounds the recursion.
+    /// recursion enters only known sections, so its depth is bounded.
     fn collect_table(&mut self, table: &DeTable<'_>, indexed_path: &str, path: &str) {
         for (key, value) in table {
             let name: &str = key.get_ref();

@@ -38,8 +38,8 @@ pub(crate) const ORDER: &[(&str, &str, bool)] = &[
     ("gossip.probe_period", "gossip.suspicion", true),
 ];
 
-/// Adjusts defaults to keep [`ORDER`], in instance `index` of the repeated section `group`, or with `None` in the
-/// sections that are not repeated. If that is impossible, nothing changes, and the checks report the conflict.
+/// Adjusts defaults to keep [`ORDER`], in instance `index` of the repeated section `group`. `None` selects the sections
+/// that are not repeated. If no adjustment can keep the order, nothing changes, and the checks report the conflict.
 pub(crate) fn adjust_defaults(settings: &mut ValueMap, group: Option<&str>, index: usize) {
     let is_in_scope = |path: &str| catalog::setting(path).is_some_and(|setting| setting.group() == group);
     let pairs = ORDER.iter().filter(|(lesser, ..)| is_in_scope(lesser));

@@ -80,9 +80,9 @@ pub(crate) fn resolve(
     order::adjust_defaults(&mut resolver.resolved, None, 0);
     for group in GROUPS {
         let instances = inputs.instances.get(group.name).map_or(&[][..], Vec::as_slice);
-        // With token records, the node is an issuer itself.
-        let is_issuer = group.name == "issuers" && resolver.resolved.is_set("tokens.database");
-        if instances.len() < group.min && !is_issuer && !inputs.malformed.contains(group.name) {
+        // With a token database, the node issues its own tokens, so it needs no `[[issuers]]` section.
+        let is_own_issuer = group.name == "issuers" && resolver.resolved.is_set("tokens.database");
+        if instances.len() < group.min && !is_own_issuer && !inputs.malformed.contains(group.name) {
             let location = file.map_or(Location::Missing, |file| Location::File {
                 path: Arc::clone(&file.name),
                 line: None,
@@ -186,7 +186,7 @@ impl Resolver<'_> {
                 })
             }
             Fallback::Unset { .. } => return None,
-            // A `danger` option has made it optional.
+            // The setting is missing, but a `danger` option has made it optional.
             Fallback::Required { .. } => String::new(),
         };
         let input = setting.kind.read(&text, Location::Missing);

@@ -53,8 +53,8 @@ fn describe_preset(preset: &Preset) -> Value {
     json!({"url": preset.issuer_template(), "parameters": parameters})
 }
 
-/// The key and description of a setting. Other tools rely on the keys, so a setting with an alias is listed under the
-/// alias. The field `preferred` then has its preferred path and variable.
+/// The JSON key and description of a setting. A setting with an alias is listed under the alias, because other tools
+/// rely on that older key. The field `preferred` then has its preferred path and variable.
 fn entry(setting: &Setting) -> (String, Value) {
     let mut description = describe(setting);
     let Some(path) = alias::aliased_path(setting.path) else {
@@ -91,7 +91,7 @@ fn kind_and_limits(setting: &Setting) -> (&'static str, Value) {
         ValueKind::File => ("file", json!({})),
         ValueKind::Text { rule, .. } => ("text", string_limits(setting, rule)),
         ValueKind::OneOf(words) => ("choice", json!({"words": words})),
-        ValueKind::Fraction => ("share", json!({"pattern": shape::SHARE})),
+        ValueKind::Fraction => ("share", json!({"pattern": shape::FRACTION})),
         ValueKind::List {
             min,
             max,

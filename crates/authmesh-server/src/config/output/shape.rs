@@ -1,8 +1,9 @@
-//! The rules for string settings as regular expressions for other tools, such as the Helm chart.
+//! Restates the validation of string settings as regular expressions, for other tools such as the Helm chart.
 //!
 //! The node itself uses the functions in `rules`. The patterns have RE2 syntax, without features that Go, Rust and
-//! others interpret differently. Each pattern has a counterexample, and the rule's error for that counterexample is the
-//! reason shown to users. A function that returns checks is named after the kind of string that they accept.
+//! others interpret differently. Each pattern comes with a string that it rejects (its counterexample). The error that
+//! the node's own rule gives for that string is the message shown to users. A function that returns checks is named
+//! after the kind of string that they accept.
 
 use crate::config::base::rules::conditions::METHODS;
 use crate::config::base::rules::{
@@ -22,7 +23,7 @@ const PORT: &str = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]
 const MEBIBYTE_COUNT: &str = "(?:[1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-6])";
 
 /// A number from 0 to 1.
-pub(crate) const SHARE: &str = r"^(?:[01]|1\.0*|0?\.[0-9]+|0\.|[0-9](?:\.[0-9]+)?[eE]-[1-9][0-9]?)$";
+pub(crate) const FRACTION: &str = r"^(?:[01]|1\.0*|0?\.[0-9]+|0\.|[0-9](?:\.[0-9]+)?[eE]-[1-9][0-9]?)$";
 
 /// A pattern that a string must or must not match.
 #[derive(Debug, Clone)]

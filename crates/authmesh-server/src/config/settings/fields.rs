@@ -44,10 +44,10 @@ pub struct IssuerPreset {
 }
 
 impl IssuerPreset {
-    /// The provider, for tokens with one of these audiences. If there are none, any audience is accepted.
+    /// Expands the preset into the provider's URLs and token rules. With empty `audiences`, any audience is accepted.
     ///
     /// # Errors
-    /// [`PresetError`], but never for a loaded configuration.
+    /// If the name or a parameter is invalid, which cannot happen in a configuration that has loaded successfully.
     pub fn provider(&self, audiences: &[String]) -> Result<Provider, PresetError> {
         let mut preset = presets::Preset::named(&self.name)?;
         for (parameter, value) in &self.parameters {
@@ -60,7 +60,7 @@ impl IssuerPreset {
     }
 }
 
-/// The combined memory limit for cached verdicts and entries.
+/// One memory limit for both cached tokens and the user's own cached data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheMemory(pub authmesh::CacheMemory);
 
@@ -178,7 +178,7 @@ choice! {
         /// Situations that may lead to a failure.
         Warn = "warn",
         Info = "info",
-        /// Decisions, for developers.
+        /// Details for developers.
         Debug = "debug",
         Trace = "trace",
     }

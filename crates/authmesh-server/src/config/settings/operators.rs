@@ -62,8 +62,8 @@ impl Operator {
     }
 }
 
-/// Strips surrounding quotation marks and a trailing comma or semicolon. An unquoted credential with unusual characters
-/// keeps that separator, which may be part of it.
+/// Strips surrounding quotation marks and a trailing comma or semicolon. The comma or semicolon stays if the text is
+/// unquoted and has other unusual characters, because it may then be part of a credential.
 fn strip_punctuation(text: &str) -> &str {
     let text = text.trim();
     let Some(without_separator) = text.strip_suffix([',', ';']) else {

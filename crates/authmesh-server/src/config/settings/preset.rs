@@ -21,7 +21,7 @@ const NAME_KEY: &str = "name";
 pub(crate) struct Preset {
     /// The preset's name. For an unknown preset, it is a placeholder that is never shown.
     pub(crate) name: &'static str,
-    /// Values by setting path, written like environment variables. Empty if the preset is invalid.
+    /// Values by setting path, as strings such as `30s` or `RS256,ES256`. Empty if the preset is invalid.
     values: BTreeMap<&'static str, String>,
 }
 
@@ -37,7 +37,7 @@ impl Preset {
         let path = |key: &str| format!("issuers[{index}].preset.{key}");
         let text = |input: &InputValue| match &input.raw {
             RawValue::Text(text) if !text.is_empty() => Some(text.clone()),
-            // The general check of the value reports this problem.
+            // `ValueKind::check` later reports a value that is empty or not a string.
             _ => None,
         };
         let parameter_inputs =
@@ -96,6 +96,7 @@ impl Preset {
 
 fn provider_values(provider: &Provider) -> BTreeMap<&'static str, String> {
     let rules = &provider.rules;
+    // The client ID is a placeholder, because only other fields of these rules are used.
     let logout = provider.logout_rules([""]);
     let covers = if logout.whole_subject { "subject" } else { "session" };
     let algorithms: Vec<&str> = rules.algorithms.iter().map(|algorithm| algorithm.name()).collect();
@@ -110,6 +111,7 @@ fn provider_values(provider: &Provider) -> BTreeMap<&'static str, String> {
         ),
         ("issuers[].logout.covers", covers.to_owned()),
         ("issuers[].logout.require_exp", logout.require_expiry.to_string()),
+        // If the provider does not check the audience during introspection, the node must require one.
         (
             "issuers[].upstream.require_audience",
             provider.introspection_ignores_audience().to_string(),

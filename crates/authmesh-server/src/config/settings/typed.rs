@@ -33,7 +33,7 @@ pub struct Config {
     /// Sizes and lifetimes of data in memory.
     pub cache: Cache,
     pub cache_api: CacheApi,
-    /// Token records. Default: none.
+    /// Token records: the API keys and sessions that the node itself issues. Default: none.
     pub tokens: Option<Tokens>,
     /// The accepted issuers: 1 to 512 with different URLs, or none if there are token records.
     pub issuers: Vec<Issuer>,
@@ -49,12 +49,13 @@ pub struct Config {
 }
 
 impl Server {
-    /// Whether clients or followers need secrets, which are derived from the key ring.
+    /// Whether any OAuth clients or followers (services that subscribe to revocations) are configured. Their secrets
+    /// are derived from the key ring.
     pub(crate) const fn has_secrets(&self) -> bool {
         !self.clients.is_empty() || !self.followers.is_empty()
     }
 
-    /// The names of all identity headers, which the proxy must overwrite.
+    /// The names of all headers that pass the user's identity to a service. The proxy must overwrite them.
     #[must_use]
     pub fn identity_headers(&self) -> Vec<String> {
         let headers = &self.headers;

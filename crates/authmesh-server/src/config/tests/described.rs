@@ -71,7 +71,7 @@ fn all_constraints() -> Vec<StringConstraints> {
 
 #[test]
 fn the_pattern_of_shares_accepts_what_a_node_does() {
-    let pattern = Regex::new(crate::config::output::shape::SHARE).unwrap();
+    let pattern = Regex::new(crate::config::output::shape::FRACTION).unwrap();
     for text in [
         "0", "1", "0.25", ".5", "1.0", "1e-3", "1.1", "2", "-0.1", "NaN", "10 %", "",
     ] {

@@ -113,7 +113,7 @@ pub(crate) fn database_url(text: &str) -> RuleResult {
     Ok(())
 }
 
-/// The prefix of the API keys, links and refresh tokens that the node issues.
+/// The prefix of the tokens that the node issues: API keys, refresh tokens and the tokens in one-time links.
 pub(crate) fn token_prefix(text: &str) -> RuleResult {
     check_length(text, 20)?;
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();

@@ -1,6 +1,6 @@
 //! Rules for the conditions of a route: host, path and methods. Each rule is named after the string that it accepts.
 //!
-//! A condition that no request matches protects nothing, so the pattern syntax of other routers is rejected.
+//! Patterns such as `/users/:id` are rejected, because a route that never matches protects nothing.
 
 use super::{RuleResult, check_length, is_token, is_visible_ascii};
 use crate::config::base::suggest;
@@ -118,7 +118,7 @@ pub(crate) fn path(text: &str) -> RuleResult {
     Ok(())
 }
 
-/// Whether a path is written for a router or a regular expression.
+/// Whether a path uses the pattern syntax of a web framework or of regular expressions.
 ///
 /// Parentheses, colons and dollar signs are common in paths, as in `/v1/projects:batchGet`, `/Products(1)` and
 /// `/$metadata`. They count as pattern syntax only in positions where real paths do not have them.

@@ -75,13 +75,13 @@ pub(crate) fn cluster_name(text: &str) -> RuleResult {
 
 pub(crate) fn node_name(text: &str) -> RuleResult {
     check_length(text, 64)?;
-    if text.bytes().all(is_node_byte) {
+    if text.bytes().all(is_node_name_byte) {
         return Ok(());
     }
     Err("may have only letters, digits, \".\", \"_\" and \"-\"".into())
 }
 
-pub(crate) fn is_node_byte(b: u8) -> bool {
+pub(crate) fn is_node_name_byte(b: u8) -> bool {
     b.is_ascii_alphanumeric() || b".-_".contains(&b)
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn cookie_name(text: &str) -> RuleResult {
     Err("is not a cookie name: use letters, digits, \"-\" and \"_\" (RFC 6265 section 4.1.1)".into())
 }
 
-/// The name of an identity header. An empty string disables the header.
+/// The name of an identity header, which passes a claim to the service. An empty string disables the header.
 pub(crate) fn header_name(text: &str) -> RuleResult {
     if text.is_empty() {
         return Ok(());
@@ -271,6 +271,7 @@ pub(crate) fn named_claim(text: &str) -> RuleResult {
     ClaimNames::parse(text).map(drop).map_err(str::to_owned)
 }
 
+/// An audience, or another value that is compared exactly, such as a client ID or a role.
 pub(crate) fn audience(text: &str) -> RuleResult {
     line(text)?;
     no_stray_punctuation(text)
@@ -286,7 +287,7 @@ pub(crate) fn line(text: &str) -> RuleResult {
 /// Quotation marks that indicate a copy-and-paste mistake if they are unpaired.
 pub(crate) const QUOTES: [char; 3] = ['"', '\'', '`'];
 
-/// Rejects punctuation that was copied along with a name from a list or from JSON. No token contains such a name.
+/// Rejects punctuation that was copied along with a name from a list or from JSON. Such a name would match no token.
 fn no_stray_punctuation(text: &str) -> RuleResult {
     let is_at_edge = |c: char| text.starts_with(c) || text.ends_with(c);
     let has_separator = [',', ';', '\\'].into_iter().any(is_at_edge);

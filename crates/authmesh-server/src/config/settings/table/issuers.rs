@@ -12,7 +12,7 @@ use crate::config::settings::fields::{AuthMethod, IssuerPreset, LogoutCovers, Re
 /// Any `u32`. The SDK rejects values that contradict other settings.
 const ANY_COUNT: ValueKind = count(0, u32::MAX as u64);
 const ONE_OR_MORE: ValueKind = count(1, u32::MAX as u64);
-/// Any duration up to the longest time for which the SDK can trust a JWKS.
+/// A duration in the section `keys`. The limit is the longest time for which the SDK can trust a JWKS.
 const KEY_DURATION: ValueKind = ValueKind::Duration {
     min: Duration::ZERO,
     max: KeyPolicy::MAX_TRUST_AGE,
@@ -299,7 +299,7 @@ settings! {
         pub client_secret_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-client-secret" },
             ValueKind::File;
         /// The client secret itself. It takes precedence over client_secret_file.
-        // `build` puts the content of client_secret_file here.
+        // `load::build` puts the content of client_secret_file here.
         pub client_secret: Option<Secret> = Unset { example: "" }, ValueKind::Secret { min_bytes: 1 };
         /// How the client secret is sent: in the Authorization header, or in the request body for providers that
         /// require it there.

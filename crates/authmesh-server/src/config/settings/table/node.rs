@@ -1,7 +1,7 @@
 //! Settings of the node itself: its identity, listeners, cluster and memory.
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none.
+//! is a fixed default, and `Unset` means that there is none. "Marks" is another name for revocations.
 
 use std::net::SocketAddr;
 
@@ -163,7 +163,7 @@ settings! {
         /// ignored. The file is reloaded when it changes.
         pub token_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-admin-token" }, ValueKind::File;
         /// The admin credential itself. It takes precedence over token_file.
-        // `build` puts the content of token_file here.
+        // `load::build` puts the content of token_file here.
         pub token: Option<Secret> = Unset { example: "" }, ValueKind::Secret { min_bytes: Secret::MIN_BYTES };
         /// File with additional credentials, one per line, in the form NAME:ROLE:CREDENTIAL. The roles are read
         /// (read-only), revoke (may also revoke tokens) and admin (full access). The name is recorded in revocations
@@ -308,7 +308,7 @@ settings! {
         /// ignored. The file is reloaded when it changes.
         pub token_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-cache-token" }, ValueKind::File;
         /// The credential itself. It takes precedence over token_file.
-        // `build` puts the content of token_file here.
+        // `load::build` puts the content of token_file here.
         pub token: Option<Secret> = Unset { example: "" }, ValueKind::Secret { min_bytes: Secret::MIN_BYTES };
     }
 }
