@@ -32,8 +32,8 @@ const CLIENT: &str = "dev";
 const ADMIN_PORT_OFFSET: u16 = 100;
 const ISSUER_PORT_OFFSET: u16 = 200;
 
-/// Runs `serve --dev` until it is stopped. The nodes share the Redis at the URL `redis`, or memory without one. With
-/// `gossip`, they also communicate directly over loopback.
+/// Runs `serve --dev` until it is stopped. The nodes share the Redis at the URL `redis`, or else an in-memory
+/// substitute. With `gossip`, they also communicate directly over loopback.
 pub(crate) async fn run(
     nodes: u16,
     port_base: u16,
@@ -71,7 +71,7 @@ pub(crate) async fn run(
     let cluster = Arc::new(memory::Cluster::new());
     let (ring, tokens_ring) = (random_key_ring()?, random_key_ring()?);
     let database = TempDatabase::new().await?;
-    // The issuer of token records is the first node, which serves their JWKS.
+    // The tokens that authmesh itself issues have the first node's URL as their issuer. That node serves their JWKS.
     let mut tokens_issuer = None;
     let mut running_nodes = Vec::new();
     let mut node_rows = Vec::new();

@@ -255,6 +255,7 @@ async fn increment(State(app): SharedState, path: EntryPath, query: Parameters) 
 impl From<CacheError<()>> for Problem {
     fn from(error: CacheError<()>) -> Self {
         match error {
+            // The node did not accept the invalidation, for example because it is busy.
             CacheError::Statement(error) => error.into(),
             CacheError::Store(_) => Self::new(problem::STORE, "Redis is unavailable: try again"),
             _ => Self::new(problem::INTERNAL, "the value could not be stored"),

@@ -75,7 +75,7 @@ impl Limits {
         (self.max_token_bytes * 2).max(64 << 10)
     }
 
-    /// The limits of a listener other than forward auth, which accepts at most `connections`.
+    /// The limits for a listener other than the forward-auth one: at most `connections`, and no overflow.
     pub(crate) fn without_overflow(self, connections: usize) -> Self {
         Self {
             connections: connections.min(self.other_connections),

@@ -116,7 +116,7 @@ impl WatchedFiles {
         });
     }
 
-    /// Reports when a file becomes unusable that needs no reload, because its user reads it again for each use.
+    /// Watches the files that are read again for each use. They need no reload, so this only reports unusable content.
     pub(crate) fn watch_for_errors(&self, config: &Config) {
         let check = |setting: String, path: &Option<PathBuf>, label, read: ReadFn<()>| {
             if let Some(path) = path.clone() {
@@ -244,7 +244,7 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
     }
 }
 
-/// A key ring that can be compared: by the IDs of its keys in order, and of the key that derives names in Redis.
+/// A key ring that is compared by the IDs of its encryption keys and of its naming key, which derives names in Redis.
 pub(crate) struct Ring(pub(crate) KeyRing);
 
 impl Ring {

@@ -47,7 +47,7 @@ pub(crate) fn with_retry_after(delay: Duration, mut response: Response) -> Respo
     response
 }
 
-/// Converts a response of the middleware crate to one of axum.
+/// Converts a response of `authmesh-tower` to one of axum.
 pub(crate) fn respond(response: http::Response<String>) -> Response {
     response.map(axum::body::Body::from)
 }

@@ -1,4 +1,5 @@
-//! Accepts connections, with limits on their number, time and header size.
+//! Accepts connections, with limits on their number, time and header size. Each connection holds a *slot*. When the
+//! regular slots are taken, a few *overflow* slots still serve health checks.
 
 use std::convert::Infallible;
 use std::pin::pin;

@@ -1,8 +1,8 @@
 //! Idle timeouts of connections.
 //!
 //! Proxies keep connections alive for a minute, some for an hour. If the server closes a connection just as the proxy
-//! sends a request, that request is lost. The server therefore waits longer, unless all slots are taken, which means
-//! that the listener is at its limit of connections.
+//! sends a request, that request is lost. The server therefore waits longer than the proxies, unless all *slots* are
+//! taken, which means that the listener is at its limit of connections.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -18,7 +18,7 @@ const JWKS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Startup {
-    /// Cancelled when requests can stop waiting for the revocations. Both tokens only serve as one-time signals.
+    /// Cancelled when requests can stop waiting for the revocations. Here, cancelling only signals an event.
     serving: CancellationToken,
     /// Cancelled when the wait for the JWKS is over too.
     ended: CancellationToken,

@@ -1,4 +1,4 @@
-//! Starts a node from its configuration, with its issuers and its token table.
+//! Starts a node from its configuration, with its issuers and its *token records* (the tokens that it issues).
 
 use std::net::SocketAddr;
 
@@ -30,6 +30,7 @@ pub(crate) struct NodeBuilder<'a> {
     builder: Builder,
     ring: Option<KeyRing>,
     providers: Providers,
+    /// A file that records which Redis has the revocations, so that the node notices if that Redis is replaced.
     redis_note: Option<RedisNote>,
     /// The table of token records, with its own key ring. `ring` is the cluster's.
     table: Option<(Table, KeyRing)>,
@@ -49,6 +50,7 @@ impl<'a> NodeBuilder<'a> {
         let providers = Providers::new(&issuers)?;
         let redis_note = RedisNote::new(config, ring.as_ref());
         let mut builder = mesh::builder(config, &issuers, address, ring.as_ref(), metrics)?;
+        // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.
         if let Some(cause) = snapshot_error.or_else(|| redis_note::wait_reason(config, redis_note.as_ref()?)) {
             builder = builder.expect_revocations(cause);
         }

@@ -164,7 +164,8 @@ impl IssuerClients {
         Ok(source)
     }
 
-    /// Creates the client that terminates users' sessions at the issuer.
+    /// Creates the client that terminates users' sessions at the issuer. The *plan* describes the provider's API for
+    /// that: its requests, and how long it still issues tokens afterwards (`settles`).
     pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<(Arc<SignOut>, SignOutPlan), ServeError> {
         let issuer = &self.issuer;
         let fail = |error: &dyn Display| issuer_error(issuer, &format!("sign_out: {error}"));
@@ -306,7 +307,7 @@ pub(crate) fn upstream_rules(
 ) -> Result<UpstreamRules, ServeError> {
     let mut upstream_rules = upstream.rules.clone();
     upstream_rules.tokens = rules(issuer, danger)?.opaque(upstream.opaque);
-    // Userinfo endpoints accept tokens for any service, so the audience is always checked.
+    // A userinfo endpoint accepts tokens that are meant for any service, so with userinfo the audience stays required.
     if !upstream.require_audience && issuer.validate != Validate::Userinfo {
         upstream_rules.tokens = upstream_rules.tokens.danger_without_audience();
     }

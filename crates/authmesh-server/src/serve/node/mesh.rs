@@ -57,10 +57,11 @@ pub(crate) fn builder(
     if let Some(ring) = ring {
         builder = builder.key_ring(ring.clone());
     }
+    // `marks` are the stored revocations.
     if let Some(path) = &config.marks.snapshot {
         builder = builder.snapshot(path);
     }
-    // A single node that joins a cluster needs its old key ring to read its snapshot.
+    // A node that ran alone before it joined a cluster needs the key ring of that time to read its snapshot.
     if let Some(path) = state_dir::single_node_ring(config) {
         builder = builder.former_key_ring_file(path);
     }
@@ -68,7 +69,7 @@ pub(crate) fn builder(
         builder = builder.join(Arc::new(RedisAdapter::lazy(settings).map_err(ServeError::new)?));
     }
     if let Some(adapter) = gossip::adapter(config).map_err(ServeError::new)? {
-        // With Redis, members register there, so the node does not wait for a configured number of them.
+        // At start-up, the node waits for this many members. Redis knows the members, so it makes the number needless.
         let expected_members = config.gossip.as_ref().and_then(|gossip| gossip.expect);
         builder = builder.gossip(Arc::new(adapter)).gossip_config(GossipConfig {
             expect: expected_members.filter(|_| config.redis.is_none()).unwrap_or(1),

@@ -2,7 +2,7 @@
 //!
 //! If Redis is empty or unreachable, a cluster that has moved or lost its data looks like a new cluster. While there
 //! are revocations, a node therefore keeps a note on disk that lists the Redis servers that hold them. A node with a
-//! snapshot needs no note, because the snapshot contains the revocations.
+//! snapshot needs no note, because the snapshot contains the revocations. In names, *marks* are stored revocations.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -69,7 +69,7 @@ impl RedisNote {
 
     fn in_folder(config: &Config, ring: Option<&KeyRing>, folder: &Path) -> Option<Self> {
         let redis = config.redis.as_ref();
-        // The key from which names in Redis are derived is never rotated, so its ID identifies the cluster.
+        // The ring's naming key, from which names in Redis are derived, never rotates. Its ID identifies the cluster.
         let path = folder.join(format!("redis-{}.json", ring?.naming_id()));
         let content = NoteContent {
             cluster: config.cluster.name.clone(),

@@ -1,4 +1,5 @@
 //! The state directory, which holds the snapshot, key ring and admin credential unless settings say otherwise.
+//! A *single node* has neither Redis nor gossip. In names, *marks* are the stored revocations.
 
 use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
@@ -64,7 +65,7 @@ pub(crate) fn generated_ring(config: &Config, state_directory: Option<&OsStr>) -
     single_node_ring(config).unwrap_or_else(|| folder.join(GENERATED_RING_FILE))
 }
 
-/// The key ring that the node may have generated when it was a single node.
+/// The path of the key ring that the node may have generated when it was a single node.
 pub(super) fn single_node_ring(config: &Config) -> Option<PathBuf> {
     Some(config.marks.snapshot.as_ref()?.with_file_name(GENERATED_RING_FILE))
 }

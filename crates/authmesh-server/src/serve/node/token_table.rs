@@ -1,4 +1,4 @@
-//! Opens the table of token records: the API keys, sessions, links and codes that authmesh itself issues.
+//! Opens the table of token records: the API keys, sessions, one-time links and one-time codes that authmesh issues.
 
 use authmesh::KeyRing;
 use authmesh_tokens::{Signature, Table};

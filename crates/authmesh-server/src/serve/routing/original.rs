@@ -166,8 +166,8 @@ impl<'a> OriginalRequest<'a> {
         self.method.as_deref()
     }
 
-    /// Returns the method and URI that a DPoP proof must match, or `None` if the proxy does not send all parts. Unless
-    /// `origins` is empty, one of them replaces the proxy's origin, which is wrong if an earlier proxy terminates TLS.
+    /// Returns the method and URI that a DPoP proof must match, or `None` if the proxy does not send all parts. The
+    /// proxy's scheme and host are wrong if an earlier proxy terminates TLS, so any configured `origins` replace them.
     pub(crate) fn proof_target<'b>(&'b self, origins: &'b [String]) -> Option<(&'b str, RequestUri<'b>)> {
         let (method, target) = (self.method()?, self.target()?);
         let proxy_origin = self.origin();

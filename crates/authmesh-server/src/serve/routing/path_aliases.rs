@@ -20,7 +20,9 @@ use crate::config::covers;
 pub(crate) type Modes = u8;
 
 const EXACT: Modes = 1;
+/// The server ignores an extension: `/admin.json` is `/admin`.
 const NO_EXTENSION: Modes = 1 << 1;
+/// The final slash is optional: `/admin` is `/admin/`.
 const NO_FINAL_SLASH: Modes = 1 << 2;
 /// A web server adds an omitted file extension or index file.
 const AS_FILE: Modes = 1 << 3;
@@ -107,8 +109,8 @@ impl Prefix {
 
     /// Returns the modes in which no other prefix may match, because this prefix matches the path exactly.
     ///
-    /// A route for `/logo.png` alone decides about that file, whatever `/logo` requires. Likewise for `/docs` and
-    /// `/docs/`.
+    /// If `/logo.png` has its own route, the route for `/logo` does not apply to that file. Likewise, if `/docs` has
+    /// its own route, the route for `/docs/` does not apply to `/docs`.
     pub(super) fn exclusive_modes(&self, path: &[u8], matching_modes: Modes) -> Modes {
         if without_slash(path).len() != without_slash(self.path.as_bytes()).len() {
             return 0;

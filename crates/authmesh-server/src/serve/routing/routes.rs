@@ -1,4 +1,4 @@
-//! Finds the rules that apply to a request, and their verifiers.
+//! Finds the rules that apply to a request. A *rule* is a configured route with the guard that checks its tokens.
 //!
 //! If the proxy does not send enough to rule out a route, that route applies. A *mode* is one way in which a service
 //! may match paths, such as ignoring case. [`path_aliases`] lists the modes.
@@ -281,6 +281,7 @@ impl RouteRule {
     }
 }
 
+/// Returns a verifier that accepts only those of `audiences` that the token's issuer is also configured for.
 pub(crate) fn restrict_to_audiences(
     mesh: &AuthMesh,
     base_verifier: &Verifier,

@@ -17,11 +17,11 @@ use crate::serve::api::rest::responses::ChangeResult;
 const MAX_LIMIT_SECONDS: u64 = 24 * 3600;
 
 pub(super) async fn clear(State(app): State<AdminState>) -> Result<Json<ChangeResult>, Problem> {
-    Ok(Json(ChangeResult::new(app.sign_out.mesh.clear().await?)))
+    Ok(Json(ChangeResult::new(app.node.mesh.clear().await?)))
 }
 
 pub(super) async fn cleanup(State(app): State<AdminState>) -> Json<Cleaned> {
-    Json(app.sign_out.mesh.cleanup().await)
+    Json(app.node.mesh.cleanup().await)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -48,8 +48,8 @@ pub(super) async fn limit(
     }
     let max_age = Duration::from_secs(limit.max_age_seconds);
     let duration = Duration::from_secs(limit.for_seconds);
-    app.sign_out.mesh.limit_verdict_age(max_age, duration);
-    let limit = app.sign_out.mesh.verdict_age_limit();
+    app.node.mesh.limit_verdict_age(max_age, duration);
+    let limit = app.node.mesh.verdict_age_limit();
     limit
         .map(Json)
         .ok_or_else(|| Problem::new(problem::INTERNAL, "a concurrent request has removed the limit"))
@@ -57,6 +57,6 @@ pub(super) async fn limit(
 
 pub(super) async fn unlimit(State(app): State<AdminState>) -> NoContent {
     // A limit that lasts for no time replaces the current one.
-    app.sign_out.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
+    app.node.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
     NoContent
 }

@@ -28,9 +28,9 @@ pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<Ke
         )
     })?;
     let jwks = match query.kid {
-        None => app.sign_out.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
+        None => app.node.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
         Some(kid) => {
-            let key = app.sign_out.mesh.key(issuer, &kid).await;
+            let key = app.node.mesh.key(issuer, &kid).await;
             key.map(|key| format!("{{\"keys\":[{}]}}", key.to_jwk()))
         }
     };

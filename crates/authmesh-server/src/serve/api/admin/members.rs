@@ -64,6 +64,7 @@ enum MemberState {
 
 impl MemberState {
     fn from_member(member: &Member) -> Self {
+        // `this`: the member is this node. `figures`: what the member last reported about itself.
         match member {
             member if member.waited_for => Self::WaitedFor,
             member if !member.this && !member.live => Self::Gone,
@@ -204,7 +205,7 @@ pub(super) async fn forget(
              until it is restarted. Nothing was forgotten; use `force=true` to forget the member anyway",
         ));
     }
-    let is_redis_down = app.sign_out.mesh.health().redis == RedisHealth::Unavailable;
+    let is_redis_down = app.node.mesh.health().redis == RedisHealth::Unavailable;
     if is_redis_down && require_redis {
         return Err(Problem::new(
             problem::STORE,
@@ -212,7 +213,7 @@ pub(super) async fn forget(
         ));
     }
     let was_forgotten = app
-        .sign_out
+        .node
         .mesh
         .forget_member(&member.incarnation)
         .await
@@ -231,7 +232,7 @@ pub(super) async fn forget(
 }
 
 async fn fetch_members(app: &AdminState) -> Result<Vec<Member>, Problem> {
-    app.sign_out.mesh.members().await.map_err(store_problem)
+    app.node.mesh.members().await.map_err(store_problem)
 }
 
 fn store_problem(error: authmesh::ports::PortError) -> Problem {

@@ -46,8 +46,8 @@ pub(crate) use self::table::DOCUMENT;
 struct AdminState {
     access: Arc<AdminAccess>,
     history: History,
-    /// Also gives the handlers the node (`mesh`) and its token records (`tokens`).
-    sign_out: SignOutService,
+    /// The node (`mesh`), its own API keys and sessions (`tokens`), and the methods that sign users out.
+    node: SignOutService,
     files: WatchedFiles,
     limits: Limits,
     member_cache: members::MemberCache,
@@ -56,21 +56,21 @@ struct AdminState {
 
 impl FromRef<AdminState> for TokensState {
     fn from_ref(app: &AdminState) -> Self {
-        Self(app.sign_out.tokens.clone())
+        Self(app.node.tokens.clone())
     }
 }
 
 impl AdminState {
-    /// The issuer for requests that specify none, or `None` if there are several. Token records have their own
-    /// endpoints, so their issuer counts only if there is no other.
+    /// The issuer for requests that specify none, or `None` if there are several. The tokens that authmesh issues
+    /// have their own endpoints, so their issuer is the default only if there is no other.
     fn default_issuer(&self) -> Option<&str> {
         let mut providers = self
-            .sign_out
+            .node
             .mesh
             .issuers()
-            .filter(|issuer| !self.sign_out.is_own_issuer(issuer));
+            .filter(|issuer| !self.node.is_own_issuer(issuer));
         match (providers.next(), providers.next()) {
-            (None, _) => self.sign_out.tokens.as_ref().map(Tokens::issuer),
+            (None, _) => self.node.tokens.as_ref().map(Tokens::issuer),
             (only, None) => only,
             _ => None,
         }
@@ -78,7 +78,7 @@ impl AdminState {
 }
 
 pub(crate) fn router(
-    sign_out: SignOutService,
+    node: SignOutService,
     access: Arc<AdminAccess>,
     history: History,
     files: WatchedFiles,
@@ -88,7 +88,7 @@ pub(crate) fn router(
     let app = AdminState {
         access,
         history,
-        sign_out,
+        node,
         files,
         limits,
         member_cache: members::MemberCache::default(),
@@ -122,7 +122,7 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
     if let Some(sender) = app.access.sender(&request) {
         return no_store(authorize_and_run(&app, sender, request, next).await);
     }
-    audit::log_rejected_request(&app.sign_out.mesh, &request);
+    audit::log_rejected_request(&app.node.mesh, &request);
     let detail = "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`";
     let response = Problem::new(problem::ADMIN_CREDENTIAL, detail).into_response();
     no_store(with_challenge(response, "Bearer realm=\"authmesh admin\""))

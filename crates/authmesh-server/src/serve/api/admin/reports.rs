@@ -13,11 +13,11 @@ use crate::serve::base::reload::FileStatus;
 use crate::serve::observe::trail::{self, NumberedEntry};
 
 pub(super) async fn stats(State(app): State<AdminState>) -> Json<Stats> {
-    Json(app.sign_out.mesh.stats())
+    Json(app.node.mesh.stats())
 }
 
 pub(super) async fn misses(State(app): State<AdminState>) -> Json<MissReport> {
-    Json(app.sign_out.mesh.misses())
+    Json(app.node.mesh.misses())
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -47,8 +47,8 @@ pub(super) async fn health(
     State(app): State<AdminState>,
     Params(HealthQuery { troubled }): Params<HealthQuery>,
 ) -> Json<NodeHealth> {
-    let (mut node, mut files) = (app.sign_out.mesh.health(), app.files.status());
-    let database_trouble = match &app.sign_out.tokens {
+    let (mut node, mut files) = (app.node.mesh.health(), app.files.status());
+    let database_trouble = match &app.node.tokens {
         Some(tokens) => tokens.database_error().await.map(|error| error.to_string()),
         None => None,
     };

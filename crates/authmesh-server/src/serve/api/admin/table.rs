@@ -1,5 +1,5 @@
 //! The admin API's endpoint table. Roles, timeouts, the OpenAPI document and the manual are derived from it. The macro
-//! `endpoints!` explains the syntax of a row.
+//! `endpoints!` explains the syntax of a row. In paths and operation IDs, a *mark* is a stored revocation.
 
 use std::sync::LazyLock;
 

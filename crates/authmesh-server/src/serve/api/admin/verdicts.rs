@@ -21,7 +21,7 @@ use crate::serve::api::rest::responses::ChangeResult;
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
 pub(super) struct TokenRequest {
-    /// The token records API calls this field `value`.
+    /// Also accepted as `value`, which is the field's name in the response that creates a token.
     #[serde(alias = "value")]
     #[schemars(description = "The token.")]
     token: String,
@@ -55,10 +55,11 @@ pub(super) async fn invalidate(
     JsonBody(body): JsonBody<TokenRequest>,
 ) -> Result<Json<ChangeResult>, Problem> {
     let token = parse_token("token", &body.token)?;
-    let is_committed = app.sign_out.mesh.verifier().invalidate(&token).await?;
+    let is_committed = app.node.mesh.verifier().invalidate(&token).await?;
     Ok(Json(ChangeResult::new(is_committed)))
 }
 
+/// `forward` is the state of the forward-auth listener, which has the routes.
 pub(super) async fn explain(
     State(app): State<AdminState>,
     forward: Option<Extension<Arc<ForwardState>>>,
@@ -67,7 +68,7 @@ pub(super) async fn explain(
     let token = parse_token("token", &body.token)?;
     let explanation = match (&body.path, forward) {
         (None, _) if body.method.is_some() || body.host.is_some() => Err("`method` and `host` require `path`"),
-        (None, _) => Ok(app.sign_out.mesh.verifier().explain(&token).await),
+        (None, _) => Ok(app.node.mesh.verifier().explain(&token).await),
         (Some(_), None) => Err("this node has no routes"),
         (Some(path), Some(Extension(forward))) => {
             let request = RequestLine {

@@ -17,7 +17,7 @@ use crate::serve::api::rest::handler_types::JsonBody;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
-/// These requests need additional time, because fetching a JWKS takes up to a minute.
+/// Added to the timeout of requests that may fetch a JWKS, which takes up to a minute.
 pub(super) const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_TOKENS: usize = 1000;
 const CONCURRENCY: usize = 32;
@@ -91,9 +91,9 @@ pub(super) async fn refresh(
     let subject = AuditSubject(body.issuer.clone().unwrap_or_else(|| "all issuers".to_owned()));
     let issuers: Vec<String> = match body.issuer {
         Some(issuer) => vec![issuer],
-        None => app.sign_out.mesh.issuers().map(str::to_owned).collect(),
+        None => app.node.mesh.issuers().map(str::to_owned).collect(),
     };
-    let results = map_concurrently(issuers, app.sign_out.mesh, |mesh, issuer| async move {
+    let results = map_concurrently(issuers, app.node.mesh, |mesh, issuer| async move {
         let result = mesh.refresh_keys(&issuer).await;
         (issuer, result)
     });
@@ -126,7 +126,7 @@ pub(super) async fn warm(
         .tokens
         .into_iter()
         .map(|token| text::token(&token).unwrap_or(token));
-    let outcomes = map_concurrently(tokens.collect(), app.sign_out.mesh, |mesh, token| async move {
+    let outcomes = map_concurrently(tokens.collect(), app.node.mesh, |mesh, token| async move {
         mesh.verifier().verify(token.as_str()).await.map(drop)
     });
     let mut results = WarmResponse::default();

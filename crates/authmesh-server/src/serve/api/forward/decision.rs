@@ -25,7 +25,7 @@ const FORWARDED_CERTIFICATE: &str = "x-forwarded-client-cert";
 pub(super) struct AllowHeaders {
     /// Identity headers for the service. Those without a value are empty.
     pub(super) identity: HeaderMap,
-    /// Headers for the client.
+    /// Headers for the response to the client, such as a DPoP nonce.
     pub(super) client: HeaderMap,
 }
 
@@ -119,6 +119,7 @@ impl<'a> AuthRequest<'a> {
             let mut headers = AllowHeaders::default();
             self.settings.identity.write(&answer.verdict, &mut headers.identity);
             self.settings.claims.write(&answer.verdict, &mut headers.identity)?;
+            // `finish` has the changes that the guards make to the response.
             finish.write(&mut headers.client);
             Ok(headers)
         });

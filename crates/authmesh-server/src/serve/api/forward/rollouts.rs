@@ -39,6 +39,7 @@ pub(crate) fn export(app: &Arc<ForwardState>, node: &str, meter: &Meter) {
         .build();
 }
 
+/// The counters by label. `would_have_passed`: the cache accepted a token that direct verification rejected.
 const fn results(stats: RolloutStats) -> [(&'static str, u64); 5] {
     [
         ("in_share", stats.drawn),

@@ -24,6 +24,7 @@ pub(crate) struct ForwardSettings {
     /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
     pub(super) routes: Routes,
+    /// The services that may call `/introspect`, `/revoke` and `/follow`.
     pub(super) clients: Clients,
 }
 
@@ -85,7 +86,7 @@ impl ForwardSettings {
 
     /// The settings of development mode: explanations in the responses, headers with roles and tenant, and `/admin` for
     /// callers with the role `admin`. Requests that do not name a path are for `/`.
-    /// Every client is also a follower. Fails if no issuer has the audience of a client.
+    /// Every client may also call `/follow`. Fails if no issuer has the audience of a client.
     pub(crate) fn for_dev(mesh: &AuthMesh, clients: &[Client]) -> Result<Self, ServeError> {
         let followers: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
         let fallback = Route::fallback(WhenBlind::Serve(Duration::MAX));

@@ -38,7 +38,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 struct LogoutState {
-    sign_out: SignOutService,
+    node: SignOutService,
     limiter: Limiter,
     limits: Limits,
 }
@@ -49,9 +49,9 @@ struct LogoutForm {
     logout_token: String,
 }
 
-pub(crate) fn router(sign_out: SignOutService, budget: Budget, limits: Limits) -> Router {
+pub(crate) fn router(node: SignOutService, budget: Budget, limits: Limits) -> Router {
     let app = LogoutState {
-        sign_out,
+        node,
         limiter: Limiter::new(budget),
         limits,
     };
@@ -91,7 +91,7 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
         }
     };
     // The provider has terminated the session itself, so only the tokens remain to be revoked.
-    let logout = app.sign_out.mesh.back_channel_logout(body.logout_token.as_bytes());
+    let logout = app.node.mesh.back_channel_logout(body.logout_token.as_bytes());
     match tokio::time::timeout(app.limits.request_timeout, with_source(address, logout)).await {
         Ok(Ok(receipt)) if receipt.state == CommitState::Committed => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(

@@ -60,7 +60,7 @@ pub(super) enum ClientAuthError {
 }
 
 impl Clients {
-    /// Derives the secrets, and the policy of each client. A client can have several audiences.
+    /// Derives each client's secret from the key ring. Entries with one name are one client with several audiences.
     pub(crate) fn new(mesh: &AuthMesh, clients: &[config::Client]) -> Result<Self, ServeError> {
         let mut audiences: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for client in clients {

@@ -19,7 +19,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 
 pub(super) const PATH: &str = "/follow";
-/// How long a follower may leave a message unread. By then it has long stopped counting as coherent.
+/// A follower that leaves a message unread for this long is disconnected. Its lease has expired long before that.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Carries the cursor of a follower that resumes. Older nodes ignore a header, but would reject a query parameter.
@@ -34,13 +34,13 @@ pub(super) async fn not_configured() -> Response {
 
 pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
     if let Err(error) = app.clients.authenticate_follower(request.headers()) {
-        return error.to_response(&app.sign_out.mesh, PATH, request.extensions().get::<PeerAddr>());
+        return error.to_response(&app.node.mesh, PATH, request.extensions().get::<PeerAddr>());
     }
     if request.uri().query() != Some("v=1") {
         let description = "this node supports only version 1 of the follow protocol: send `GET /follow?v=1`";
         return oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description);
     }
-    let Some(mut follower) = app.sign_out.mesh.follow() else {
+    let Some(mut follower) = app.node.mesh.follow() else {
         return unavailable(
             RETRY_AFTER,
             "this node has not loaded the revocations yet: try again, or connect to another node",

@@ -1,4 +1,4 @@
-//! OAuth endpoints for services in any language: introspection (RFC 7662), revocation (RFC 7009) and `/follow`.
+//! OAuth endpoints for services: introspection (RFC 7662), revocation (RFC 7009) and a revocation stream (`/follow`).
 //!
 //! Callers authenticate with a client secret. An outage is 503 with `Retry-After`, never a result about the token.
 
@@ -32,7 +32,7 @@ const BODY_LIMIT: usize = 64 << 10;
 
 #[derive(Debug)]
 struct OAuthState {
-    sign_out: SignOutService,
+    node: SignOutService,
     clients: Clients,
     endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
@@ -40,14 +40,14 @@ struct OAuthState {
 
 /// Serves `/follow`. Also serves `/introspect` and `/revoke` if any clients are configured.
 pub(crate) fn router(
-    sign_out: SignOutService,
+    node: SignOutService,
     clients: Clients,
     endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
 ) -> Router {
     let (has_clients, has_followers) = (clients.has_clients(), clients.has_followers());
     let app = Arc::new(OAuthState {
-        sign_out,
+        node,
         clients,
         endpoint_metrics: Arc::clone(&endpoint_metrics),
         limits,

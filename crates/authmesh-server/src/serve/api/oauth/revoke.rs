@@ -24,8 +24,9 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(request) => request,
         Err(response) => return response,
     };
-    let (target, records) = app.sign_out.resolve_token(&request.token);
-    // `records.issuer` is set only for a refresh token from the token records, which has no audience to check.
+    let (target, records) = app.node.resolve_token(&request.token);
+    // `records` are the token's rows in authmesh's own database. Their `issuer` is set only for a refresh token that
+    // authmesh issued, and such a token has no audience to check.
     if records.issuer.is_none() {
         let check = app.is_for_other_service(request.client, &request.token);
         match timeout(app.limits.request_timeout, check).await {
@@ -43,11 +44,11 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     }
     let order = RevocationOrder::new(target).by(format!("client {}", request.client.name));
     let sign_out = SignOutRequest {
-        records: app.sign_out.tokens.is_some().then_some(records),
+        records: app.node.tokens.is_some().then_some(records),
         ..SignOutRequest::new(order.why("POST /revoke"))
     };
     let revocation = async {
-        let results = app.sign_out.sign_out(vec![sign_out], Wait::default()).await;
+        let results = app.node.sign_out(vec![sign_out], Wait::default()).await;
         results.map_err(|batch| batch.error)
     };
     match timeout(app.limits.request_timeout, with_source(address, revocation)).await {
@@ -60,7 +61,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid
             // to this node, but still works at the provider, so success must not be reported for it.
             let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
-            if is_refresh && app.sign_out.tokens.is_none() && !is_invalid_everywhere(&error) {
+            if is_refresh && app.node.tokens.is_none() && !is_invalid_everywhere(&error) {
                 return oauth_error(
                     StatusCode::BAD_REQUEST,
                     "unsupported_token_type",
@@ -89,7 +90,7 @@ impl OAuthState {
                 client.verifier.answer(token).await,
                 Err(VerifyError::WrongAudience | VerifyError::WrongIssuer)
             )
-            && self.sign_out.mesh.verifier().answer(token).await.is_ok()
+            && self.node.mesh.verifier().answer(token).await.is_ok()
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) struct Operation {
 
 pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
     let mut schemas = Schemas::new();
-    // Use the request schema, in which optional fields are not required: most appear only in some problems.
+    // Most fields appear only in some problems. A response schema would mark them as required, so use a request schema.
     schemas.request_schema::<ProblemSchema>();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     for endpoint in endpoints {
@@ -219,7 +219,7 @@ fn common_schemas() -> [(String, Value); 4] {
 }
 
 pub(crate) fn revocation_kinds() -> Vec<&'static str> {
-    // JWKS generations are stored as revocations, but revoke nothing.
+    // `KeySet` announces a new version of a JWKS. It is stored like a revocation, but revokes nothing.
     let kinds = ScopeKind::ALL.into_iter().filter(|kind| *kind != ScopeKind::KeySet);
     kinds.map(ScopeKind::as_str).collect()
 }

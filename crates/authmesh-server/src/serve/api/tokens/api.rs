@@ -1,5 +1,5 @@
-//! The endpoints for *token records*: the API keys, sessions, links and codes that authmesh issues and keeps in its own
-//! database. Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
+//! The endpoints for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
+//! Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
 
 use std::sync::LazyLock;
 use std::time::Duration;

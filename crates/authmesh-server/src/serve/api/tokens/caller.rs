@@ -1,4 +1,4 @@
-//! Authenticates the services that call the token records API by their API keys, and checks their scopes.
+//! Checks the API key and scopes of a service that calls the *token records API*, which issues and revokes tokens.
 
 use authmesh::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
 use authmesh_tokens::Tokens;

@@ -1,4 +1,6 @@
 //! The request and response bodies of the token records API, and the conversion of its errors to problem details.
+//! *Token records* are the API keys, sessions, one-time links and one-time codes that authmesh issues. In names, to
+//! *end* a token means to revoke it.
 
 use std::time::Duration;
 

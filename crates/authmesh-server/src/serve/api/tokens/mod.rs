@@ -1,4 +1,4 @@
-//! The HTTP API for *token records*: the API keys, sessions, links and codes that authmesh itself issues.
+//! The HTTP API for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
 //!
 //! Services call a separate listener, with an API key from the same table. Operators use the admin API, and only they
 //! may grant scopes such as `tokens:issue`. The public keys are served on the forward-auth listener.

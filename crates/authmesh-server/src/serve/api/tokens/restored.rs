@@ -1,4 +1,5 @@
 //! Finds revoked API keys in the audit trail, to revoke them again after a restore from a backup.
+//! [`EndedEarlier`] selects such keys: by ID, or by owner and time.
 
 use authmesh::proto::time::Unix;
 use authmesh_tokens::EndedEarlier;
@@ -14,7 +15,7 @@ pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EndedEarlier> {
     if field("of") == Some("api-key") {
         return key(field("id")?);
     }
-    // Otherwise, look for an API call that revoked keys. `about` has the ID, or the text that `end_all` writes.
+    // Otherwise, look for an API call that revoked keys. The field `about` has a key's ID, or names the keys' owner.
     let subject = field("about")?;
     match field("action")? {
         "DELETE /v1/tokens/{id}" => key(subject),

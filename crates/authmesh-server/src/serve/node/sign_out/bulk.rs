@@ -89,6 +89,7 @@ impl SignOutService {
         }
 
         let entries = || results.chunk_by(|a: &SignOutResult, b| a.at == b.at);
+        // Count entries instead of requests. `everywhere` counts those that every coherent node has applied.
         progress.committed = entries().count() as u64;
         progress.everywhere = entries()
             .filter(|entry| !entry.iter().any(SignOutResult::has_missing_nodes))
@@ -130,7 +131,7 @@ impl SignOutService {
         outcome
     }
 
-    /// Like [`Self::complete`], and shortens the result for a response that has up to 1,000 of them.
+    /// Like [`Self::complete`], but shortens the lists of nodes, because a response has up to 1,000 results.
     pub(super) fn complete_listed(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         result.receipt.confirmed_by.clear();
         result.receipt.missing.truncate(MAX_MISSING_PER_RECEIPT);

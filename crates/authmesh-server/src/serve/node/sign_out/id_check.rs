@@ -23,7 +23,7 @@ pub(crate) struct IdCheck {
 
 impl IdCheck {
     /// Compares the target with the IDs that this node has seen in tokens. `suspicion` says why the ID looks like a
-    /// mistake at any issuer. With `count_cached`, all of L1 is scanned for matching tokens, which refute a suspicion.
+    /// mistake at any issuer. `count_cached` counts the matching tokens in L1, and one match drops the suspicion.
     pub(crate) async fn run(
         mesh: &AuthMesh,
         target: &Target,

@@ -32,6 +32,7 @@ const CLOCK_TOLERANCE_SECONDS: u64 = 5;
 #[derive(Debug, Clone)]
 pub(crate) struct SignOutService {
     pub(crate) mesh: AuthMesh,
+    /// The token records. `None` if this node has no database for them.
     pub(crate) tokens: Option<Tokens>,
     providers: Providers,
 }
@@ -39,12 +40,13 @@ pub(crate) struct SignOutService {
 /// A sign-out at one issuer.
 #[derive(Debug)]
 pub(crate) struct SignOutRequest {
+    /// What to revoke, with the author and the reason.
     pub(crate) order: RevocationOrder,
     /// The index of the entry in the caller's list. An entry with `all_issuers` has one request for each issuer.
     pub(crate) at: Option<usize>,
     /// `None` for a token that is given by its value.
     pub(crate) issuer: Option<String>,
-    /// The spellings of the subject, if the order revokes a subject without a second target.
+    /// The subject as given, percent-decoded and trimmed. Empty unless the subject is the only target.
     pub(crate) subjects: Vec<String>,
     /// Whether the caller chose the *cutoff*: the time of issue up to which tokens are revoked.
     pub(crate) has_cutoff: bool,
@@ -176,6 +178,7 @@ impl SignOutService {
 
     /// The result after the first step. `cluster_time` was read before the revocation was made.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
+        // Only a cutoff from this node's clock can reveal a slow clock. A `collapsed` receipt is for the whole subject.
         let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
         let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
         SignOutResult {

@@ -21,7 +21,7 @@ pub(crate) struct Providers(Arc<BTreeMap<String, ProviderClient>>);
 #[derive(Debug)]
 struct ProviderClient {
     client: Arc<SignOut>,
-    /// What the preset and the settings say about this provider's API.
+    /// Facts about this provider's API, such as how long it still issues tokens after a sign-out (`settles`).
     plan: SignOutPlan,
     min_call_interval: Duration,
     earliest_call: Mutex<Option<Instant>>,
@@ -165,7 +165,7 @@ impl ProviderClient {
                  subject to terminate them"
                     .into(),
             )),
-            // An unknown session has already ended.
+            // This includes a session that the provider does not know, because such a session has already ended.
             _ => Ok(self.plan.settles),
         }
     }

@@ -90,7 +90,7 @@ pub(crate) struct RecordsOutcome {
 }
 
 impl SignOutService {
-    /// A node without the database finds the issuer of a token by verifying it, which works only before the revocation.
+    /// On a node without the database, sets `records.issuer` by verifying the token. Call this before the revocation.
     pub(super) async fn find_issuer(&self, records: &mut RecordSet) {
         if let (None, [RecordSelector::FullToken(value)]) = (&self.tokens, &records.selectors[..]) {
             let verdict = self.mesh.verifier().verify(value).await;
@@ -162,6 +162,7 @@ impl SignOutService {
             return None;
         }
         let filters_sessions = !is_api_key && matches!(selector, RecordSelector::Filtered { .. });
+        // `scan_revoked` revokes the records, and counts the sessions that a filter cannot match.
         match timeout_at(deadline, tokens.scan_revoked(target)).await {
             Ok(Ok(report)) if filters_sessions && report.unknown_sessions > 0 => {
                 let reason = format!(

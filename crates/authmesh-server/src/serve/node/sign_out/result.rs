@@ -1,5 +1,5 @@
-//! The result of a sign-out. The admin API returns it, for bulk requests too, and the CLI parses it. The CLI and the
-//! status page show its [effects](SignOutResult::list_effects), so they cannot omit one or disagree about it.
+//! The result of a sign-out: what it did to the tokens, to the provider's sessions and to authmesh's own token records.
+//! The CLI and the status page both show its [effects](SignOutResult::list_effects), so they always say the same.
 
 use authmesh::proto::time::Unix;
 use authmesh::{CommitState, Confirmer, Receipt};
@@ -132,7 +132,7 @@ impl SignOutResult {
         self.receipt.scope
     }
 
-    /// Describes the result. A client calls this instead of reading `effects`, which older nodes do not send.
+    /// Describes the result. The CLI calls this instead of reading `effects`, which older nodes do not send.
     pub(crate) fn list_effects(&self) -> Vec<Effect> {
         // The patterns in this file list every field, so that a new field does not compile until it is described.
         let Self {

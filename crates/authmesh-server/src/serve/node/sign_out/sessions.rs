@@ -34,7 +34,7 @@ pub(crate) struct SessionOwner {
 /// What the provider did for one request.
 struct Termination {
     outcome: ProviderOutcome,
-    /// How long the provider may still issue tokens. `None` if it has terminated nothing.
+    /// How long after its response the provider may still issue tokens. `None` if it has terminated nothing.
     settle_time: Option<Duration>,
 }
 
@@ -61,7 +61,7 @@ impl Termination {
 pub(crate) struct SessionsProgress {
     /// Number of entries that were processed, from the start of the list.
     done: usize,
-    /// Number of those entries that the provider did not find.
+    /// Number of those entries whose user the provider did not find.
     unknown: usize,
     /// The last error.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -16,7 +16,7 @@ use opentelemetry_sdk::logs::{
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Each event takes a few hundred bytes of memory.
 const MAX_QUEUED_EVENTS: usize = 8_192;
-/// Short enough that the last attempt still happens during shutdown.
+/// Shorter than the wait for telemetry at shutdown, so that a failed batch gets one more attempt.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 static LOST_EVENTS: AtomicU64 = AtomicU64::new(0);
@@ -32,7 +32,7 @@ pub(super) fn retry_policy() -> RetryPolicy {
         .with_max_delay(MAX_RETRY_DELAY)
 }
 
-/// This and the next two types wrap the OpenTelemetry SDK to count `queued` events, which it would drop silently.
+/// This and the next two types count the `queued` events, because a full OpenTelemetry queue drops events silently.
 #[derive(Debug, Clone)]
 pub(crate) struct TrailLoggerProvider {
     pub(crate) sdk: SdkLoggerProvider,

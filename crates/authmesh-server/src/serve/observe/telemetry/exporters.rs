@@ -234,7 +234,7 @@ impl ExportTarget {
             .with_span_processor(BatchSpanProcessor::builder(exporter).build())
             .with_resource(self.resource);
         Ok(match settings.sample {
-            // Traces that the caller samples stay complete.
+            // If the caller has made a sampling decision, follow it, so that its traces have no gaps.
             Some(ratio) => builder.with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio)))),
             None => builder,
         }
@@ -277,8 +277,8 @@ fn ca_file(
     }))
 }
 
-/// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which the SDK adds, and both override the
-/// defaults.
+/// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which the OpenTelemetry SDK adds, and both
+/// override the defaults.
 fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<String>>) -> Resource {
     let settings = &config.telemetry;
     let node_attributes = [
@@ -304,7 +304,7 @@ fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<Strin
         .build()
 }
 
-/// Sets the propagator of the whole process, because the SDK has no narrower scope.
+/// Sets the propagator of the whole process, because the OpenTelemetry SDK has no narrower scope.
 fn install_propagator(propagates_outbound: bool) {
     let propagator = TraceContextPropagator::new();
     match propagates_outbound {

@@ -1,8 +1,8 @@
 //! The environment variables of OpenTelemetry's specification (sdk-environment-variables.md and protocol/exporter.md).
 //!
-//! The SDK reads most of them. This module reads those that decide whether and where to export, and those whose empty
-//! values the SDK does not treat as unset, which the specification requires. Unknown values cause a warning and are
-//! ignored.
+//! OpenTelemetry's SDK reads most of them. This module reads those that decide whether and where to export. It also
+//! reads those for which that SDK ignores the rule that an empty value counts as unset. Unknown values cause a warning
+//! and are ignored.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

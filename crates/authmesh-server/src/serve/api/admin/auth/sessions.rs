@@ -61,7 +61,7 @@ pub(crate) async fn sign_in(
     }
     let is_https = headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
     let Some((sender, set_cookie)) = app.access.sign_in(&credential, is_https) else {
-        audit::log_rejected_sign_in(&app.sign_out.mesh, address.as_deref());
+        audit::log_rejected_sign_in(&app.node.mesh, address.as_deref());
         return Err(unauthorized("the credential is not an admin credential of this node"));
     };
     tracing::info!(target: "authmesh::audit", by = sender.name().unwrap_or("admin"), from = address, "signed in to the status page");

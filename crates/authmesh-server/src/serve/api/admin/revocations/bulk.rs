@@ -62,7 +62,7 @@ pub(crate) async fn revoke(
         requests.extend(sign_outs);
     }
     Ok(Json(match provider {
-        true => BulkResponse::Sessions(app.sign_out.terminate_listed_sessions(requests).await),
-        false => BulkResponse::Revocations(app.sign_out.sign_out_bulk(requests, rate).await?),
+        true => BulkResponse::Sessions(app.node.terminate_listed_sessions(requests).await),
+        false => BulkResponse::Revocations(app.node.sign_out_bulk(requests, rate).await?),
     }))
 }

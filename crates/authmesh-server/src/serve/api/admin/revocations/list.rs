@@ -58,7 +58,7 @@ pub(crate) async fn list(
         if query.kind.is_some() || query.after.is_some() {
             return Err(bad_query("`newest=true` cannot be combined with `kind` or `after`"));
         }
-        let marks = app.sign_out.mesh.newest_marks(query.limit.unwrap_or(100));
+        let marks = app.node.mesh.newest_marks(query.limit.unwrap_or(100));
         return Ok(Json(RevocationPage { marks, next: None }));
     }
     let kind = query.kind.map(|kind| {
@@ -70,7 +70,7 @@ pub(crate) async fn list(
             .parse()
             .map_err(|_| bad_query("`after` must be the value of `next` from the previous page"))
     });
-    let page = app.sign_out.mesh.marks(MarkQuery {
+    let page = app.node.mesh.marks(MarkQuery {
         kind: kind.transpose()?,
         after: after.transpose()?,
         limit: query.limit.unwrap_or_default(),
@@ -86,6 +86,6 @@ pub(crate) async fn explain(
     JsonBody(body): JsonBody<ExplainRequest>,
 ) -> Result<Json<ExplainResponse>, Problem> {
     let parsed = body.parse_target(&app)?;
-    let marks = app.sign_out.mesh.explain_marks(parsed.target).await?;
+    let marks = app.node.mesh.explain_marks(parsed.target).await?;
     Ok(Json(ExplainResponse { marks }))
 }

@@ -48,11 +48,7 @@ pub(crate) async fn revoke(
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
             let requests = body.into_sign_outs(&app, &sender, None, count).await?;
-            let mut receipts = app
-                .sign_out
-                .sign_out(requests, wait)
-                .await
-                .map_err(|batch| batch.error)?;
+            let mut receipts = app.node.sign_out(requests, wait).await.map_err(|batch| batch.error)?;
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
             }
@@ -74,7 +70,7 @@ pub(crate) async fn revoke(
                     return Err(batch_too_large());
                 }
             }
-            let receipts = app.sign_out.sign_out(requests, wait).await?;
+            let receipts = app.node.sign_out(requests, wait).await?;
             Ok(Json(RevokeResponse::Many { receipts }))
         }
     }

@@ -1,5 +1,6 @@
 //! Parses and validates the body of a revocation request, and turns it into sign-outs. A *target* says which tokens
-//! are revoked, for example those of one subject.
+//! are revoked, for example those of one subject. A *sign-out* is the revocation at one issuer, together with ending
+//! the provider's sessions and the *token records*: the API keys and sessions in authmesh's own database.
 
 use std::time::Duration;
 
@@ -156,7 +157,7 @@ pub(crate) struct ParsedTarget {
     pub(crate) target: Target,
     /// Set if the revocation must be confirmed.
     broad: Option<BroadTarget>,
-    /// The token records, if the target is one token.
+    /// The token records to revoke, if the target is a token that is given in full.
     records: Option<RecordSet>,
 }
 
@@ -187,7 +188,7 @@ fn parse_target(
         }
     };
     if let ("token", value) = first {
-        let (target, records) = app.sign_out.resolve_token(&parse_token("token", value)?);
+        let (target, records) = app.node.resolve_token(&parse_token("token", value)?);
         return Ok(ParsedTarget {
             target,
             broad: None,
@@ -322,7 +323,7 @@ impl RevokeRequest {
         };
         let issuer = self
             .issuer(app)
-            .filter(|issuer| self.provider != Some(false) && !app.sign_out.is_own_issuer(issuer))
+            .filter(|issuer| self.provider != Some(false) && !app.node.is_own_issuer(issuer))
             .filter(|issuer| !issuer.ends_with(API_KEYS_SUFFIX))?;
         Some(SessionOwner {
             issuer: issuer.to_owned(),
@@ -344,7 +345,7 @@ impl RevokeRequest {
             });
         }
         let token = parse_token("except_token", self.except_token.as_deref()?).ok()?;
-        let verdict = app.sign_out.mesh.verifier().verify(token).await.ok()?;
+        let verdict = app.node.mesh.verifier().verify(token).await.ok()?;
         verdict.session().map(str::to_owned)
     }
 
@@ -374,7 +375,7 @@ impl RevokeRequest {
         if self.subject.is_none() || self.issuer.is_some() || self.except_token.is_some() {
             return invalid("`all_issuers` requires `subject`, and cannot be combined with `issuer` or `except_token`");
         }
-        let issuers = app.sign_out.mesh.known_issuers();
+        let issuers = app.node.mesh.known_issuers();
         if !(1..=MAX_BATCH).contains(&issuers.len()) {
             return invalid("`all_issuers` requires that the node knows 1 to 1,000 issuers: select one with `issuer`");
         }
@@ -409,7 +410,7 @@ impl RevokeRequest {
         {
             let (has_confirm, is_permanent) = (self.confirm.is_some(), self.revokes_all_api_keys(app));
             return Err(broad
-                .into_problem(&app.sign_out.mesh, target, has_confirm, is_permanent)
+                .into_problem(&app.node.mesh, target, has_confirm, is_permanent)
                 .await);
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
@@ -417,7 +418,7 @@ impl RevokeRequest {
             .check_ids(names::warning)
             .or(self.revokes_all_api_keys(app).then(api_keys_warning));
         let suspicion = self.check_ids(names::suspicion).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&app.sign_out.mesh, &target, suspicion, warning, count_cached).await;
+        let id_check = IdCheck::run(&app.node.mesh, &target, suspicion, warning, count_cached).await;
         let (sessions, records) = (
             self.session_owner(app, sender).await,
             records.or_else(|| self.records(app)),
@@ -459,7 +460,7 @@ impl RevokeRequest {
 }
 
 impl BroadTarget {
-    /// The response that explains the effect and asks for a confirmation. `has_confirm`: the request has a wrong one.
+    /// The response that explains the effect and asks for a confirmation. `has_confirm`: `confirm` is set, but wrong.
     /// `is_permanent`: the revocation covers API keys, which their owners cannot get back by signing in.
     async fn into_problem(self, mesh: &AuthMesh, target: Target, has_confirm: bool, is_permanent: bool) -> Problem {
         let verdicts = match mesh.preview(target).await {

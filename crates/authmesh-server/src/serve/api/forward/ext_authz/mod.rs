@@ -208,7 +208,8 @@ struct ClientHeaders<'a> {
     is_complete: bool,
 }
 
-/// Sets the identity headers. Removes the empty ones, and all headers that could spoof the caller or the path.
+/// Tells Envoy to set the identity headers that have a value. Envoy must remove the other identity headers, any header
+/// that a server could confuse with an identity header (`look_alikes`), and the path overrides.
 fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) -> Response {
     let to_set = output.identity.iter().filter(|(_, value)| !value.is_empty());
     let empty = output.identity.iter().filter(|(_, value)| value.is_empty());
@@ -306,7 +307,7 @@ pub(super) fn encode_removals(identity: &HeaderMap) -> Vec<u8> {
 
 /// The other spellings of a header's name with `_` instead of some hyphens. Many frameworks treat them like the name.
 ///
-/// The gateway may hide headers from authmesh, so they are removed whether the request has them or not.
+/// The gateway may hide headers from authmesh, so all these spellings are removed whether the request has them or not.
 fn spellings(name: &HeaderName) -> impl Iterator<Item = String> {
     let hyphens = name.as_str().matches('-').count().min(MAX_VARYING_HYPHENS);
     (1..1_u32 << hyphens).map(|underscores| {
