@@ -77,7 +77,7 @@ async fn ended_keys_stay_ended(store: SqlStore) {
 
 #[tokio::test(start_paused = true)]
 async fn the_oldest_key_of_an_owner_with_more_than_a_page_stays_ended() {
-    let world = World::on_table(1, Table::new(MemoryStore::new()).with_imported()).await;
+    let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let tokens = &world.tokens[0];
     let import = async || {
         let key = Imported::from_json(line("old-key-of-alice", "alice")).unwrap();
