@@ -124,7 +124,7 @@ mod base {
     pub(crate) mod thread;
 }
 
-/// Wrapped in a module, because the documentation of `authmesh` would show a hidden re-export of a crate.
+/// A module instead of a re-exported crate, which the documentation of `authmesh` would show despite `doc(hidden)`.
 #[doc(hidden)]
 pub mod proto {
     pub use authmesh_proto::*;

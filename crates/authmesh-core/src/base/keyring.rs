@@ -227,7 +227,7 @@ fn mode(file: &fs::Metadata) -> u32 {
     }
 }
 
-/// The secret of an introspection client. It is hexadecimal, so that no program escapes it in a header or a form. For
+/// The secret of an introspection client. It is hexadecimal, so it needs no escaping in a header or a form. For
 /// authmesh's own crates.
 #[doc(hidden)]
 #[must_use]
@@ -235,7 +235,7 @@ pub fn client_secret(ring: &KeyRing, cluster: &str, client: &str) -> String {
     secret_text(&Namer::new(ring, cluster).client_secret(client))
 }
 
-/// Like [`client_secret`], for a service that follows the revocations.
+/// Like [`client_secret`], for a *follower*: a service that streams the revocations from a node.
 #[doc(hidden)]
 #[must_use]
 pub fn follower_secret(ring: &KeyRing, cluster: &str, follower: &str) -> String {

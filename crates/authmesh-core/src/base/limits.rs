@@ -1,4 +1,5 @@
-//! The fixed limits that users meet. `docs/guarantees.md` has a table of them, which a test compares with these values.
+//! The fixed limits that users can run into. `docs/guarantees.md` has a table of them, which a test compares with these
+//! values.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ pub(crate) const REVOCATIONS: usize = 1_000_000;
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
 pub(crate) const REVOKED_VALUE: usize = 1024;
-/// How many single tokens of one subject a node revokes. Beyond that, it revokes the whole subject instead.
+/// How many tokens of one subject a node revokes singly. Beyond that, one revocation of the subject covers them all.
 pub(crate) const TOKENS_OF_A_SUBJECT: usize = 64;
 /// How many different claims the active revocations of one issuer may name. The limit exists because, after each
 /// revocation, all these claims are read again from every token of the issuer.
@@ -32,7 +33,7 @@ pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 pub(crate) const ENTRY_TAGS: usize = 16;
 /// The maximum number of keys in one call of `Cache::write`.
 pub(crate) const WRITTEN_KEYS: usize = 64;
-/// How long `Cache::write` keeps its keys out of the caches by default: `[if its node dies, if the write never ends]`.
+/// How long `Cache::write` keeps its keys uncached by default: first if its node dies, second if the write never ends.
 pub(crate) const WRITE_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub(crate) fn is_sampled(interval: u32) -> bool {
 /// One in this many hits is timed.
 pub(crate) const HIT_TIMING_INTERVAL: u32 = 64;
 
-/// The first hit of each thread is always timed.
+/// Whether to measure the latency of the next cache hit. The first hit of each thread is always timed.
 #[inline]
 pub(crate) fn should_time_next_hit() -> bool {
     STATE.with(|state| state.hits.get().is_multiple_of(HIT_TIMING_INTERVAL))

@@ -118,7 +118,7 @@ pub enum VerifyError {
     /// was invalid ([`VerifyError::issuer_answered`]). The token may still be valid, so try again.
     #[error("{}", upstream::full_message(what))]
     CouldNotAsk {
-        /// What happened, for the operator. If the issuer responded, the beginning of the string says so.
+        /// What happened, for the operator. It begins with a [headline](VerifyError::headline) if the issuer responded.
         what: String,
         /// When to try again.
         retry_after: Duration,
@@ -255,7 +255,7 @@ pub enum RevokeError {
     /// The issuer's current JWKS has no key with this `kid`, or several.
     #[error("{0}")]
     UnknownKey(&'static str),
-    /// The token to revoke or to exclude is not valid.
+    /// The token to revoke, or to exempt from the revocation, is not valid.
     #[error("only a valid token can be revoked or excluded: {0}")]
     Token(#[from] VerifyError),
     /// The revocation table is full. No revocation is dropped to make room: raise the cap, or revoke a wider scope.
@@ -267,7 +267,7 @@ pub enum RevokeError {
     /// Too many revocations and invalidations are waiting to be committed.
     #[error("too many revocations and invalidations are waiting to be committed; try again")]
     Busy,
-    /// The issuer's clock is further ahead than `max_skew`.
+    /// The `not_before` that the caller gave is more than `max_skew` in the future.
     #[error(
         "the issuer's clock is more than {max_skew:?} ahead, so a revocation at the issuer's time would also cover future tokens"
     )]
@@ -278,14 +278,14 @@ pub enum RevokeError {
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShutDown,
-    /// [`Builder::claim_revocations`](crate::Builder::claim_revocations) forbids revocations by a claim or by two values.
+    /// [`Builder::claim_revocations`](crate::Builder::claim_revocations) is off, which forbids revocations by a claim
+    /// or by a combination of two values, such as a user and a client.
     #[error("revocations by a claim or by two values are disabled on this node: enable cluster.claim_revocations")]
     ClaimRevocationsOff,
-    /// A member of the cluster does not support statements of this kind, and would become blind.
+    /// Another node of the cluster is too old to read this kind of revocation, and would become blind.
     #[error(
         "a member of the cluster does not support statements of kind {kind} yet: upgrade that member first, or forget it"
     )]
-    /// Another node of the cluster is too old to read this kind of revocation, and would become blind.
     UnknownKind {
         /// The number of that kind in the wire format.
         kind: u16,

@@ -11,7 +11,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_CAUSE_AGE: Duration = Duration::from_secs(2);
 /// The minimum time between the last line and a line about a new cause.
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// This many changes are logged immediately. After that, one per [`REFILL_INTERVAL`].
+/// This many changes between coherent and blind are logged immediately. After that, one per [`REFILL_INTERVAL`].
 const MAX_BURST_LINES: u32 = 10;
 const REFILL_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -36,7 +36,7 @@ pub(crate) enum CoherenceLine {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct BlindCause {
     pub(crate) text: String,
-    /// Whether this cause is a step of the recovery, rather than the reason for the outage.
+    /// Whether this cause is a step of the recovery, such as reloading the log, rather than the reason for the outage.
     pub(crate) is_recovery_step: bool,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct CoherenceWatch {
     unlogged_changes: u64,
     cause: BlindCause,
     cause_since: Moment,
-    /// The last cause that lasted and was not a step of the recovery.
+    /// The cause to log after the recovery: the last lasting one that was not a recovery step, or else the first one.
     main_cause: String,
     logged_cause: String,
     logged_at: Moment,
@@ -74,8 +74,7 @@ impl CoherenceWatch {
         }
     }
 
-    /// The line to log at `now`, if any. `blind_since`: `None` if the node is coherent. `cause` is called only if it is
-    /// not.
+    /// The line to log at `now`, if any. `cause` is called only if the node is blind (`blind_since` is `Some`).
     pub(crate) fn poll(
         &mut self,
         now: Moment,

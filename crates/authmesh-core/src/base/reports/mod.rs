@@ -1,4 +1,4 @@
-//! Decides what a node logs for its operators.
+//! Decides what a node logs for its operators. A *refusal* is a rejected request.
 //!
 //! Other modules add events here, and one task per node writes the lines. A change of state is one line with its cause,
 //! frequent events are summed up, and omitted lines are counted.
@@ -39,7 +39,7 @@ pub(crate) const fn record_error_label(error: &RecordError) -> &'static str {
     }
 }
 
-/// Events that are not logged yet.
+/// The current failures, the events that are not logged yet, and the counts of refusals.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     calls: Mutex<FailingCalls>,

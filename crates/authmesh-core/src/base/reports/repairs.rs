@@ -27,7 +27,8 @@ pub(crate) enum ChannelEvent {
     Damaged,
     /// A log entry could not be decrypted or parsed.
     Refused,
-    /// The channel has data with an encryption key that this node lacks, or a version that it does not support.
+    /// The channel has data that is encrypted with a key that this node lacks, or in a wire version that it cannot
+    /// read.
     Foreign,
     /// The table has entries that were not written with the cluster's keys.
     Garbage,
@@ -80,7 +81,7 @@ pub(super) struct RepairSummaries(BTreeMap<SummaryKind, PendingSummary>);
 
 #[derive(Debug, Default)]
 struct PendingSummary {
-    /// `None`: all events are logged.
+    /// When the oldest event that is not logged yet happened. `None`: there is no such event.
     first_event_at: Option<Moment>,
     last_event_at: Moment,
     next_summary_at: Moment,

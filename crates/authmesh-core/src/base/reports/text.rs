@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::base::text::id::is_record_value;
+use crate::base::text::id::is_own_token;
 
 /// The shortest word after `Bearer` that could be a token.
 const MIN_TOKEN_BYTES: usize = 12;
@@ -16,7 +16,7 @@ pub fn without_tokens(text: &str) -> Cow<'_, str> {
         let token_offset = match word.find("eyJ") {
             Some(at) if word.get(at..).is_some_and(|rest| rest.contains('.')) => Some(at),
             _ if follows_auth_scheme && word.len() >= MIN_TOKEN_BYTES => Some(0),
-            _ => word.split(['.', '=', '/']).any(is_record_value).then_some(0),
+            _ => word.split(['.', '=', '/']).any(is_own_token).then_some(0),
         };
         if let Some(at) = token_offset {
             redacted.push_str(text.get(copied_until..start + at).unwrap_or_default());

@@ -29,7 +29,7 @@ pub fn forms(input: &str) -> Vec<String> {
     forms
 }
 
-/// The ID without what programs, spreadsheets and editors put around it.
+/// The ID without quotes, bullets, trailing comments or separators, spreadsheet escapes and invisible characters.
 #[must_use]
 pub fn cleaned(input: &str) -> String {
     let uncommented = [" # ", " // "].iter().fold(input, |id, comment| {
@@ -57,7 +57,7 @@ pub fn is_token(input: &str) -> bool {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token,
         _ => &cleaned,
     };
-    is_jwt(token) || is_record_value(token)
+    is_jwt(token) || is_own_token(token)
 }
 
 /// A JWS has three parts and a JWE five, and the header of both has `alg` (RFC 7515 and RFC 7516, section 7.1).
@@ -70,7 +70,7 @@ fn is_jwt(token: &str) -> bool {
 }
 
 /// Whether `word` looks like a token that authmesh issues itself: an API key, a link token or a refresh token.
-pub(crate) fn is_record_value(word: &str) -> bool {
+pub(crate) fn is_own_token(word: &str) -> bool {
     word.rsplit_once('_').is_some_and(|(prefix, suffix)| {
         let has_kind = ["_key", "_link", "_refresh"].iter().any(|kind| prefix.ends_with(kind));
         has_kind && suffix.len() >= MIN_OWN_TOKEN_SUFFIX && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric())

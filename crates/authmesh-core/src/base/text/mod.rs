@@ -26,7 +26,7 @@ pub struct NotText {
     pub line: usize,
 }
 
-/// Decodes a file or a body in UTF-8 or UTF-16, which PowerShell writes. Removes the byte-order mark.
+/// Decodes a file or a body in UTF-8, or in UTF-16 as PowerShell writes it. Removes the byte-order mark.
 ///
 /// # Errors
 /// [`NotText`].

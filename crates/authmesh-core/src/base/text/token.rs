@@ -48,7 +48,8 @@ pub fn token(text: &str) -> Result<String, String> {
     }
 }
 
-/// Joins the pieces of a JWT whose signature was wrapped at a length that is also valid for a smaller key.
+/// Joins all candidates if together they are one complete JWT. That happens if a line break falls where the signature
+/// of a smaller RSA key would end, so that the first candidate looked complete.
 fn join_pieces(candidates: &mut [Candidate]) -> Option<String> {
     let [first, rest @ ..] = candidates else { return None };
     let has_pieces = !rest.is_empty();
@@ -64,7 +65,7 @@ fn join_pieces(candidates: &mut [Candidate]) -> Option<String> {
 /// All tokens of a list: one per line, which may be wrapped, or a JSON list.
 ///
 /// # Errors
-/// The number of a line, and why it is not a token. The message does not contain its text.
+/// The number of the first invalid line, and why it is not a token. The message does not quote the line.
 pub fn tokens(text: &str) -> Result<Vec<String>, (usize, String)> {
     let candidates = find_candidates(text).map_err(|error| (1, error))?;
     let mut previous_line = 0;

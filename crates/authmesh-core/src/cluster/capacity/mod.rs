@@ -14,8 +14,7 @@ const MIB: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_CACHE_BYTES: u64 = MIB;
 
-/// The memory that verdicts and generic cache entries share. The most frequently used entries stay, whatever their
-/// kind.
+/// The memory that verdicts and your own cached data share. The most frequently used entries of either kind stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CacheMemory {

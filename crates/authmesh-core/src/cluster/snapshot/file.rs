@@ -94,7 +94,7 @@ pub(super) fn read(path: &Path, sealer: &Sealer, mut on_marks: impl FnMut(Vec<Ma
     read_snapshot(&mut file, sealer, &mut on_marks)?;
     while !file.fill_buf()?.is_empty() {
         match read_snapshot(&mut file, sealer, &mut on_marks) {
-            // The writer crashed during an append, so no receipt has reported these revocations.
+            // The writer crashed during an append, so no caller was told that these revocations were saved.
             Err(ReadError::Format(SnapshotError::Truncated)) => break,
             other => other?,
         }

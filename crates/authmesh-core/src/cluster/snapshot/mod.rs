@@ -1,8 +1,8 @@
 //! The snapshot: a node's revocations (*marks*) on its own disk, for its next start.
 //!
-//! The revocations are in effect from the start, but the node stays blind until it has loaded the cluster's, since
-//! newer ones may exist. It recommits those that the cluster lacks, which restores them if Redis was emptied while no
-//! node ran. See `docs/decisions/0011-revocation-snapshots-on-disk.md`.
+//! The saved revocations apply as soon as the node starts. Newer ones may exist, so the node stays blind until it has
+//! loaded the cluster's. It commits the saved revocations that Redis lacks, which restores them if Redis was emptied
+//! while no node ran. See `docs/decisions/0011-revocation-snapshots-on-disk.md`.
 //!
 //! If all nodes stop at the same time and Redis is emptied, the revocations of the last second are lost. With a very
 //! large table, which is written less often, those of the last 30 s can be lost. An attacker who can write to the disk
@@ -32,8 +32,9 @@ use writer::SnapshotWriter;
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot(Arc<Path>);
 
-/// A key ring and cluster name that the node may have used before, with the keys to decrypt what it wrote then. Such
-/// revocations cannot be applied, because their hashed user IDs differ. They only serve to explain the problem.
+/// A key ring and cluster name that the node may have used before, with the keys to decrypt what it wrote then.
+/// Revocations from that time cannot be applied, because user IDs were hashed differently. They are read only for an
+/// error message.
 #[derive(Debug)]
 pub(crate) struct FormerIdentity {
     pub(crate) ring_file: PathBuf,

@@ -1,5 +1,5 @@
 //! The task that writes the node's revocations (*marks*) to its snapshot file. It rewrites the whole file periodically
-//! if they have changed. Without Redis, callers wait for the disk, so their revocations are appended immediately.
+//! if they have changed. Without Redis, `revoke` waits until its revocation is on disk, so that is appended at once.
 
 use std::io;
 use std::path::Path;
@@ -62,7 +62,7 @@ impl SnapshotWriter {
             if matches!(self.owner, Owner::OtherNode) {
                 self.take_over(&node).await;
             }
-            // Do not write while the cluster's revocations are missing: the next start would take the file for
+            // Do not write while the cluster's revocations are missing: the next start would assume that the file is
             // complete.
             let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
             let mut batch = node.write_queue.take();
@@ -109,7 +109,7 @@ impl SnapshotWriter {
             }
             self.last_rewrite = None;
         } else if Instant::now() < self.next_rewrite_at {
-            // The last rewrite failed, and the node already reports that it would lose its revocations.
+            // The last rewrite failed, and it is too early to retry. `on_disk` already shows that nothing is saved.
             return;
         }
         self.rewrite_if_changed(node).await;
