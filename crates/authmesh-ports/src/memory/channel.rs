@@ -1,8 +1,9 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
 //! A *mark* is a revocation. A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2
-//! while a writer changes its source. An L2 value is valid only while its epoch (`incarnation`) and generation equal
-//! those of the log's *head*, the state after the last entry. A log gets a new epoch when writes were lost.
+//! while a writer changes its source. The log's *head* is its state after the last entry. Its *epoch* (`incarnation`)
+//! changes when writes were lost, and its *generation* rises to invalidate all L2 values. An L2 value is valid only
+//! while it has both values of the head. A *bucket* groups revocations by expiry hour.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use authmesh_proto::time::Moment;
 use super::values::Values;
 use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
 
-/// The expiry hour and the field of a revocation, which identify it in the table.
+/// The expiry hour and the encoded key (its Redis hash field) of a revocation, which identify it in the table.
 type MarkId = (u64, [u8; 33]);
 
 const fn is_log_only(entry: &LogEntry) -> bool {
@@ -93,7 +94,7 @@ impl Channel {
         self.undo.push_back(undo);
     }
 
-    /// Adds a revocation, unless the table has the same one with an equal or higher rank.
+    /// Adds a revocation, unless the table has one with the same [`MarkId`] and an equal or higher `rank`.
     fn merge(&mut self, mark: StoredMark) -> Undo {
         let id = (mark.hour, mark.field);
         let previous = self.marks.get(&id).cloned();
@@ -233,7 +234,7 @@ impl Channel {
         }
     }
 
-    /// Removes each element that is still unchanged.
+    /// Removes these revocations, except those that have changed since the caller read them.
     pub(super) fn purge(&mut self, elements: &[StoredMark]) {
         for element in elements {
             let id = (element.hour, element.field);
@@ -243,7 +244,7 @@ impl Channel {
         }
     }
 
-    /// Replaces the ciphertext of each element that is still unchanged.
+    /// Replaces the ciphertext of these revocations, except those that have changed since the caller read them.
     pub(super) fn reseal(&mut self, elements: Vec<(StoredMark, Vec<u8>)>) {
         for (element, sealed) in elements {
             if let Some(existing) = self.marks.get_mut(&(element.hour, element.field))
@@ -321,7 +322,7 @@ impl Channel {
         has_lease
     }
 
-    /// The holders of a name in the current epoch and generation, including expired ones.
+    /// The writers that have a hold on an entry in the current epoch and generation, including expired holds.
     fn holders(&self, name: &EntryName) -> Option<Vec<Holder>> {
         let stored = Stored::decode(&self.values.get(name)?.0).ok()?;
         let head = self.head()?;

@@ -73,8 +73,9 @@ impl Hub {
         }
     }
 
-    /// Sets the seeds of all nodes. Without Redis, a node must reach more than half of them before it bootstraps a
-    /// cluster. Default: none; nodes bootstrap once they have the expected number of members.
+    /// Sets the *seeds*, the nodes that every node contacts first. Without Redis, a node must reach more than half of
+    /// them before it bootstraps a cluster. Default: none; nodes bootstrap once they have the expected number of
+    /// members.
     pub fn name_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
         self.state().seeds = Some(addresses);

@@ -1,4 +1,4 @@
-//! In-memory adapters of every port.
+//! In-memory implementations of the ports, except `TokenSource`.
 //!
 //! [`Cluster`] replaces Redis for the nodes of one process: it has the log, notifications, L2 and registrations of
 //! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
@@ -111,7 +111,7 @@ impl Cluster {
 
     /// The backend for a single node without a cluster. Its L2 values may use as many bytes as `value_bytes` currently
     /// returns; those that expire first are evicted. It stores no revocations, because the node already has them.
-    /// [`Cluster::lose_newest`] restores nothing.
+    /// [`Cluster::lose_newest`] only drops log entries, without undoing their effects.
     #[must_use]
     pub fn of_one_node(clock: Arc<dyn Clock>, value_bytes: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let limits = Limits {
@@ -144,8 +144,8 @@ impl Cluster {
         }))
     }
 
-    /// Starts an outage if `up` is false, and ends it otherwise. During an outage, all calls fail with
-    /// [`PortError::Unavailable`], and there are no notifications. The data is kept.
+    /// Sets whether the cluster is up: `false` starts an outage, and `true` ends it. During an outage, all calls fail
+    /// with [`PortError::Unavailable`], and there are no notifications. The data is kept.
     pub fn set_up(&self, up: bool) {
         self.state().is_up = up;
     }
@@ -199,7 +199,7 @@ impl Cluster {
         self.append_raw(channel, Payload::Statement(statement));
     }
 
-    /// Like [`Cluster::forge`], but appends a log-only entry.
+    /// Like [`Cluster::forge`], but appends a *log-only* entry, as Redis Cluster does while a hash slot migrates.
     pub fn forge_bare(&self, channel: ChannelId, statement: Vec<u8>) {
         self.append_raw(channel, Payload::Bare(statement));
     }
@@ -230,7 +230,7 @@ impl Cluster {
         }
     }
 
-    /// Locks the state for a write or a coherence proof, both of which need a cluster that accepts commits.
+    /// Locks the state for a write, or for a read that proves a node coherent. Fails unless commits are accepted.
     fn writable(&self) -> Result<MutexGuard<'_, ClusterState>, PortError> {
         let state = self.available()?;
         if state.accepts_commits {

@@ -19,7 +19,7 @@ enum Kind {
     /// A cached value, which can be loaded again.
     Cached,
     Counter,
-    /// A fill lease (the single-flight lock), or a writer's hold. Evicting one could let a stale value be stored.
+    /// The single-flight lock of a fill, or a writer's lock (*hold*). Evicting one could let a stale value be stored.
     Lock,
 }
 

@@ -35,7 +35,8 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// Binds the sockets and joins the cluster. Opening again ends the previous stream.
     ///
     /// # Errors
-    /// When the sockets could not be bound. Unresponsive seeds are not an error: they are retried indefinitely.
+    /// When the sockets could not be bound. Unresponsive *seeds*, the configured addresses of other nodes, are not an
+    /// error: they are retried indefinitely.
     fn open(&self, me: GossipNode) -> BoxFuture<'_, Result<GossipStream, PortError>>;
 
     /// Sends an item of at most [`MAX_SMALL`] bytes to every member immediately. Best effort; failures are not
@@ -131,7 +132,8 @@ pub enum GossipEvent {
     Item(Vec<u8>),
     /// A request from a member.
     Asked(Asked),
-    /// This node ran late by this much, so it may have wrongly suspected other members. It has extended its timeouts.
+    /// This node's gossip task was delayed by this much, so it may have wrongly suspected other members. It has
+    /// extended its timeouts.
     Slow(Duration),
 }
 

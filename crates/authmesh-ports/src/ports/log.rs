@@ -2,7 +2,9 @@
 //!
 //! A *statement* is the wire message of a revocation or a cache invalidation. A *mark* is a revocation in the table,
 //! which is split into *buckets* by expiry hour. The *head* is the state of a log after its last entry. A log gets a
-//! new random *epoch* when Redis has lost writes. A *bare* (log-only) entry has no effect on the table.
+//! new random *epoch* when Redis has lost writes. A *bare* (log-only) entry has no effect on the table; it raises the
+//! *L2 generation*, which invalidates all L2 values of the channel. An *element* is a stored mark, and the *root
+//! digest* is the checksum of all elements of a channel.
 
 use std::fmt;
 
@@ -17,9 +19,9 @@ use super::{BoxFuture, PortError};
 /// A capped log and a revocation table for each of the 64 channels.
 ///
 /// Coherence: a node that has applied everything that [`Log::heads`], [`Log::read`] and [`Log::load`] return is
-/// coherent for one lease, counted from before the call. An adapter must therefore read only from a server that would
-/// have accepted a commit after the call was sent and before the data was read: a primary, and not a demoted one that
-/// still responds.
+/// coherent for the length of a lease (3 s by default), counted from before the call. An adapter must therefore read
+/// only from a server that would have accepted a commit after the call was sent and before the data was read: a
+/// primary, and not a demoted one that still responds.
 ///
 /// Atomicity: each method acts atomically on one channel, except [`Log::heads`], which reads the 64 channels one by
 /// one. Reads come from primaries.
@@ -32,8 +34,8 @@ pub trait Log: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Commits a statement: merges the revocation into the table or deletes the L2 entry (or fill lease), **then**
-    /// appends to the log, **then** publishes the log notification.
+    /// Commits a statement: merges the revocation into the table or deletes the L2 entry (or its single-flight lock),
+    /// **then** appends to the log, **then** publishes the log notification.
     ///
     /// Merging a revocation also removes the elements of its bucket that expired more than an hour ago, by both the
     /// log's clock **and** [`Commit::now`].
@@ -44,9 +46,9 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// [`PortError`], whose variant says whether the commit may have happened. Committing again is harmless: statements
     /// are idempotent. Use a new nonce.
     ///
-    /// While the slot is migrating, the table or the L2 entry may be unreachable. The statement is then appended as a
-    /// log-only entry, which increments the L2 generation. That completes a key invalidation; for a revocation, the
-    /// result is [`PortError::Partly`].
+    /// While the channel's Redis Cluster hash slot is migrating, the table or the L2 entry may be unreachable. The
+    /// statement is then appended as a log-only entry, which increments the L2 generation. That completes a key
+    /// invalidation; for a revocation, the result is [`PortError::Partly`].
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>>;
 
     /// The heads of all 64 channels, in order; `None` for a channel without a log.
@@ -141,7 +143,7 @@ pub struct Commit {
 /// What a commit changes beside the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Deletes the L2 entry or fill lease of this name.
+    /// Deletes the L2 entry of this name, or its single-flight lock.
     Drop(EntryName),
     /// Merges a revocation into the table.
     Mark(StoredMark),
@@ -167,10 +169,10 @@ pub struct LogSlice {
     pub entries: Vec<LogEntry>,
 }
 
-/// A snapshot of a channel's revocation table.
+/// A channel's revocation table, read atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkTable {
-    /// The log's head at the time of the snapshot.
+    /// The log's head at the time of the read.
     pub head: Option<Head>,
     /// Every revocation of the channel, except those in the buckets of [`MarkTable::same`].
     pub marks: Vec<StoredMark>,

@@ -1,4 +1,4 @@
-//! Registration of the cluster's members, and their statistics (*figures*). *Sealed* bytes are encrypted.
+//! Registration of the cluster's nodes (*members*), and their statistics (*figures*). *Sealed* bytes are encrypted.
 
 use std::fmt;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub trait Members: fmt::Debug + Send + Sync {
         Box::pin(async move { Ok((self.announce(id, sealed).await?, true)) })
     }
 
-    /// Whether a member has a record, read from a server that accepts commits. Default: `true`.
+    /// Whether a member has a record. The server must *accept commits*: be a writable primary. Default: `true`.
     ///
     /// # Errors
     /// When the server could not be queried, or rejects commits.

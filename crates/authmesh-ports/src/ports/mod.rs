@@ -77,8 +77,8 @@ pub enum PortError {
     /// The peer rejected the request. Nothing was changed.
     #[error("refused: {0}")]
     Refused(String),
-    /// A revocation is in the log, as a log-only entry, but not in the table, because its Redis Cluster slot is
-    /// migrating. Every node that reads the log has it, and a node that loads the table finds it in
+    /// A revocation was appended to the log, but could not be added to the revocation table, because its Redis Cluster
+    /// slot is migrating. Every node that reads the log has it, and a node that loads the table finds it in
     /// [`MarkTable::bare`]. Commit again, with [`Commit::bare_done`].
     #[error("only in the log: {0}")]
     Partly(String),

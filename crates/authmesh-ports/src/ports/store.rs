@@ -15,13 +15,14 @@ use super::{BoxFuture, PortError};
 /// value. A *hold* keeps a name empty while a writer changes the value's source.
 ///
 /// A value is an encoded [`Stored`](authmesh_proto::record::Stored). The store reads only its unencrypted part, the
-/// epoch and generation: a value is outdated unless both equal those of its channel's log. Committing a key
-/// invalidation (`Drop`) deletes a value or lease without going through this port, which makes a late [`Store::store`]
-/// fail. It does not delete a hold.
+/// *epoch* (which changes when Redis loses writes) and the *generation* (which rises when the whole channel is
+/// invalidated). A value is outdated unless both equal those of its channel's log. Committing a key invalidation
+/// (`Drop`) deletes a value or lease without going through this port, which makes a late [`Store::store`] fail. It does
+/// not delete a hold.
 ///
 /// Cancel safety: dropping a future leaves at most a lease, which expires.
 pub trait Store: fmt::Debug + Send + Sync {
-    /// The value under a name, and the head of its channel, read in one round trip from the primary.
+    /// The value under a name, and the state (*head*) of its channel's log, read in one round trip from the primary.
     ///
     /// # Errors
     /// When the call failed.
