@@ -1,8 +1,8 @@
 //! Extra values that a member (a node) announces to other members, such as its clock and maximum token lifetime.
 //!
-//! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Older members
-//! parse messages strictly, so a new field would break them. But they only search that list for the kind that they want
-//! to send, so numbers that no kind uses can carry other information.
+//! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Members of
+//! older releases parse messages strictly, so a new field would break them. But they only search that list for the kind
+//! that they want to send, so numbers that no kind uses can carry other information.
 //!
 //! | number | meaning |
 //! | --- | --- |
@@ -19,7 +19,7 @@ const CLOCK_HIGH: u16 = 0xe000;
 const CLOCK_BITS: u32 = 13;
 const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 
-/// Announces that a member can read packed provider responses. A member that cannot would call the provider again.
+/// Announces that a member can read *packed* introspection responses in L2. For other members they are a cache miss.
 pub const PACKED_ANSWERS: u16 = 0x9000;
 
 /// The longest lifetime of tokens that any policy accepts, in hours: 7 days.

@@ -1,5 +1,5 @@
-//! Helpers for hashing the state machines. The model checker compares states by their hashes, so two machines with the
-//! same hash must behave the same.
+//! Helpers for hashing the state machines. The model checker of `authmesh-sim` compares states by their hashes, so two
+//! machines with the same hash must behave the same.
 
 use core::time::Duration;
 

@@ -7,7 +7,8 @@ use bincode::{Decode, Encode};
 
 /// How many channels a cluster has. Part of the wire format.
 pub const CHANNELS: usize = 64;
-/// How many stripes a channel has. Each stripe has a counter, its *invalidation version*, that invalidates L1 entries.
+/// How many stripes a channel has. A *stripe* is a group of the channel's cache entries and scopes. Incrementing its
+/// counter, the *invalidation version*, invalidates all its L1 entries.
 pub const STRIPES: usize = 64;
 
 /// One of the 64 fixed shards of keys and statements. In Redis Cluster, a channel's keys share one hash slot.
@@ -215,8 +216,8 @@ impl fmt::Debug for Position {
     }
 }
 
-/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A rejected statement uses no
-/// counter, and neither does a [restatement](StatementName::RESTATED).
+/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A rejected statement takes no
+/// number, and neither does a [restatement](StatementName::RESTATED).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StatementName {
     /// The run of the node that made the statement.
@@ -230,8 +231,8 @@ pub struct StatementName {
 
 impl StatementName {
     /// The counter of a restatement: a revocation that is already in force, committed again to a log that lacks it. All
-    /// restatements of an origin in a channel have the same name, so no one can wait for one of them. Since they are
-    /// not counted, a gap in the counters always means that a statement was missed.
+    /// restatements of an origin in a channel share one ID, so they cannot be acknowledged singly. Since they are not
+    /// counted, a gap in the counters always means that a statement was missed.
     pub const RESTATED: u64 = 0;
 
     /// The name of a restatement.

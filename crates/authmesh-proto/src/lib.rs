@@ -8,23 +8,23 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
-//! | [`ident`] | identifiers: channels, epochs, entries, scopes, positions |
-//! | [`crypto`] | the key ring, authenticated encryption (sealing), and keyed names |
+//! | [`ident`] | the IDs of channels, logs, log entries, nodes, cache entries and revoked values |
+//! | [`crypto`] | the key ring, authenticated encryption (sealing), and keyed hashes of names |
 //! | [`wire`] | how values are encoded: bincode with limits |
 //! | [`statement`] | the messages that carry revocations and cache invalidations |
-//! | [`log`] | entries and heads of a channel's log |
+//! | [`log`] | the entries of a channel's revocation log, and its state after each entry |
 //! | [`marks`] | the in-memory revocation table |
 //! | [`lifetimes`] | how long revocations live |
 //! | [`freshness`] | whether a cached entry may still be served |
 //! | [`follower`] | whether this node has applied everything that the logs in Redis hold |
-//! | [`commit`] | how this node's statements get into the log |
+//! | [`commit`] | how this node's revocations and invalidations get into the log |
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
 //! | [`gossip`] | whether this node has applied everything that the other nodes (*members*) have |
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
 //! | [`member`] | what a node says about itself when it registers |
 //! | [`announced`] | the clock and the limits that a node announces to the other nodes |
 //! | [`notice`] | messages between members through Redis |
-//! | [`observe`] | how an observer compares the members of a cluster |
+//! | [`observe`] | how the background consistency check compares the members of a cluster |
 //! | [`outage`] | whether a node that has loaded no revocations may serve requests |
 //! | [`record`] | the format of values in the L2 cache |
 //! | [`hot`] | which hot entries a new node loads first |

@@ -5,8 +5,8 @@
 //! revocation ([`Mark`]) that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even
 //! members that do not know guarantees store and forward it.
 //!
-//! When a limit is raised, earlier revocations may expire before the tokens that they cover. Tokens issued before the
-//! new guarantee therefore keep the previous limit. All such tokens expire within 7 days.
+//! When the maximum token lifetime is raised, earlier revocations may expire before the tokens that they cover. Tokens
+//! issued before the new guarantee therefore keep the previous limit. All such tokens expire within 7 days.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -31,7 +31,8 @@ pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
 pub enum Remembered {
     /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
     ForAWeek,
-    /// One day, and the guarantee applies to all earlier tokens too. Used for older members, whose limits are unknown.
+    /// One day, and the guarantee applies to all earlier tokens too. Used while the cluster may have members of an
+    /// older release, which do not announce their limit.
     ForADay,
 }
 
@@ -57,7 +58,7 @@ pub struct Guarantee {
     pub until: Unix,
 }
 
-/// The current wall-clock (civil) time by two clocks, of which one may be wrong: this node's, and one such as Redis's.
+/// The current wall-clock (civil) time by this node's clock and by a second one, such as Redis's. Either may be wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Civil {
     /// The earlier reading. Used for expiry, so that a guarantee does not end too early.
@@ -87,7 +88,7 @@ pub fn hours_of(mark: &Mark) -> (u16, Unix) {
     (u16::try_from(hours).unwrap_or(u16::MAX), from)
 }
 
-/// Whether a revocation is a guarantee. JWKS generations have the same kind, but no condition.
+/// Whether a revocation is a guarantee. Announcements of a new JWKS have the same kind, but no condition.
 #[must_use]
 pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
     matches!((kind, condition), (ScopeKind::KeySet, Condition::Except(_)))

@@ -19,8 +19,8 @@ pub struct MemberRecord {
     pub version: String,
     /// The wire versions that it speaks.
     pub wire_versions: Vec<u8>,
-    /// The kinds of [statements](crate::statement) that it knows, and [other values](crate::announced). A new kind is
-    /// sent only once all members know it.
+    /// The kinds of [revocation and invalidation messages](crate::statement) that it can read; a new kind is sent only
+    /// once all members can. The list also carries its [clock and limits](crate::announced).
     pub statement_kinds: Vec<u16>,
     /// Grows each time the record is written. Readers measure the record's age from when they last saw it change.
     pub sequence: u64,
@@ -61,7 +61,7 @@ pub struct Figures {
     pub hits_per_minute: u64,
     /// Whether the member can prove that it has every revocation.
     pub coherent: bool,
-    /// The age of the member's newest coherence proof, in milliseconds.
+    /// The time since the member last proved that, in milliseconds.
     pub proof_age_ms: u64,
     /// Whether the member is writing its revocations back to a Redis that has lost its data. A starting node without
     /// gossip waits while any member has this flag, because the revocations in Redis are still incomplete.

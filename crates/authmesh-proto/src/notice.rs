@@ -1,6 +1,6 @@
 //! Notices: direct messages from one node to another through Redis pub/sub. They are not stored in a log.
 //!
-//! A notice is encrypted (*sealed*) for its recipient. Notices need no ordering, because each one stays true forever.
+//! A notice is encrypted (*sealed*) for its recipient. Notices never contradict each other, so they need no order.
 
 use alloc::vec::Vec;
 
@@ -20,7 +20,7 @@ const PREFIX: [u8; 2] = [VERSION, 0xff];
 pub enum Notice {
     /// Acknowledges revocations that the recipient made, each given by its channel and its sequence number there.
     Applied(Vec<(u8, u64)>),
-    /// The sender has left and will not renew its lease.
+    /// The sender has left the cluster. Once its coherence lease has expired, no one needs to wait for it.
     Left,
 }
 

@@ -22,8 +22,8 @@ pub const MAX_BUCKETS: usize = 32;
 /// Maximum number of revocations in one response.
 pub const MAX_ELEMENTS: usize = 16_384;
 
-/// Marks an observer message. It follows the version byte, where a gossip request has its variant number, and bincode
-/// never begins a number with 0xff.
+/// Marks an observer message. It follows the version byte. A gossip request has its enum variant number there, which
+/// bincode never begins with 0xff.
 const PREFIX: u8 = 0xff;
 
 /// An observer's request.

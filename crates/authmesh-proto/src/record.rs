@@ -1,9 +1,9 @@
 //! What L2 stores for a cache entry: a sealed (encrypted) record, a fill lease (the single-flight lock), or a hold.
 //!
-//! Each value names its *place*: the epoch and the L2 generation of its channel's log (see [`Head`](crate::log::Head)).
-//! A value is outdated once the log has another place. The header is not encrypted, because the Redis script that takes
-//! a lease must recognize outdated values. It is authenticated as associated data, so a record with a changed header
-//! cannot be decrypted.
+//! Each value records its *place*: the *epoch* of its channel's log, which changes when Redis loses writes, and the *L2
+//! generation*, which rises when the whole channel is invalidated. A value is outdated once either has changed. The
+//! header is not encrypted, because the Redis script that takes a lease must recognize outdated values. It is
+//! authenticated as associated data, so a record with a changed header cannot be decrypted.
 //!
 //! ```text
 //! version (1) | 1 | epoch (16) | generation (8) | nonce (16)                     a fill lease
@@ -11,8 +11,8 @@
 //! version (1) | 3 | epoch (16) | generation (8) | nonce (16) | until (8) | ...    a hold
 //! ```
 //!
-//! A hold means that the key's source is being written. Until the hold ends, the key has no value, and no node can take
-//! its lease or store a value. A key invalidation does not remove a hold. See [`Content::Hold`].
+//! A hold means that a writer is changing the data that the key caches. Until the hold ends, the key has no value, and
+//! no node can take its lease or store a value. A key invalidation does not remove a hold. See [`Content::Hold`].
 
 use alloc::vec::Vec;
 
@@ -46,7 +46,7 @@ pub enum Content {
         /// The encrypted record.
         sealed: Vec<u8>,
     },
-    /// The source of the key is being written by these writers, 1 to [`MAX_HOLDERS`].
+    /// These writers are changing the key's source, such as a database row. There are 1 to [`MAX_HOLDERS`].
     Hold(Vec<Holder>),
 }
 
@@ -144,13 +144,13 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
 pub struct Record {
     /// When the *filler*, the node that loaded the value, read the source, by that node's wall clock.
     pub filled_at: Unix,
-    /// For each tag, the position that the filler had applied in the tag's channel **before** it read the source.
+    /// For each cache tag, how far the filler had read the log of the tag's channel **before** it read the source.
     pub tags: Vec<TagPosition>,
     /// The value.
     pub value: Vec<u8>,
 }
 
-/// A tag of a record, and how much of the tag's channel the filler had applied.
+/// A cache tag of a record. Invalidations of the tag that are later in the log than `applied` invalidate the record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct TagPosition {
     /// The tag.

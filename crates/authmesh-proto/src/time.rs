@@ -2,7 +2,8 @@
 //!
 //! There are two clocks. A [`Moment`] comes from the monotonic clock, which also runs while the machine is suspended
 //! (`CLOCK_BOOTTIME` on Linux). It measures leases, backoff and ages. [`Unix`] seconds come from the wall clock, which
-//! can jump. They are used for `exp`, `nbf`, `iat` and the expiry of revocations. Neither clock orders revocations.
+//! can jump. They are used for `exp`, `nbf`, `iat` and the expiry of revocations. Neither clock decides the order in
+//! which revocations are applied.
 
 use core::fmt;
 use core::time::Duration;

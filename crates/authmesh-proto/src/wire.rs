@@ -1,8 +1,8 @@
 //! The wire encoding: bincode 2 (`standard` configuration: little endian, integers of variable length), with a size
 //! limit for decoding.
 //!
-//! bincode is no longer developed; version 2.0.1 is complete and pinned. Only this file calls it, and golden vectors in
-//! the tests fix the bytes, so it can be replaced here alone.
+//! bincode is no longer developed; version 2.0.1 is complete and pinned. Only this file runs its encoder and decoder,
+//! and golden vectors in the tests fix the bytes, so it can be replaced.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,9 +11,10 @@ use bincode::{Decode, Encode, config, decode_from_slice, encode_to_vec};
 
 /// The version of all bytes that leave a process: encrypted values, log entries, Redis key prefixes and channel names.
 ///
-/// A node writes this version wherever it can express the value.
+/// A node writes this version for every value that the version can express.
 pub const VERSION: u8 = 1;
-/// The version of [revocations](crate::statement::Mark) that version 1 cannot express, in tables, snapshots and gossip.
+/// The wire version for [revocations](crate::statement::Mark) that version 1 cannot express, in tables, snapshots and
+/// gossip.
 pub const EXTENDED: u8 = 2;
 /// The versions that this node reads. Each node announces this list to the other nodes.
 pub const VERSIONS: [u8; 2] = [VERSION, EXTENDED];

@@ -1,13 +1,13 @@
-//! The key ring, authenticated encryption (*seal* encrypts, *open* decrypts), and keyed names.
+//! The key ring, authenticated encryption (*seal* encrypts, *open* decrypts), and keyed hashes of names.
 //!
 //! Someone who can read or write Redis or the network learns no claim and no name, and cannot create, alter or move a
 //! value. All keys are derived with HKDF-SHA256 (RFC 5869) from the ring's secrets:
 //!
 //! - **sealing keys**: XChaCha20-Poly1305, with one subkey for each [`Kind`]. The first key of the ring seals, every
 //!   key opens. An encrypted value (an *envelope*) names its key, so only that one is tried.
-//! - the **naming key**, from which the names of entries and scopes are derived. Rotating the ring never changes it.
-//! - the **digest key**, for the digests of revocations;
-//! - **nonce keys**, one for each sealing key, with which every node recognizes the nonces that any node has issued.
+//! - the **naming key**, which hashes cache keys and revoked values, such as user IDs. It is never rotated.
+//! - the **digest key**, derived from the naming key, for the checksums by which nodes compare their revocations.
+//! - **nonce keys**, one for each sealing key, with which every node recognizes the DPoP nonces that any node issued.
 
 mod names;
 mod nonces;

@@ -35,7 +35,7 @@ pub enum ScopeKind {
     Issuer = 7,
     /// A cache tag, or a whole namespace of the cache. Not about tokens.
     Tag = 8,
-    /// Not about tokens: announces the newest generation (version) of an issuer's JWKS, or a lifetime guarantee.
+    /// Not about tokens: announces an issuer's newest JWKS, or [how long revocations live](crate::lifetimes).
     KeySet = 9,
     /// The tokens with a given value at a JSON pointer into their claims. In an array, one matching element is enough.
     /// See [`claim_value`].
@@ -126,7 +126,7 @@ pub struct Namer {
 }
 
 impl Namer {
-    /// The namer of the cluster `cluster`, with the ring's naming key.
+    /// The namer of the cluster `cluster`, with the ring's *naming key*: its secret for hashing.
     #[must_use]
     pub fn new(ring: &KeyRing, cluster: &str) -> Self {
         let derive_key = |label: &[u8]| {
@@ -161,8 +161,8 @@ impl Namer {
         ScopeId(id)
     }
 
-    /// The key of [`Namer::scope`], for services that follow the revocations and must compute scope names. The key
-    /// decrypts and signs nothing, and no other feature may rely on it.
+    /// The key of [`Namer::scope`], for *followers*: services that stream the revocations from a node and match tokens
+    /// themselves. The key decrypts and signs nothing, and no other feature may rely on it.
     #[must_use]
     pub fn scope_key(&self) -> &[u8; 32] {
         &self.scope_key
@@ -183,7 +183,7 @@ impl Namer {
         Zeroizing::new(mac_parts(self.clients.clone(), &[client.as_bytes()]))
     }
 
-    /// The secret of a service that follows the revocations. It differs from the secret of a client with the same name.
+    /// The secret with which a follower authenticates. It differs from the secret of a client with the same name.
     #[must_use]
     pub fn follower_secret(&self, follower: &str) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(mac_parts(self.clients.clone(), &[b"follower", follower.as_bytes()]))

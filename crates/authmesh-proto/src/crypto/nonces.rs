@@ -4,7 +4,7 @@
 //! key ID (8) | period (8, big-endian) | HMAC-SHA256 over the cluster and the fields before it, first 16 bytes
 //! ```
 //!
-//! The first key of the ring makes nonces, and every key recognises them, so a rotation invalidates none.
+//! Nonces are made with the first key of the ring and accepted under any of its keys, so a rotation invalidates none.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -44,7 +44,7 @@ impl ServerNonces {
         Self { keys: keys.collect() }
     }
 
-    /// The nonce of a period, the caller's number for a time window. All nodes with the same first key make the same
+    /// The nonce for `period`, a number that identifies a time window. All nodes with the same first key make the same
     /// one.
     #[must_use]
     pub fn make(&self, period: u64) -> [u8; SERVER_NONCE_BYTES] {

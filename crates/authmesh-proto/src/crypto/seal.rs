@@ -104,7 +104,7 @@ impl Context {
         self.field(2, name.as_bytes())
     }
 
-    /// Binds the epoch of a channel's log and its L2 generation.
+    /// Binds a [place](crate::log::Head::place): the pair of values whose change outdates all L2 values of a channel.
     #[must_use]
     pub fn incarnation(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
@@ -129,8 +129,8 @@ impl Context {
     }
 }
 
-/// Why an envelope did not open. A cached value that does not open is a miss. If a *log entry* does not open, its
-/// channel no longer proves that the node is coherent.
+/// Why an envelope did not open. A cached value that does not open is a miss. If a *log entry* does not open, the node
+/// may have missed a revocation, so that log cannot keep it coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OpenError {
@@ -142,7 +142,7 @@ pub enum OpenError {
     Kind(u8),
     /// It is sealed with a key that is not in the ring.
     UnknownKey(SealKeyId),
-    /// It was altered, moved, sealed for another place, or sealed without the key.
+    /// Authentication failed: it was altered, or sealed for another cluster or [`Context`], or without the key.
     Forged,
 }
 

@@ -68,7 +68,7 @@ pub enum LeaseOutcome {
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
-    /// The channel has no log yet, so nothing can be stored in it.
+    /// The channel has no log yet, and so no [`Place`] with which a value could be stored.
     Unborn,
     /// The key's source is being written, so no value may be kept.
     OnHold,
@@ -92,7 +92,8 @@ pub enum HoldOutcome {
 pub enum Look {
     /// A valid value, which counts as a hit. The fill ends.
     Counts,
-    /// An outdated value, with its bytes. It is invalid for every node that is as up to date, so a fill may replace it.
+    /// An outdated value, with its bytes. Every node that is at least as up to date rejects it, so a fill may replace
+    /// it.
     Void(Vec<u8>),
     /// No value, or a value whose validity this node cannot determine.
     Nothing,
@@ -107,8 +108,8 @@ pub enum Input {
     Looked {
         /// What was found.
         look: Look,
-        /// The epoch of the entry's channel as this node knew it before the read, when it captured the [invalidation
-        /// versions](crate::freshness). `None`: the node knew no epoch.
+        /// The epoch of the entry's channel as this node knew it before the read, when it captured the *invalidation
+        /// versions*: the [counters](crate::freshness) that reveal later invalidations. `None`: the node knew no epoch.
         captured: Option<Epoch>,
         /// Whether the node is coherent. A blind node takes no lease, because it could not store a valid value.
         coherent: bool,
@@ -313,7 +314,7 @@ impl Fill {
             self.actions.push_back(action);
         }
         if let Some(lease_place) = self.lease_place {
-            // The captured versions do not cover other epochs, so the value is stored only in the captured epoch.
+            // The captured versions cannot reveal invalidations in another epoch, so the value is not stored in one.
             let is_same_epoch = self.captured_epoch == Some(lease_place.0);
             self.actions.push_back(if has_value && is_same_epoch {
                 Action::Store(lease_place)

@@ -17,7 +17,7 @@ pub enum Why {
     Cold,
     /// The current JWKS is due for its periodic refresh.
     Due,
-    /// The current JWKS came from another node, which did not fetch it recently.
+    /// The current JWKS came from another node and is old, so the issuer must confirm that it is still current.
     Confirm,
     /// A token names a kid that the current JWKS does not have.
     UnknownKid,
@@ -57,7 +57,7 @@ pub enum Need {
     Wait {
         /// The number of the refresh.
         refresh: u64,
-        /// Whether the refresh begins after this call. If so, a kid that is missing from its JWKS does not exist.
+        /// Whether the refresh has yet to begin. Only then does its JWKS prove that a missing kid does not exist.
         proves: bool,
     },
     /// A fresh JWKS did not have this kid, so it is unknown.
@@ -95,11 +95,12 @@ pub enum End {
         /// The `Retry-After` of the issuer, if it sent one.
         retry_after: Option<Duration>,
     },
-    /// Another node's fetch failed recently, or the cluster's budget is spent. The current JWKS stays.
+    /// The issuer was not called, because another node's fetch failed recently, or the cluster's *budget* (its rate
+    /// limit for fetches) is spent. The current JWKS stays.
     Refused {
         /// How long to wait before asking again.
         retry_after: Duration,
-        /// Whether the budget is the reason, which concerns only unknown kids.
+        /// Whether the budget is the reason. If so, only fetches for unknown kids have to wait.
         by_budget: bool,
     },
 }
@@ -354,8 +355,8 @@ impl KeyMachine {
                     && generation < target
                     && self.announced_generation == target
                 {
-                    // If the announcement were still valid, the fetched JWKS would have a higher generation. So the
-                    // announcement has expired, and no JWKS will ever have its generation.
+                    // A fetched JWKS gets at least the generation of any announcement that is still in effect. So the
+                    // announcement of `target` has expired, and this node stops waiting for that generation.
                     self.announced_generation = generation;
                 }
                 self.record_fetch(now, now.since(asked), max_age, generation, jitter);
@@ -393,7 +394,7 @@ impl KeyMachine {
             }
             End::Refused { retry_after, by_budget } => {
                 self.refund(refresh);
-                // Always waits a little, even if the clocks of other nodes differ.
+                // `retry_after` may be zero because of clock skew between nodes, so a minimum wait applies.
                 let min_wait = self.policy.backoff_floor / 8;
                 let until = now.plus(retry_after.max(min_wait).min(self.policy.backoff_ceiling));
                 if by_budget {

@@ -5,7 +5,7 @@
 //! | [`KeyPolicy`] | the settings, their defaults, and which of them contradict each other |
 //! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what callers do until then ([`Need`]), and how long the current JWKS is trusted |
 //! | [`KeyRefresh`] | one per refresh: **how** the node gets the newer JWKS, so that only one node of the cluster asks the issuer |
-//! | [`KeySet`], [`Ticket`] | what nodes store in L2 and send each other, encrypted |
+//! | [`KeySet`], [`Ticket`] | the JWKS and the outcome of its last fetch, as nodes share them in encrypted form |
 //!
 //! All of them are pure: time and random numbers are arguments, and the caller executes the actions that they return.
 //!

@@ -8,7 +8,7 @@ use core::time::Duration;
 pub struct KeyPolicy {
     /// How long a JWKS is used before a refresh, if the issuer sends no `Cache-Control: max-age`. Default: 10 min.
     pub soft_lifetime: Duration,
-    /// The shortest soft lifetime that an issuer can ask for. Default: 30 s.
+    /// The shortest *soft lifetime* (time until a refresh) that an issuer can set with `max-age`. Default: 30 s.
     pub lifetime_floor: Duration,
     /// The longest soft lifetime that an issuer can ask for. It limits how long a key stays in use after the issuer has
     /// removed it. Default: 1 h.
@@ -18,8 +18,8 @@ pub struct KeyPolicy {
     pub refresh_ahead_percent: u8,
     /// How long a JWKS is trusted after its fetch, even if the issuer is down or nodes restart. Default: 24 h.
     pub max_trust_age: Duration,
-    /// If a node without a trusted JWKS receives one that was fetched longer ago than this, one node of the cluster
-    /// confirms it with the issuer within this time. Default: 1 min.
+    /// A node without a trusted JWKS may get one from another node. If that JWKS is older than this duration, one node
+    /// of the cluster fetches it again from the issuer, within the same duration. Default: 1 min.
     pub confirm_within: Duration,
     /// The shortest time between the end of one fetch and the start of the next one in the cluster. It also applies to
     /// unknown kids and requested refreshes. Default: 1 s.
@@ -29,12 +29,12 @@ pub struct KeyPolicy {
     pub unknown_kid_burst: u32,
     /// How long it takes until one more such fetch is allowed. Default: 10 s.
     pub unknown_kid_period: Duration,
-    /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced, which no
-    /// attacker can cause. Scheduled refreshes do not count against this limit. Default: 2.
+    /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced. Forged
+    /// tokens cannot use up this part. Scheduled refreshes do not count against this limit. Default: 2.
     pub reserve: u32,
     /// How long a kid that is missing in a fresh JWKS counts as unknown. Default: 30 s.
     pub absent_lifetime: Duration,
-    /// How many absent kids are remembered. Default: 1,024.
+    /// How many such unknown kids are remembered. Default: 1,024.
     pub absent_cap: usize,
     /// How many times one refresh asks the issuer before it fails. Default: 3.
     pub attempts: u32,
@@ -181,8 +181,8 @@ impl KeyPolicy {
     }
 
     /// The wait after a failure that follows `failures` consecutive earlier ones. The upper bound is `backoff_floor`,
-    /// doubled for each failure. The random number `jitter` selects between an eighth of that bound and all of it: full
-    /// jitter (Brooker, "Exponential Backoff And Jitter", 2015), but never zero.
+    /// doubled for each failure including this one. The random number `jitter` selects between an eighth of that bound
+    /// and all of it: full jitter (Brooker, "Exponential Backoff And Jitter", 2015), but never zero.
     #[must_use]
     pub fn backoff(&self, failures: u32, jitter: u32) -> Duration {
         let factor = 1 << failures.saturating_add(1).min(16);

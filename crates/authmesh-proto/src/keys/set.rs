@@ -19,8 +19,8 @@ pub const MAX_DOCUMENT_BYTES: usize = 512 * 1024;
 /// The longest entity tag, in bytes.
 pub const MAX_ETAG_BYTES: usize = 256;
 
-/// Marks a JWKS message, after the version byte. There, a gossip request has its variant number, and an observer
-/// request has 0xff and a length. bincode never begins a number with 0xff.
+/// Marks a JWKS message, after the version byte. At that offset, a gossip request has a number, and a request of the
+/// consistency check has 0xff and then a number. bincode never begins a number with 0xff.
 const PREFIX: [u8; 2] = [0xff, 0xff];
 
 /// An issuer's JWKS, as one node fetched it for all others.
@@ -57,7 +57,8 @@ impl KeySet {
         self.max_age.map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    /// Seals the JWKS for L2, bound to its entry name, to `expires`, and to the log's epoch and generation (`place`).
+    /// Seals the JWKS for L2, bound to its entry name, to `expires`, and to the log's
+    /// [`place`](crate::log::Head::place).
     #[must_use]
     pub fn seal(
         &self,
@@ -70,8 +71,8 @@ impl KeySet {
         seal_as(Kind::KeySet, self, sealer, name, place, expires, nonce)
     }
 
-    /// Opens what [`KeySet::seal`] sealed. `place` is the epoch and generation stored with the JWKS, even if the log
-    /// has moved on, because a JWKS is protected by its own generation.
+    /// Opens what [`KeySet::seal`] sealed. Pass the `place` that is stored with the JWKS, even if the log has another
+    /// one by now: [`KeySet::generation`] already reveals an outdated JWKS.
     ///
     /// # Errors
     /// If it was altered or moved, is sealed with an unknown key, or is too long.
@@ -112,7 +113,7 @@ impl Ticket {
         Some(Duration::from_secs(expires.saturating_sub(now)).clamp(backoff / 8, backoff))
     }
 
-    /// Seals the ticket for its entry name and an L2 epoch and generation (`place`).
+    /// Seals the ticket for its entry name and the log's [`place`](crate::log::Head::place).
     #[must_use]
     pub fn seal(
         &self,

@@ -1,10 +1,11 @@
 //! The in-memory revocation table. A [`Mark`] is one revocation, and its *scope* is what it revokes, such as a user, a
 //! session or a cache tag. JWKS announcements and [lifetime guarantees](crate::lifetimes) are stored as marks too.
 //!
-//! Revocations merge by maximum, so any transport, any order and any number of copies give the same table. A token is
-//! revoked if **any** revocation in its scopes matches it. A revocation is never evicted. It is removed an hour after
-//! the wall clock and the monotonic clock agree that all tokens it covers have expired. To compare two tables cheaply,
-//! each channel's revocations are grouped into *buckets* by expiry hour, and each bucket has a digest.
+//! Two revocations of the same scope merge by taking the later of their times, so any transport, any order and any
+//! number of copies give the same table. A token is revoked if **any** revocation in its scopes matches it. A
+//! revocation is never evicted. It is removed an hour after the wall clock and the monotonic clock agree that all
+//! tokens it covers have expired. To compare two tables cheaply, each channel's revocations are grouped into *buckets*
+//! by expiry hour, and each bucket has a digest.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -33,7 +34,7 @@ mod tests;
 /// How long a revocation is kept after its `expires`, in case clocks disagree.
 pub const GRACE: Duration = Duration::from_secs(3600);
 
-/// The longest that a revocation can be needed: a policy accepts token lifetimes of up to seven days.
+/// The longest that a revocation can be needed: the maximum token lifetime of seven days, plus a margin.
 const MAX_LIFETIME: Duration = Duration::from_secs(8 * 86_400);
 
 /// How many seconds the clock of the node that made a revocation may be ahead of this node's clock.
@@ -106,7 +107,7 @@ pub struct Revocations {
     /// Indexed by lifetime in hours, up to 168: when the newest token revocation with that lifetime was made (Unix
     /// time).
     newest_by_lifetime: Vec<u32>,
-    /// The latest expiry of a revocation that needs wire version 2.
+    /// The latest expiry of a revocation that needs wire version 2, such as one by an arbitrary claim.
     extended_until: Unix,
 }
 
@@ -213,7 +214,8 @@ impl Revocations {
         self.cap
     }
 
-    /// Checks that a new revocation fits. Call it before numbering its statement, which cannot be rejected afterwards.
+    /// Checks that a new revocation fits. Call it before the revocation gets its sequence number: other nodes would
+    /// take a number that is never sent for a lost message.
     ///
     /// # Errors
     /// [`Full`] at the cap.
@@ -238,7 +240,7 @@ impl Revocations {
     /// changed. A tag invalidation always counts as a change.
     ///
     /// **Afterwards** the caller raises the [`RevocationCounter`](crate::freshness::RevocationCounter), and for a tag
-    /// the invalidation version.
+    /// its [invalidation version](crate::freshness).
     pub fn apply(&mut self, now: Now, mark: Mark, position: Option<(Epoch, Position)>, namer: &Namer) -> bool {
         self.apply_inner(now, mark, None, position, false, namer)
     }
@@ -292,8 +294,8 @@ impl Revocations {
             let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
             *newest = saturate(from.min(now.wall.saturating_add(MAX_CLOCK_AHEAD))).max(*newest);
         }
-        // Uses the clock of the revoking node or of this node, whichever keeps the revocation longer. A clock that is
-        // days ahead must not shorten its life.
+        // Uses the wall clock of the revoking node or of this node, whichever keeps the revocation longer. A clock that
+        // is days ahead must not shorten its life.
         let is_stale = from_snapshot && mark.expires <= now.wall;
         let from = if is_stale { now.wall } else { now.wall.min(mark.note.at) };
         let lifetime = Duration::from_secs(mark.expires.saturating_sub(from));
@@ -454,9 +456,9 @@ impl Revocations {
         marks.map(move |(element, condition)| self.table.mark(MarkKey { scope, condition }, element))
     }
 
-    /// The revocations after `after`, sorted by stripe and key, of the kinds that pass `filter`. Returns at most
-    /// `limit` revocations and looks at no more than `max_scanned`, so that the lock of the table is never held for
-    /// long. A page may therefore be short although more revocations follow.
+    /// The revocations after `after`, in storage order, of the kinds that pass `filter`. Returns at most `limit`
+    /// revocations and looks at no more than `max_scanned`, so that the lock of the table is never held for long. A
+    /// page may therefore be short although more revocations follow.
     #[must_use]
     pub fn page(
         &self,
@@ -495,7 +497,7 @@ impl Revocations {
         marks.map(|(key, element)| (element.made_at(), element.kind, key))
     }
 
-    /// All revocations of a channel, sorted by stripe and key.
+    /// All revocations of a channel, in storage order.
     pub fn of_channel(&self, channel: ChannelId) -> impl Iterator<Item = Mark> + '_ {
         let marks = self.table.in_channel(channel);
         marks.map(|(key, element)| self.table.mark(key, element))
@@ -529,8 +531,8 @@ impl Revocations {
     }
 
     /// The revocations of a channel that `other_table` lacks, or has in a weaker form. Skips `equal_buckets`, the
-    /// buckets whose digests are equal in both tables. Also skips revocations that have expired by both clocks of this
-    /// node, or whose `expires` is at most `expired_by`.
+    /// buckets whose digests are equal in both tables. Also skips revocations that have expired by this node's wall and
+    /// monotonic clocks, or by `expired_by`, a time that a second machine's clock confirms (0: none).
     #[must_use]
     pub fn lacking_in<'a>(
         &self,
@@ -579,8 +581,8 @@ impl Revocations {
         }
     }
 
-    /// Garbage collection: removes the revocations that expired over [`GRACE`] ago by both clocks. Returns their
-    /// number.
+    /// Garbage collection: removes the revocations that expired over [`GRACE`] ago by both the wall clock and the
+    /// monotonic clock. Returns their number.
     pub fn collect(&mut self, now: Now, namer: &Namer) -> usize {
         ChannelId::all()
             .map(|channel| self.collect_channel(channel, now, 0, namer))

@@ -40,7 +40,7 @@ impl TokenScopes {
     /// Adds `other`, the same token's scopes under another spelling of its issuer. Revocations may use either spelling.
     #[must_use]
     pub fn also_of(mut self, other: Self) -> Self {
-        // The primary issuer's scope must stay last.
+        // `issuer()` returns the last scope, so the scopes of `self` must stay at the end.
         self.scopes = other.scopes.into_iter().chain(self.scopes).collect();
         self
     }

@@ -1,9 +1,9 @@
 //! Compact storage for revocations ([`Mark`]): 48 bytes each. A lookup that finds nothing reads one or two cache lines.
 //!
 //! A revocation is found by its *scope*, a keyed hash of what it revokes. The scope's first bits select a channel, and
-//! one of the channel's 64 *stripes*. Eight stripes form a sorted block. Scopes are evenly distributed, so
-//! interpolation search finds one in its block. A four-byte prefix of each scope is stored separately, so that a search
-//! reads little else. With 512 blocks, insertions stay cheap, and a burst does not fragment the heap.
+//! one of the channel's 64 subdivisions (*stripes*). Eight stripes form a sorted block. Scopes are evenly distributed,
+//! so interpolation search finds one in its block. A four-byte prefix of each scope is stored separately, so that a
+//! search reads little else. With 512 blocks, insertions stay cheap, and a burst does not fragment the heap.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -31,13 +31,13 @@ pub(super) struct PackedMark {
     condition: u32,
     /// `expires` in hours since the Unix epoch.
     expiry_hour: u32,
-    /// In seconds of the monotonic clock, rounded up.
+    /// When the revocation may be removed, in seconds of the monotonic clock, rounded up.
     keep_until: u32,
     /// In seconds since the Unix epoch.
     made_at: u32,
     note_index: u32,
     pub(super) kind: ScopeKind,
-    /// 0: no extension; otherwise the index of the extension, plus one. Little-endian.
+    /// The index of its [`Extension`] (the claims that it reads) plus one, or 0 if it has none. Little-endian.
     extension: [u8; 3],
 }
 
@@ -55,7 +55,7 @@ pub(super) struct MarkValue {
     pub(super) extension: Option<Arc<Extension>>,
 }
 
-/// The location of an element. Any change to the store invalidates it.
+/// The location of an *element*: a stored revocation. Any change to the store invalidates the location.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StoreIndex {
     block: usize,
@@ -324,8 +324,8 @@ pub(super) fn saturate(number: u64) -> u32 {
 fn sort_prefix(scope: ScopeId) -> u32 {
     let [a, b, c, d, e, f, ..] = scope.0;
     let stripe = u64::from(scope.slot().stripe) % STRIPES_PER_BLOCK as u64;
-    let name = u64::from(a & 3) << 34 | u64::from(b & 3) << 32 | u64::from(u32::from_be_bytes([c, d, e, f]));
-    ((stripe << 36 | name) >> (4 + STRIPES_PER_BLOCK.ilog2())) as u32
+    let remaining_bits = u64::from(a & 3) << 34 | u64::from(b & 3) << 32 | u64::from(u32::from_be_bytes([c, d, e, f]));
+    ((stripe << 36 | remaining_bits) >> (4 + STRIPES_PER_BLOCK.ilog2())) as u32
 }
 
 /// The first index whose prefix is not smaller than `prefix`.

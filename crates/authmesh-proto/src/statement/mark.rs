@@ -135,8 +135,8 @@ impl Extension {
     }
 }
 
-/// A revocation, an invalidated cache tag, or the newest generation of a JWKS. Until `expires`, everything in the scope
-/// that meets the condition and was issued up to `not_before` is invalid.
+/// A revocation, an invalidated cache tag, or the announcement of a new *generation* (version) of a JWKS. Until
+/// `expires`, everything in the scope that meets the condition and was issued up to `not_before` is invalid.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Mark {
     /// Scope and condition.
@@ -144,7 +144,8 @@ pub struct Mark {
     /// The kind of the scope.
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
-    /// For [`ScopeKind::KeySet`], this field holds the JWKS generation, or the start of a lifetime guarantee.
+    /// For [`ScopeKind::KeySet`], this field holds the JWKS generation, or the start of a [lifetime
+    /// guarantee](crate::lifetimes).
     pub not_before: Unix,
     /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,

@@ -47,7 +47,7 @@ impl Body {
         }
     }
 
-    /// The channel and stripe that it affects. They select the counter by which L1 entries are invalidated.
+    /// Its slot, which selects its channel, and the counter whose increment invalidates the affected L1 entries.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {
@@ -72,7 +72,7 @@ const KIND_DROP: u16 = 1;
 const KIND_MARK: u16 = 2;
 /// Announces a new JWKS ([`ScopeKind::KeySet`]). It has its own kind, because nodes without support must not get it.
 pub const KIND_KEY_SET: u16 = 3;
-/// A revocation that version 1 cannot express: with [`Condition::Only`], or about a claim.
+/// A revocation that wire version 1 cannot express: with [`Condition::Only`], or about a claim.
 pub const KIND_EXTENDED: u16 = 4;
 
 /// The statement kinds that this release knows. Each node announces this list to the other nodes.
@@ -88,7 +88,8 @@ const fn mark_kind(mark: &Mark) -> u16 {
     }
 }
 
-/// Why this node cannot apply a statement. The statement's channel then no longer proves that the node is coherent.
+/// Why this node cannot apply a statement. It may have missed a revocation, so the log of the statement's channel
+/// cannot keep it coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StatementError {

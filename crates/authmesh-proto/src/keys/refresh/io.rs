@@ -19,8 +19,9 @@ pub struct RefreshConfig {
     pub min_interval: Duration,
     /// How many successive lease holders a refresh waits for before it calls the issuer without a lease. Default: 3.
     pub patience: usize,
-    /// How many members (*owners*) fetch an issuer's JWKS for the cluster when L2 is unavailable. An owner calls the
-    /// issuer if the owners before it may not. The other members then do not call the issuer. Default: 2.
+    /// How many members (*owners*) fetch an issuer's JWKS for the cluster when L2 is unavailable. Owners are asked in a
+    /// fixed order until one returns a JWKS. If they report that the issuer must not be called now, the other members
+    /// do not call it either. Default: 2.
     pub owners: usize,
 }
 
@@ -56,7 +57,8 @@ pub struct SharedSet {
     pub proof: bool,
 }
 
-/// The L2 entry that holds the fetch lease during a fetch, and afterwards the *ticket*: the outcome of that fetch.
+/// The state of the L2 entry that holds the fetch lease during a fetch, and afterwards the *ticket*: the outcome of
+/// that fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TicketState {
     /// L2 does not answer, or there is none.
@@ -158,9 +160,10 @@ pub enum Action {
     /// Take the lease; respond with [`Input::Leased`]. `Some`: it may replace an invalid entry with exactly these
     /// bytes.
     Lease(Option<Vec<u8>>),
-    /// Take an attempt from the cluster's budget for unknown kids; respond with [`Input::Drawn`]. One attempt per
-    /// [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period) is always available, so that a
-    /// flood does not delay a real key for longer. If L2 does not answer, only this node's own budget counts.
+    /// Take an attempt from the cluster's *budget*, its rate limit for fetches that unknown kids cause; respond with
+    /// [`Input::Drawn`]. One attempt per [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period)
+    /// is always available, so that a flood does not delay a real key for longer. If L2 does not answer, only this
+    /// node's own budget counts.
     Draw,
     /// Wait until this lease has ended; respond with [`Input::Gone`]. Stop waiting when another action follows.
     Wait(Nonce),
@@ -191,8 +194,8 @@ pub enum Action {
         /// Whether the issuer was called after the refresh began. If so, a kid missing from the JWKS does not exist.
         proof: bool,
     },
-    /// Announce the JWKS's generation if it is new, then store the JWKS in place of exactly what the last read found;
-    /// respond with [`Input::Published`]. Without L2 only announce it.
+    /// Announce the JWKS's generation if it is new, then store the JWKS in L2, unless the entry has changed since the
+    /// last read; respond with [`Input::Published`]. Without L2 only announce it.
     Publish {
         /// Whether the generation is new.
         changed: bool,

@@ -1,14 +1,14 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! look (read the issuer's JWKS, the "set", and its ticket from L2)
+//! look (read the issuer's JWKS, the "set", and its ticket, explained below, from L2)
 //!   -> the set satisfies this refresh: use it
 //!   -> another node is fetching: wait until its lease has ended -> look
 //!   -> another node has just fetched: take its set, or wait for the minimum interval -> look
-//!   -> no other node: take the lease -> (unknown kid: use the cluster's budget) -> fetch, and renew the lease
-//!        -> known keys are missing: fetch once more, and bypass all caches
-//!        -> this node still has the lease: use the set, announce its generation, store it, leave a ticket
-//!        -> the lease is lost: look. Wait if another node is fetching, else use the better set, and leave no ticket
+//!   -> no other node: take the lease -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lease
+//!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
+//!        -> this node still has the lease: use the set, announce its version, store it, leave a ticket
+//!        -> the lease is lost: look. Wait if another node is fetching, else use L2's set or its own; leave no ticket
 //! no L2 -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
 //! no trusted set -> before the fetch and after its failure, ask any other nodes (members) for the set that they hold
 //! ```
@@ -41,7 +41,7 @@ pub struct KeyRefresh {
     /// How many owners come before this node, and are therefore asked before it fetches the JWKS itself.
     owners: usize,
     has_l2: bool,
-    /// How many more times the refresh may ask arbitrary members for a first JWKS.
+    /// How many *searches* are left. In a search, a node without a JWKS asks arbitrary members for theirs.
     searches_left: u8,
     state: RefreshState,
     started_at: Moment,
@@ -60,7 +60,7 @@ pub struct KeyRefresh {
     bypasses_caches: bool,
     /// The fetch result, kept until this node knows whether it still has the lease.
     fetched: Option<FetchedSet>,
-    /// The shortest wait that an owner reported before it may call the issuer.
+    /// The shortest retry delay reported by the owners that may not call the issuer now.
     owner_wait: Option<Duration>,
     fetch_deadline: Moment,
     renew_lease_at: Moment,
@@ -461,8 +461,8 @@ impl KeyRefresh {
         self.search_or(now, Fallback::Fetch);
     }
 
-    /// Unknown kids draw from the budget first, even without a lease. Otherwise, during a flood, they would wait for
-    /// one lease holder after another and then fetch anyway.
+    /// A refresh for an unknown kid first draws from the cluster's budget (its rate limit), even without a lease.
+    /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lease.
     fn begin_fetch(&mut self, now: Moment) {
         if self.request.why == Why::UnknownKid && self.has_l2 && !core::mem::replace(&mut self.has_drawn_budget, true) {
             self.state = RefreshState::DrawingBudget;
