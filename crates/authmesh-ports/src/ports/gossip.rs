@@ -24,7 +24,7 @@ pub const MAX_SMALL: usize = 1200;
 /// The maximum size of a [`Gossip::pull`] request or response, in bytes.
 pub const MAX_LARGE: usize = 1 << 20;
 
-/// A stream of gossip events. It ends when the adapter gives up; the driver then opens it again.
+/// A stream of gossip events. It ends when the adapter gives up; the node then opens it again.
 pub type GossipStream = Pin<Box<dyn Stream<Item = GossipEvent> + Send>>;
 
 /// Talks to the other members of the cluster.
@@ -35,7 +35,8 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// Binds the sockets and joins the cluster. Opening again ends the previous stream.
     ///
     /// # Errors
-    /// When the sockets could not be bound. Unresponsive seeds are not an error: they are retried indefinitely.
+    /// When the sockets could not be bound. Unresponsive *seeds*, the configured addresses of other nodes, are not an
+    /// error: they are retried indefinitely.
     fn open(&self, me: GossipNode) -> BoxFuture<'_, Result<GossipStream, PortError>>;
 
     /// Sends an item of at most [`MAX_SMALL`] bytes to every member immediately. Best effort; failures are not
@@ -51,8 +52,8 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// [`PortError::Unknown`] when no response arrived, [`PortError::Refused`] when the request is too long.
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>>;
 
-    /// Like [`Gossip::ask`], but over a stream. Request and response have at most [`MAX_LARGE`] bytes, and the timeout
-    /// is 5 s.
+    /// Like [`Gossip::ask`], but over a TCP stream. Request and response have at most [`MAX_LARGE`] bytes, and the
+    /// timeout is 5 s.
     ///
     /// # Errors
     /// As [`Gossip::ask`]; [`PortError::Unavailable`] when connecting failed.
@@ -93,7 +94,8 @@ pub struct GossipNode {
 
 /// Encrypts and decrypts datagrams and stream frames with the cluster's key ring, which may be rotated at any time.
 pub trait DatagramSeal: fmt::Debug + Send + Sync {
-    /// Encrypts `plain`. The envelope is [`ENVELOPE_OVERHEAD`](authmesh_proto::crypto::ENVELOPE_OVERHEAD) bytes longer.
+    /// Encrypts `plain`. The result, an *envelope*, is
+    /// [`ENVELOPE_OVERHEAD`](authmesh_proto::crypto::ENVELOPE_OVERHEAD) bytes longer.
     fn seal(&self, plain: &[u8]) -> Vec<u8>;
 
     /// Decrypts an envelope.
@@ -130,11 +132,13 @@ pub enum GossipEvent {
     Item(Vec<u8>),
     /// A request from a member.
     Asked(Asked),
-    /// This node was so slow that it may have wrongly suspected other members, and has extended its timeouts.
+    /// This node's gossip task was delayed by this much, so it may have wrongly suspected other members. It has
+    /// extended its timeouts.
     Slow(Duration),
 }
 
-/// A request from a member. Dropping it without a response looks like packet loss to the sender.
+/// A request from a member, through [`Gossip::ask`] or [`Gossip::pull`]. Dropping it without a response looks like
+/// packet loss to the sender.
 #[derive(Debug)]
 pub struct Asked {
     /// The sender. Its datagrams have proven that it has the key ring and is currently at its address.

@@ -1,5 +1,6 @@
-//! [`Tokens`], the API that services call.
+//! [`Tokens`], the API that services call to create, read and revoke the tokens of a table.
 
+mod background;
 mod ends;
 mod import;
 mod keys;
@@ -8,7 +9,6 @@ mod restored;
 mod revoked;
 mod sessions;
 mod unused;
-mod work;
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -22,16 +22,16 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use crate::access::Access;
+use crate::cache::{MAX_ROWS, RecordCache};
 use crate::error::Error;
 use crate::new::{HOUR, New, TokenType};
-use crate::record::{Record, SESSION, Secret, with_json_field};
+use crate::record::{API_KEY, Record, SESSION, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
-use crate::store::{Row, StoreError};
+use crate::store::{Row, Store, StoreError};
 use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
-use crate::views::Views;
 
 pub use ends::Ended;
 pub use import::{ImportOutcome, Imported};
@@ -42,9 +42,9 @@ pub use unused::Unused;
 
 /// A session's revocation also covers tokens that are issued up to this many seconds later.
 const REVOCATION_LEAD_SECS: Unix = 240;
-/// The mesh accepts revocations that reach less than 5 minutes ahead of this node's clock.
+/// A node rejects a revocation that covers tokens issued 5 minutes or more ahead of the node's clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
-/// Limit on new links and codes for one owner and purpose.
+/// Limit on new single-use links and one-time codes for one owner (a user) and purpose (such as `reset`).
 const MAX_PER_HOUR: u32 = 5;
 /// How many times to try a compare-and-swap that races with other writers.
 const MAX_SWAP_ATTEMPTS: usize = 16;
@@ -58,9 +58,10 @@ struct Inner {
     table: Table,
     signing: Arc<SigningKeys>,
     mesh: AuthMesh,
-    views: Views,
+    /// The cache of records. Writes go through it, so that they invalidate it.
+    cache: RecordCache,
     api_key_issuer: String,
-    /// Notified when the current signing key was withdrawn, so that the next key is read immediately.
+    /// Notified when the current signing key was revoked as compromised, so that the next key is read at once.
     key_withdrawn: Notify,
 }
 
@@ -100,6 +101,7 @@ pub struct Issued {
     /// The settings of a session's access tokens. For the server's token API.
     #[doc(hidden)]
     pub access: Option<Access>,
+    /// The time of the creation or refresh, which becomes the `iat` of a session's access token.
     issued_at: Unix,
 }
 
@@ -116,7 +118,7 @@ impl Issued {
 
 impl Tokens {
     pub(crate) async fn start(table: Table, signing: Arc<SigningKeys>, mesh: AuthMesh) -> Result<Self, Error> {
-        let views = Views::new(&mesh, Arc::clone(&table.store))?;
+        let cache = RecordCache::new(&mesh, Arc::clone(&table.store))?;
         let api_key_issuer = table::api_key_issuer(signing.issuer());
         if !mesh.issuers().any(|issuer| issuer == api_key_issuer) {
             return Err(Error::Invalid(
@@ -127,7 +129,7 @@ impl Tokens {
             table,
             signing,
             mesh,
-            views,
+            cache,
             api_key_issuer,
             key_withdrawn: Notify::new(),
         }));
@@ -152,15 +154,33 @@ impl Tokens {
     /// the database and waits up to 2 s for the result.
     pub async fn database_error(&self) -> Option<StoreError> {
         let table = &self.0.table;
-        table.failures.current(&table.store).await
+        table.failures.probe_if_failed(&table.store).await
     }
 
+    fn store(&self) -> &Arc<dyn Store> {
+        &self.0.table.store
+    }
+
+    /// Reads every API key of an owner, newest first. [`Store::list`] has no cursor, so the limit grows until it is not
+    /// reached.
+    async fn list_all_api_keys(&self, owner: &str) -> Result<Vec<Row>, StoreError> {
+        let mut limit = MAX_ROWS as u32;
+        loop {
+            let rows = self.store().list(owner, Some(API_KEY), limit).await?;
+            if rows.len() < limit as usize {
+                return Ok(rows);
+            }
+            limit = limit.saturating_mul(4);
+        }
+    }
+
+    /// The time, corrected for the skew of this node's clock.
     fn now(&self) -> Unix {
         self.0.table.clock.now().wall
     }
 
     /// The issue time up to which a revocation covers tokens. It is in the future, so that a concurrent refresh cannot
-    /// escape, but within the limit that the mesh enforces by this node's own clock.
+    /// escape, but no more than [`MAX_REVOCATION_LEAD_SECS`] ahead of this node's uncorrected clock.
     fn revocation_cutoff(&self) -> Unix {
         (self.now() + REVOCATION_LEAD_SECS).min(self.0.table.clock.uncorrected() + MAX_REVOCATION_LEAD_SECS)
     }
@@ -186,16 +206,17 @@ impl Tokens {
     /// and purpose.
     pub async fn create(&self, new: New) -> Result<Issued, Error> {
         let kind = new.token_type.as_str();
-        self.metered("create", kind, self.create_inner(new).await)
+        self.count_call("create", kind, self.create_inner(new).await)
     }
 
-    fn metered<T>(&self, operation: &'static str, kind: &'static str, result: Result<T, Error>) -> Result<T, Error> {
+    /// Counts a call in the metrics, and returns its result unchanged.
+    fn count_call<T>(&self, operation: &'static str, kind: &'static str, result: Result<T, Error>) -> Result<T, Error> {
         self.0.table.metrics.record_call(operation, kind, &result);
         result
     }
 
     async fn create_inner(&self, new: New) -> Result<Issued, Error> {
-        let (store, now) = (&self.0.table.store, self.now());
+        let (store, now) = (self.store(), self.now());
         let mut row = new.to_row(now, random()?)?;
         let (value, secret, key_id) = self.generate_secret(&new, row.id)?;
         row.secret = secret.to_bytes();
@@ -209,7 +230,7 @@ impl Tokens {
         let (id, record) = (row.id, Record::from(row.clone()));
         let (writer, new_row) = (Arc::clone(store), row.clone());
         let insert = async move { writer.insert(&new_row).await };
-        if !self.0.views.write(&row.owner, insert).await? {
+        if !self.0.cache.write(&row.owner, insert).await? {
             return Err(Error::unavailable(
                 "the random ID of the token already exists; try again",
             ));
@@ -236,31 +257,22 @@ impl Tokens {
     /// Checks that fewer than [`MAX_PER_HOUR`] other links or codes were created for this owner and purpose in the last
     /// hour.
     async fn check_rate(&self, row: &Row, now: Unix) -> Result<(), Error> {
-        let rows = self
-            .0
-            .table
-            .store
-            .list(&row.owner, Some(&row.kind), MAX_PER_HOUR + 1)
-            .await?;
-        let hour = HOUR.as_secs();
-        let recent_rows = rows
-            .iter()
-            .filter(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
-        match recent_rows.clone().count() < MAX_PER_HOUR as usize {
-            true => Ok(()),
-            false => {
-                let oldest_at = recent_rows.map(|other| other.created_at).min().unwrap_or(now);
-                let retry_after = Duration::from_secs((oldest_at + hour).saturating_sub(now));
-                Err(Error::TooMany { retry_after })
-            }
+        let (store, hour) = (self.store(), HOUR.as_secs());
+        let mut rows = store.list(&row.owner, Some(&row.kind), MAX_PER_HOUR + 1).await?;
+        rows.retain(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
+        if rows.len() < MAX_PER_HOUR as usize {
+            return Ok(());
         }
+        let oldest_at = rows.iter().map(|other| other.created_at).min().unwrap_or(now);
+        let retry_after = Duration::from_secs((oldest_at + hour).saturating_sub(now));
+        Err(Error::TooMany { retry_after })
     }
 
     /// Generates a token's value. Also returns the secret to store, and the ID of the ring key if one was used.
     fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
         let brand = &self.0.table.brand;
         let with_digest = |kind| {
-            let value = brand.value(kind, id, &random()?);
+            let value = brand.encode_secret(kind, id, &random()?);
             let digest = digest(&value);
             Ok((value, Secret::Digest(digest), None))
         };
@@ -276,10 +288,10 @@ impl Tokens {
                     parent: [0; 8],
                     own: random()?,
                 };
-                // In a chain, 0 means no limit.
+                // `Chain::retry_for` uses 0 for no limit, so a limit is at least 1 s.
                 let to_seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1);
                 let retry_for = new.retry_for.map_or(0, to_seconds);
-                let (value, key_id) = self.refresh_token(id, tags)?;
+                let (value, key_id) = self.build_refresh_token(id, tags)?;
                 let chain = Chain::new(tags.own, retry_for);
                 Ok((value, Secret::Session(chain), Some(key_id)))
             }
@@ -291,17 +303,17 @@ impl Tokens {
     /// # Errors
     /// When the record is not cached and the database is unavailable.
     pub async fn get(&self, id: TokenId) -> Result<Option<Record>, Error> {
-        Ok(self.0.views.by_id(id).await?.map(|view| view.record))
+        Ok(self.0.cache.by_id(id).await?.map(|cached| cached.record))
     }
 
-    /// Lists up to 1,000 API keys, sessions, links and codes of an owner, newest first, including ended ones. The list
-    /// may come from the cache, so it may not show the uses and refreshes of the last hour.
+    /// Lists up to 1,000 API keys, sessions, links and codes of an owner, newest first, even if revoked or consumed.
+    /// The list may come from the cache, so it may not show the uses and refreshes of the last hour.
     ///
     /// # Errors
     /// As [`Tokens::get`].
     pub async fn list(&self, owner: &str) -> Result<Vec<Record>, Error> {
-        let views = self.0.views.by_owner(owner).await?;
-        Ok(views.iter().map(|view| view.record.clone()).collect())
+        let cached_records = self.0.cache.by_owner(owner).await?;
+        Ok(cached_records.iter().map(|cached| cached.record.clone()).collect())
     }
 
     /// Like [`Tokens::list`], for one kind: `api-key`, `session`, or a purpose.

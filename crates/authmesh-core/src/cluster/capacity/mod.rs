@@ -1,4 +1,5 @@
-//! [`CacheMemory::Auto`]: the caches use a share of their container's memory, and give it back while that is nearly full.
+//! Sizes the L1 caches. With [`CacheMemory::Auto`], they use a share of their container's memory, and shrink while the
+//! container is nearly full.
 
 mod container;
 
@@ -13,8 +14,7 @@ const MIB: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_CACHE_BYTES: u64 = MIB;
 
-/// The memory that verdicts and generic cache entries share. The most frequently used entries stay, whatever their
-/// kind.
+/// The memory that verdicts and your own cached data share. The most frequently used entries of either kind stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CacheMemory {
@@ -26,6 +26,7 @@ pub enum CacheMemory {
 }
 
 impl CacheMemory {
+    /// Creates the memory budget that the caches share.
     pub(crate) fn pool(self) -> Arc<Pool> {
         Pool::new(match self {
             Self::Auto => auto_size(Container::detect().map(|container| container.limit)),
@@ -75,7 +76,7 @@ pub(crate) async fn keep_fitting(pool: Arc<Pool>, node: Arc<Node>) {
 }
 
 /// The next cache size, given that the caches hold `cached` of `size` bytes and the container uses `used` of `limit`
-/// bytes. The gap between the two thresholds prevents oscillation.
+/// bytes. The gap between 90 % and 75 % prevents oscillation.
 fn next_size(size: u64, max_size: u64, cached: u64, used: u64, limit: u64) -> u64 {
     if used > limit / 100 * 90 {
         return (cached / 2).clamp(MIN_CACHE_BYTES.min(size), size);

@@ -33,6 +33,7 @@ use crate::verify::verifier::{AgeLimit, Verifier, VerifierState};
 
 pub use status::{Health, RedisHealth, Stats, Status, Validations};
 
+/// Bounds the search of [`AuthMesh::example_session`].
 const MAX_SCANNED_VERDICTS: usize = 4096;
 
 /// A running node. Cheap to clone; clones share it.
@@ -141,9 +142,9 @@ impl AuthMesh {
         BulkRevocation::new(&self.0.revoker, orders.into_iter())
     }
 
-    /// Warns if the target probably matches no token, judging by the tokens that this node has accepted since its
-    /// start. For example, revoking an e-mail address has no effect if `sub` is a UUID. `None` means no warning. The
-    /// result is only advice: it never prevents a revocation.
+    /// Returns a warning if the target probably matches no token, judging by the tokens that this node has accepted
+    /// since its start. For example, revoking an e-mail address has no effect if `sub` is a UUID. `None` means no
+    /// warning. The result is only advice: it never prevents a revocation.
     #[must_use]
     pub fn doubt(&self, target: &Target) -> Option<Doubt> {
         target.doubt(&self.0.revoker)
@@ -163,8 +164,8 @@ impl AuthMesh {
         self.0.shared.issuer_urls()
     }
 
-    /// The later of this node's clock and the clock of Redis, or without Redis that of the members. For authmesh's own
-    /// crates, which compare it with [`Receipt::not_before`].
+    /// The later of this node's time and the cluster's: that of Redis or, without Redis, of the other nodes. For
+    /// authmesh's own crates, which compare it with [`Receipt::not_before`].
     #[doc(hidden)]
     #[must_use]
     pub fn cluster_time(&self) -> Unix {
@@ -185,8 +186,8 @@ impl AuthMesh {
         self.0.revoker.newest(limit)
     }
 
-    /// The revocations of a target's own scope and of its whole issuer. To find out why a specific token is revoked,
-    /// use [`Verifier::explain`](crate::Verifier::explain).
+    /// The revocations of exactly this target, and those of its whole issuer. To find out why a specific token is
+    /// revoked, use [`Verifier::explain`](crate::Verifier::explain).
     ///
     /// # Errors
     /// When the issuer is unknown, or a value or token is invalid.
@@ -198,7 +199,9 @@ impl AuthMesh {
     /// `issued_at`. Services that issue tokens must not give such a session new tokens.
     #[must_use]
     pub fn is_session_revoked(&self, issuer: &str, subject: &str, session: &str, issued_at: Unix) -> bool {
-        self.0.revoker.is_session_revoked(issuer, subject, session, issued_at)
+        let ids = [(ScopeKind::Subject, subject), (ScopeKind::Session, session)];
+        let values = ids.map(|(kind, id)| (kind, id.as_bytes()));
+        self.revoked_by(issuer, issued_at, &values).is_some()
     }
 
     /// The kind of an active revocation that covers a token with these values. For authmesh's own crates, which revoke
@@ -310,7 +313,7 @@ impl AuthMesh {
     /// The limit that [`AuthMesh::limit_verdict_age`] has set, while it is in effect.
     #[must_use]
     pub fn verdict_age_limit(&self) -> Option<AgeLimit> {
-        self.0.shared.temporary_limit.shown(self.0.shared.now())
+        self.0.shared.temporary_limit.status(self.0.shared.now())
     }
 
     /// A namespace of the generic cache, for values of type `V`.
@@ -347,7 +350,10 @@ impl AuthMesh {
     /// # Errors
     /// [`VerifyError::CouldNotAsk`] if no valid JWKS was received. The previous JWKS stays in use.
     pub async fn refresh_keys(&self, issuer: &str) -> Option<Result<(), VerifyError>> {
-        self.0.shared.refresh(issuer).await
+        let shared = &self.0.shared;
+        let logout_only = shared.logout_issuers.get(issuer).cloned();
+        let issuer = logout_only.or_else(|| shared.issuer(issuer))?;
+        Some(issuer.refresh(&shared.node).await)
     }
 
     /// Replaces the key ring without a restart. From now on the node encrypts with the first encryption key of `ring`,
@@ -357,8 +363,8 @@ impl AuthMesh {
     /// blind.
     ///
     /// # Errors
-    /// When `ring` has a different naming key, with which the node would find none of the cluster's data. The old ring
-    /// stays in use.
+    /// When `ring` has a different naming key. That key hashes all IDs and cache keys, so the node would find none of
+    /// the cluster's data. The old ring stays in use.
     pub fn set_key_ring(&self, ring: &KeyRing) -> Result<(), BuildError> {
         if self.node().set_key_ring(ring) {
             return Ok(());
@@ -401,7 +407,7 @@ impl AuthMesh {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let node = self.node();
-        !node.is_forgotten() && (node.was_coherent() || self.0.revoker.verifier.admit(node.now()).is_ok())
+        !node.is_forgotten() && (node.was_coherent() || self.0.revoker.verifier.check_coherence(node.now()).is_ok())
     }
 
     /// Whether a restart of this node loses its revocations: it has no Redis, no gossip and no
@@ -412,8 +418,8 @@ impl AuthMesh {
         !node.ports.has_log && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
     }
 
-    /// Whether all members of the cluster support a kind of statements. In a rolling upgrade, a new kind is used after
-    /// the last node of the old version has gone.
+    /// Whether all members of the cluster support this kind of wire message (statement). In a rolling upgrade, a new
+    /// kind is used after the last node of the old version has gone.
     #[must_use]
     pub fn may_send(&self, kind: u16) -> bool {
         self.node().may_send(kind)
@@ -448,8 +454,8 @@ impl AuthMesh {
         urls.map(|issuer| &**issuer)
     }
 
-    /// The named claims of an issuer ([`Rules::named_claim`](crate::Rules::named_claim)), also of one that matches a template,
-    /// or of a template by its pattern. `None`: the mesh does not know the issuer.
+    /// The named claims ([`Rules::named_claim`](crate::Rules::named_claim)) of an issuer, of an issuer that matches a
+    /// template, or of a template by its pattern. `None`: the mesh does not know the issuer.
     #[must_use]
     pub fn claim_names(&self, issuer: &str) -> Option<&ClaimNames> {
         self.0.shared.claim_names(issuer)
@@ -458,8 +464,8 @@ impl AuthMesh {
     /// Checks a sample of this node's L1 against its revocations, Redis and other members. See [`Report`] for what this
     /// proves.
     ///
-    /// If there are differences, it waits until they disappear, at most about `Observation::settle`. It scans the whole
-    /// memory on its own thread, about 0.1 s for a million entries.
+    /// If there are differences, it waits until they disappear, at most about `Observation::settle`. It scans all of L1
+    /// on its own thread, about 0.1 s for a million entries.
     ///
     /// Cancel safety: the round continues, and its findings are counted and logged.
     ///

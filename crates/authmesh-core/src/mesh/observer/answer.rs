@@ -1,4 +1,5 @@
-//! Serves the consistency checks of other members.
+//! Serves the consistency checks of other nodes (members). They compare revocations by digests: first one per channel
+//! (its *root*), then one per *bucket* of a channel, and finally one per revocation (an *element*).
 
 use std::sync::Arc;
 
@@ -61,10 +62,10 @@ async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
         ..Reply::default()
     };
     {
-        let marks = node.revocations();
+        let table = node.revocations();
         for (channel, root) in ChannelId::all().zip(&question.roots) {
-            if marks.root(channel) != *root {
-                reply.channels.push((channel.number(), marks.digests(channel).to_vec()));
+            if table.root(channel) != *root {
+                reply.channels.push((channel.number(), table.digests(channel).to_vec()));
             }
         }
     }
@@ -87,6 +88,7 @@ async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
     reply
 }
 
+/// The digest and fill time of the value that L1 would serve for this key.
 fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<Held> {
     let entry = caches.entries.get(&name.into())?;
     is_served(node, &entry).then_some(Held {
@@ -95,7 +97,7 @@ fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<Held> 
     })
 }
 
-/// A revocation's element, which nodes compare, with its scope and creation time for the report.
+/// A revocation's element, which nodes compare, with its hashed ID (`scope`) and creation time for the report.
 pub(super) struct BucketEntry {
     pub(super) element: Element,
     pub(super) scope: ScopeId,

@@ -17,6 +17,7 @@ const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// The revocation that a logout token asks for.
 #[derive(Debug)]
 pub(super) struct Logout {
+    /// Whether `value` is the ID of a session or of a subject.
     pub(super) kind: ScopeKind,
     pub(super) value: Box<str>,
     pub(super) issued_at: Unix,
@@ -46,10 +47,13 @@ pub(super) fn check(
     if claims.contains_key("nonce") {
         return Err(LogoutError::HasNonce);
     }
-    check_audience(logout, claims)?;
+    let audiences = claims::strings(claims, "aud")?.ok_or_else(|| VerifyError::MissingClaim("aud".into()))?;
+    if !claims::has_accepted_audience(&audiences, &logout.client_ids) {
+        return Err(VerifyError::WrongAudience.into());
+    }
     let issued_at = check_times(logout, rules, now, claims)?;
     let missing = |name: &str| VerifyError::MissingClaim(name.to_owned());
-    // The specification requires it. It is not needed to detect replays, which change nothing.
+    // The specification requires `jti`. This node does not need it to detect replays, which change nothing.
     if claims::text(claims, "jti")?.ok_or_else(|| missing("jti"))?.is_empty() {
         return Err(VerifyError::InvalidClaim("jti").into());
     }
@@ -71,14 +75,6 @@ pub(super) fn check(
     })
 }
 
-fn check_audience(logout: &LogoutRules, claims: &Map<String, Value>) -> Result<(), VerifyError> {
-    let audiences = claims::strings(claims, "aud")?.ok_or_else(|| VerifyError::MissingClaim("aud".into()))?;
-    match claims::has_accepted_audience(&audiences, &logout.client_ids) {
-        true => Ok(()),
-        false => Err(VerifyError::WrongAudience),
-    }
-}
-
 /// Checks the times like those of an access token, and returns `iat`.
 fn check_times(
     logout: &LogoutRules,
@@ -97,7 +93,7 @@ fn check_times(
         return Err(VerifyError::expired(now, expires_at));
     }
     claims::check_not_before(now, leeway, claims::time(claims, "nbf")?, Some(issued_at))?;
-    // A revocation outlives `iat` plus this limit, so the revocation of a valid logout token has not expired yet.
+    // Revocations last at least until `iat` plus this limit. A logout token must not outlive its revocation.
     let limit = rules.max_token_lifetime;
     if expires_at.saturating_sub(issued_at) > limit.as_secs() {
         return Err(VerifyError::LifetimeTooLong { limit });

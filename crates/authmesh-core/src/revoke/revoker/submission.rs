@@ -1,5 +1,5 @@
-//! Submits orders. An order makes one revocation for each form (spelling) of its IDs: as given, unquoted and
-//! percent-decoded. The order gets one receipt for all of them.
+//! Submits revocation orders (targets with their options). An order makes one revocation for each form (spelling) of
+//! its IDs: as given, unquoted and percent-decoded. The order gets one receipt for all of them.
 
 use authmesh_proto::statement::{Body, Mark};
 use tokio::time::Instant;
@@ -16,14 +16,15 @@ const MAX_WARNINGS: u32 = 10;
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
     pub(super) receipts: Vec<PendingReceipt>,
-    /// The revocations, and the reminders to repeat them.
+    /// The entries for the revocation table: the revocations, and any reminders to repeat them later.
     pub(super) marks: Vec<Mark>,
 }
 
+/// Handles that report how far each revocation of one order has been committed and confirmed.
 #[derive(Debug)]
 pub(super) struct Tickets(Vec<Ticket>);
 
-/// Submits all orders or none by `submit_all`, and writes the audit lines.
+/// Submits the revocations of all orders in one atomic call of `submit_all`, and writes the audit lines.
 pub(super) fn submit(
     node: &Node,
     orders: Vec<PreparedOrder>,
@@ -35,22 +36,19 @@ pub(super) fn submit(
         bodies.extend(order.marks.into_iter().map(Body::Mark));
     }
     let mut tickets = submit_all(bodies)?.into_iter();
-    let submitted = receipts.into_iter().filter_map(|(form_receipts, statements)| {
+    let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {
         form_receipts.iter().for_each(PendingReceipt::log);
         let forms = form_receipts.len();
         // A key always has several forms: its thumbprint and its `kid`.
-        if forms > 1
-            && form_receipts.iter().all(|receipt| receipt.scope != "key")
-            && node
-                .reports
-                .admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS)
-        {
+        let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
+        let reports = &node.reports;
+        if has_spellings && reports.admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS) {
             tracing::warn!(
                 target: "authmesh::revoke", forms,
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
             );
         }
-        let tickets = Tickets(tickets.by_ref().take(statements).collect());
+        let tickets = Tickets(tickets.by_ref().take(entry_count).collect());
         Some((form_receipts.into_iter().next()?, tickets))
     });
     Ok(submitted.collect())
@@ -64,6 +62,7 @@ impl Tickets {
             let mut progress = ticket.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
+                // `whole`: every coherent node has applied the revocation.
                 progress.whole &= slowest.whole;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);

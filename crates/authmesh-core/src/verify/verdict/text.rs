@@ -2,16 +2,16 @@
 //!
 //! ```text
 //! one string:  claims | values that are not literally in the claims | table
-//! table:       subject client session jwt_id email, each 0 or (start + 1, length)
-//!              audiences, scopes: count, then (start, length) each
+//! table:       subject, client, session, jwt_id, email: each is 0 if absent, or else (start + 1, length)
+//!              audiences, scopes: each is a count, then (start, length) for each element
 //! number:      6 bits per byte, the lowest first; bit 6: more follow. So the table is ASCII, and the string is UTF-8.
 //! ```
 
-/// After this many failed searches, values are copied instead, so that a token cannot make packing slow.
+/// Packing searches the JSON for each value. After this many misses it just copies values, which bounds its time.
 const MAX_FAILED_SEARCHES: u32 = 32;
 
 /// Optional claims, in the order of the table.
-pub(super) enum Name {
+pub(super) enum StringClaim {
     Subject,
     Client,
     Session,
@@ -19,11 +19,11 @@ pub(super) enum Name {
     Email,
 }
 
-/// The number of variants of [`Name`].
-const NAMES: usize = 5;
+/// The number of variants of [`StringClaim`].
+const STRING_CLAIMS: usize = 5;
 
 /// Claims that are lists, in the order of the table.
-pub(super) enum List {
+pub(super) enum ListClaim {
     Audiences,
     Scopes,
 }
@@ -31,16 +31,17 @@ pub(super) enum List {
 /// The original and the parsed claims, in one allocation.
 pub(super) struct PackedClaims {
     data: Box<str>,
+    /// Byte offsets into `data`.
     claims_end: u32,
     table_start: u32,
 }
 
 impl PackedClaims {
     /// `None`: the claims are not UTF-8, or too long.
-    pub(super) fn pack(claims: &[u8], names: [Option<&str>; NAMES], lists: [&[Box<str>]; 2]) -> Option<Self> {
+    pub(super) fn pack(claims: &[u8], strings: [Option<&str>; STRING_CLAIMS], lists: [&[Box<str>]; 2]) -> Option<Self> {
         let mut packer = Packer::new(std::str::from_utf8(claims).ok()?);
-        for name in names {
-            match name {
+        for value in strings {
+            match value {
                 None => packer.push_number(0),
                 Some(text) => packer.push_string(text, 1),
             }
@@ -67,14 +68,14 @@ impl PackedClaims {
         self.data.as_bytes().get(..self.claims_end as usize).unwrap_or_default()
     }
 
-    pub(super) fn name(&self, name: Name) -> Option<&str> {
-        let mut reader = self.table_after(name as usize);
+    pub(super) fn string(&self, claim: StringClaim) -> Option<&str> {
+        let mut reader = self.table_after(claim as usize);
         let start = reader.read_number().checked_sub(1)?;
         Some(self.slice(start, reader.read_number()))
     }
 
-    pub(super) fn list(&self, list: List) -> ListIter<'_> {
-        let mut reader = self.table_after(NAMES);
+    pub(super) fn list(&self, list: ListClaim) -> ListIter<'_> {
+        let mut reader = self.table_after(STRING_CLAIMS);
         for _ in 0..list as usize {
             for _ in 0..2 * reader.read_number() {
                 reader.read_number();
@@ -82,7 +83,7 @@ impl PackedClaims {
         }
         let remaining = reader.read_number();
         ListIter {
-            text: self,
+            packed: self,
             reader,
             remaining,
         }
@@ -92,15 +93,15 @@ impl PackedClaims {
         self.data.len()
     }
 
-    /// A reader that is positioned after the first `names` optional claims.
-    fn table_after(&self, names: usize) -> TableReader<'_> {
+    /// A reader that is positioned after the first `count` optional claims.
+    fn table_after(&self, count: usize) -> TableReader<'_> {
         let mut reader = TableReader(
             self.data
                 .as_bytes()
                 .get(self.table_start as usize..)
                 .unwrap_or_default(),
         );
-        for _ in 0..names {
+        for _ in 0..count {
             if reader.read_number() > 0 {
                 reader.read_number();
             }
@@ -134,7 +135,7 @@ impl TableReader<'_> {
 }
 
 pub(super) struct ListIter<'a> {
-    text: &'a PackedClaims,
+    packed: &'a PackedClaims,
     reader: TableReader<'a>,
     remaining: usize,
 }
@@ -145,7 +146,7 @@ impl<'a> Iterator for ListIter<'a> {
     fn next(&mut self) -> Option<&'a str> {
         self.remaining = self.remaining.checked_sub(1)?;
         let start = self.reader.read_number();
-        Some(self.text.slice(start, self.reader.read_number()))
+        Some(self.packed.slice(start, self.reader.read_number()))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -181,7 +182,7 @@ impl Packer {
         self.table.push(char::from(number as u8));
     }
 
-    /// Adds the position of any occurrence of `text` to the table. Appends a copy if there is none.
+    /// Adds the position of `text` to the table, plus `start_bias`. Appends a copy of `text` if the data lacks it.
     fn push_string(&mut self, text: &str, start_bias: usize) {
         let start = self.find(text).unwrap_or_else(|| {
             self.data.push_str(text);
@@ -236,7 +237,7 @@ mod tests {
     proptest! {
         #[test]
         fn packed_text_reads_as_the_claims_do(
-            names in vec(option::of(written()), NAMES),
+            names in vec(option::of(written()), STRING_CLAIMS),
             audiences in vec(written(), 0..5),
             scopes in vec(written(), 0..100),
             other in written(),
@@ -251,9 +252,10 @@ mod tests {
             let text = PackedClaims::pack(json.as_bytes(), texts, [&boxed(&as_read.2), &boxed(&as_read.3)]).unwrap();
 
             prop_assert_eq!(text.claims(), json.as_bytes());
-            let read = [Name::Subject, Name::Client, Name::Session, Name::JwtId, Name::Email];
-            prop_assert_eq!(read.map(|name| text.name(name).map(str::to_owned)).to_vec(), names);
-            for (list, expected) in [(List::Audiences, audiences), (List::Scopes, scopes)] {
+            use StringClaim::{Client, Email, JwtId, Session, Subject};
+            let read = [Subject, Client, Session, JwtId, Email];
+            prop_assert_eq!(read.map(|name| text.string(name).map(str::to_owned)).to_vec(), names);
+            for (list, expected) in [(ListClaim::Audiences, audiences), (ListClaim::Scopes, scopes)] {
                 let read = text.list(list);
                 prop_assert_eq!(read.len(), expected.len());
                 prop_assert_eq!(read.collect::<Vec<_>>(), expected);
@@ -289,6 +291,6 @@ mod tests {
 
     #[test]
     fn claims_must_be_utf_8() {
-        assert!(PackedClaims::pack(b"\xff", [None; NAMES], [&[], &[]]).is_none());
+        assert!(PackedClaims::pack(b"\xff", [None; STRING_CLAIMS], [&[], &[]]).is_none());
     }
 }

@@ -1,4 +1,5 @@
-//! Results that are kept during a request. Each use checks them again, so a revocation between two uses takes effect.
+//! Keeps a token's result for reuse within one request. Each use checks the result again, so that a revocation between
+//! two uses takes effect.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::cluster::node::Coherence;
 use crate::verify::policy::CompiledPolicy;
 use crate::verify::verdict::{Answer, Ended, Level, Outcome};
 
-/// For this long, a fresh check also satisfies other parts of the same request that demand a fresh check.
+/// For this long, an uncached result may be reused within its request, even by a verifier whose `max_age` is zero.
 const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 
 /// An answer that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
@@ -22,6 +23,7 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Kept {
     answer: Answer,
+    /// The token's key in L1.
     digest: RowKey,
     policy: Arc<CompiledPolicy>,
     kept_at: Moment,
@@ -53,12 +55,12 @@ impl Kept {
     /// # Errors
     /// The error that [`Verifier::verify`] would return now, as far as this node knows without any I/O.
     pub fn judge(&self) -> Result<Answer, VerifyError> {
-        self.recheck(self.answer.clone())
+        self.revalidate(self.answer.clone())
     }
 
-    fn recheck(&self, mut answer: Answer) -> Result<Answer, VerifyError> {
+    fn revalidate(&self, mut answer: Answer) -> Result<Answer, VerifyError> {
         match answer.ended_now() {
-            // `ShutDown` is only reported if all other checks pass. The result is valid until the lease ends.
+            // `ShutDown` implies that all other checks passed. A stopping node serves until it becomes blind.
             None | Some(Ended::ShutDown) => {}
             Some(Ended::Revoked(kind)) => return Err(VerifyError::Revoked(kind)),
             Some(Ended::Expired) => {
@@ -97,7 +99,7 @@ impl Kept {
 }
 
 impl Answer {
-    /// Why the verdict is not valid any more: [`Answer::revoked`] without waiting.
+    /// Why the verdict is no longer valid, or `None` if it still is. Like [`Answer::revoked`], but does not wait.
     #[must_use]
     pub fn ended_now(&self) -> Option<Ended> {
         self.verdict.ended_now(self.when_blind)
@@ -145,12 +147,13 @@ impl Verifier {
         if kept.policy.fingerprint != self.policy.fingerprint {
             return None;
         }
-        // The fingerprint does not include the rules for proofs.
+        // The policy's fingerprint does not cover the DPoP rules.
         let has_same_dpop_rules = || kept.policy.policy.dpop == self.policy.policy.dpop;
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
         }
-        // The age of a rechecked answer is that of its signature check. The provider's confirmation may be older.
+        // If the provider also confirms the token (a recheck), `age` only dates the signature check. The confirmation
+        // may be older than this verifier allows.
         if self.max_age < kept.max_age
             && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())
             && self.max_age < rechecker.lifetime()
@@ -175,9 +178,9 @@ impl Verifier {
             when_blind: self.when_blind,
             ..kept.answer.clone()
         };
-        let result = kept.recheck(answer);
+        let result = kept.revalidate(answer);
         if result.is_err() {
-            self.count(&result);
+            self.count_result(&result);
         }
         Some(result)
     }

@@ -9,6 +9,7 @@ use time::UtcDateTime;
 
 const MAX_SHOWN_CHARS: usize = 512;
 
+// In seconds.
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
@@ -29,7 +30,7 @@ pub(crate) fn sanitize_up_to(text: &str, max_chars: usize) -> String {
     out
 }
 
-/// Replaces arguments that might be secrets.
+/// The text that is printed in place of an argument that might be a secret.
 pub(crate) const HIDDEN: &str = "(not shown)";
 
 /// Whether to hide a string because it could contain a token: every JWT header begins with the base64url of `{"`.
@@ -73,7 +74,7 @@ pub(crate) fn format_duration(seconds: u64) -> String {
     match seconds {
         0..MINUTE => format!("{seconds} s"),
         MINUTE..HOUR => format!("{} min", seconds / MINUTE),
-        // Hours up to two days, because "1 day" could mean almost two.
+        // Use hours for up to two days, because "1 day" could mean almost two.
         HOUR..172_800 => format!("{} h", seconds / HOUR),
         _ => format!("{} days", thousands(seconds / DAY)),
     }
@@ -109,7 +110,7 @@ pub(crate) fn format_validity(issued_at: Option<Unix>, expires_at: Option<Unix>,
     }
 }
 
-/// `1,204`.
+/// Formats a number with thousands separators: `1,204`.
 pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
@@ -122,7 +123,7 @@ pub(crate) fn thousands(number: u64) -> String {
     out
 }
 
-/// `4 keys`, `1 key`.
+/// Formats a number with its noun: `4 keys`, `1 key`.
 pub(crate) fn count(number: u64, singular: &str, plural: &str) -> String {
     format!("{} {}", thousands(number), if number == 1 { singular } else { plural })
 }
@@ -148,6 +149,7 @@ pub(crate) fn or_dash(text: Option<&String>) -> String {
         .map_or_else(|| "-".to_owned(), Clone::clone)
 }
 
+/// Prints an indented line with a label and a text. Unlike [`TextTable`], it does not sanitize the text.
 pub(crate) fn row(out: &mut dyn io::Write, label: &str, text: &str) -> io::Result<()> {
     writeln!(out, "  {label:<8} {text}")
 }

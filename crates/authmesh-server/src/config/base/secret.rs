@@ -16,11 +16,11 @@ const PLACEHOLDER_ERROR: &str = "is a placeholder that was never filled in";
 pub struct Secret(String);
 
 impl Secret {
-    /// Shorter credentials can be guessed.
+    /// Minimum length of the credentials of authmesh's own APIs. Shorter ones can be guessed.
     pub const MIN_BYTES: usize = 16;
     pub const MAX_BYTES: usize = 4096;
 
-    /// Checks an admin credential. The error does not repeat it.
+    /// Checks an admin credential. The error does not repeat the credential.
     pub(crate) fn new(text: &str) -> Result<Self, String> {
         Self::with_min_length(text, Self::MIN_BYTES)
     }

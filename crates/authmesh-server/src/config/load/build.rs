@@ -1,4 +1,4 @@
-//! Builds the typed configuration from checked values, including the fields that the table cannot declare.
+//! Builds the typed configuration from checked values, including special cases such as secrets in files.
 
 use std::path::PathBuf;
 
@@ -33,7 +33,7 @@ pub(crate) fn config(
         logout: section(settings)?,
         redis: section_if(settings, "redis.url")?,
         gossip: section_if(settings, "gossip.bind")?,
-        marks: section(settings)?,
+        marks: section(settings)?, // The section `[revocations]`.
         cache: section(settings)?,
         cache_api: CacheApi {
             // `checks` has already read this file.
@@ -53,17 +53,16 @@ pub(crate) fn config(
 
 /// The file in the setting `path`, unless `overriding_setting` is set.
 fn file_unless_set(settings: &ValueMap, path: &str, overriding_setting: &str) -> Option<PathBuf> {
-    match (settings.value(path), settings.value(overriding_setting)) {
-        (Some(Value::File(path)), None) => Some(path.clone()),
-        _ => None,
-    }
+    let is_overridden = settings.value(overriding_setting).is_some();
+    settings.file(path).filter(|_| !is_overridden).map(PathBuf::from)
 }
 
 fn section<T: FromSettings>(settings: &ValueMap) -> Result<T, ConfigProblem> {
     T::from_settings(settings, 0)
 }
 
-/// Builds a section only if `switch` enables it. Otherwise `checks` has ensured that its other settings are unset.
+/// Builds a section only if the setting `switch` enables it. Otherwise `checks` has ensured that the section's other
+/// settings are unset.
 fn section_if<T: FromSettings>(settings: &ValueMap, switch: &str) -> Result<Option<T>, ConfigProblem> {
     let is_enabled = match settings.value(switch) {
         None | Some(Value::Address(None)) => false,

@@ -1,6 +1,6 @@
 //! Reads settings from `AUTHMESH_` variables.
 //!
-//! Empty variables count as not set, because Compose, Helm and example files often pass them on unfilled.
+//! Empty variables count as not set, because Compose, Helm and example files often define variables with no value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,8 +19,8 @@ const PREFIX: &str = "AUTHMESH_";
 
 const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
 
-/// `AUTHMESH_` variables that are not settings: they select the file, or configure the CLI, logging or a follower.
-pub(crate) const RESERVED: [&str; 5] = [
+/// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or the Node.js and Python packages.
+pub(crate) const NON_SETTING_VARIABLES: [&str; 5] = [
     CONFIG_VARIABLE,
     "AUTHMESH_URL",
     "AUTHMESH_ADMIN_URL",
@@ -30,7 +30,7 @@ pub(crate) const RESERVED: [&str; 5] = [
 
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
-/// The relevant variables. They may contain secrets, so there is no `Debug`.
+/// The `AUTHMESH_` variables and `HOSTNAME`. They may contain secrets, so there is no `Debug`.
 pub(crate) struct Environment {
     vars: BTreeMap<String, String>,
     host_name: Option<String>,
@@ -51,6 +51,7 @@ impl Environment {
         Self { vars, host_name }
     }
 
+    /// The configuration file that `AUTHMESH_CONFIG` names.
     pub(crate) fn file(&self) -> Option<&Path> {
         let path = self.vars.get(CONFIG_VARIABLE).map(|path| bare(path));
         path.filter(|path| !path.is_empty()).map(Path::new)
@@ -69,12 +70,18 @@ fn node_name(host_name: &str) -> String {
         .trim()
         .bytes()
         .take(64)
-        .map(|b| if rules::is_node_byte(b) { char::from(b) } else { '-' })
+        .map(|b| {
+            if rules::is_node_name_byte(b) {
+                char::from(b)
+            } else {
+                '-'
+            }
+        })
         .collect();
     if name.is_empty() { "node".to_owned() } else { name }
 }
 
-/// The `AUTHMESH_` variables of this process and `HOSTNAME`, for [`Config::load`](crate::config::Config::load).
+/// All variables of this process, for [`Config::load`](crate::config::Config::load).
 ///
 /// Unlike `std::env::vars`, it does not panic if a variable is not Unicode. Invalid bytes become U+FFFD, which the
 /// rules for credentials and names reject.
@@ -88,7 +95,7 @@ pub fn process_environment() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Overrides the values of the file with variables. Unknown variables are errors, or warnings if they are empty.
-pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagnostics, warnings: &mut Diagnostics) {
+pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let mut indexes: BTreeMap<&'static str, BTreeMap<usize, Location>> = BTreeMap::new();
     for (name, value) in &env.vars {
         let location = Location::Env {
@@ -102,6 +109,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
             }
             continue;
         }
+        // `bare` strips surrounding white space and quotation marks.
         let text = bare(value);
         let (setting, index) = match match_variable(name, text) {
             VariableMatch::Setting(setting, index) if text.is_empty() && !setting.is_off_when_empty() => {
@@ -119,11 +127,11 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
                     "has an index that is too large: at most {} sections are allowed, numbered from 0",
                     group.max
                 );
-                report.push(location, group.name, message);
+                problems.push(location, group.name, message);
                 continue;
             }
             VariableMatch::Unknown => {
-                report.push(location, "", unknown_variable_message(name));
+                problems.push(location, "", unknown_variable_message(name));
                 continue;
             }
         };
@@ -133,7 +141,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
             .unwrap_or_else(|| setting.numbered(index));
         if value.len() > MAX_VALUE_BYTES {
             let message = format!("is longer than {MAX_VALUE_BYTES} bytes");
-            report.push(location, path, message);
+            problems.push(location, path, message);
             continue;
         }
         match find_comment(value) {
@@ -147,7 +155,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
                 let message = "ends with a comment (\" # ...\"), which some programs do not remove, such as `docker run \
                                --env-file`: put it on a line of its own. If it belongs to the value, put the whole value in \
                                quotation marks";
-                report.push(location, path, message);
+                problems.push(location, path, message);
                 continue;
             }
             Some(TrailingComment::Possible) => {
@@ -164,19 +172,19 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, report: &mut Diagn
                 .entry(index)
                 .or_insert(location.clone());
         }
-        inputs.insert(path, setting.kind.read(text, location), report);
+        inputs.insert(path, setting.kind.read(text, location), problems);
     }
     for (group, indexes) in indexes {
-        add_instances(group, &indexes, inputs, report);
+        add_instances(group, &indexes, inputs, problems);
     }
 }
 
-/// Adds instances of a repeated section from variables. Their indexes must continue those of the file.
+/// Adds the repeated sections, such as `issuers[2]`, that only variables define. The indexes must have no gaps.
 fn add_instances(
     group: &'static str,
     indexes: &BTreeMap<usize, Location>,
     inputs: &mut Inputs,
-    report: &mut Diagnostics,
+    problems: &mut Diagnostics,
 ) {
     let instances = inputs.instances.entry(group).or_default();
     for (index, location) in indexes {
@@ -185,7 +193,7 @@ fn add_instances(
                 "is set, but there is no {group}[{}]: number the sections from 0 without gaps",
                 instances.len()
             );
-            report.push(location.clone(), format!("{group}[{index}]"), message);
+            problems.push(location.clone(), format!("{group}[{index}]"), message);
             return;
         }
         if *index == instances.len() {
@@ -195,21 +203,23 @@ fn add_instances(
 }
 
 enum VariableMatch {
+    /// The setting, and the index of its section if that is repeated.
     Setting(&'static schema::Setting, usize),
     IndexTooLarge(&'static Group),
+    /// Not a setting, but not a mistake either.
     Ignored,
     Unknown,
 }
 
 fn match_variable(name: &str, value: &str) -> VariableMatch {
-    if RESERVED.contains(&name) {
+    if NON_SETTING_VARIABLES.contains(&name) {
         return VariableMatch::Ignored;
     }
     let preferred = alias::preferred_variable(name);
     if let Some(setting) = catalog::settings_in(None).find(|setting| setting.variable(0) == preferred) {
         return VariableMatch::Setting(setting, 0);
     }
-    if is_service_link(name, value) {
+    if is_kubernetes_service_variable(name, value) {
         return VariableMatch::Ignored;
     }
     if let Some((group, number, _)) = split_indexed(name) {
@@ -237,11 +247,11 @@ fn split_indexed(name: &str) -> Option<(&'static Group, &str, &str)> {
     })
 }
 
-/// Whether Kubernetes set this variable. It describes every Service of the namespace to every container, so a Service
+/// Whether Kubernetes set this variable. Every container gets variables for each Service in its namespace, so a Service
 /// whose name begins with `authmesh` leads to variables with our prefix (`pkg/kubelet/envvars/envvars.go`).
 ///
 /// The name of the Service is arbitrary, so only the end of the variable name counts.
-fn is_service_link(name: &str, value: &str) -> bool {
+fn is_kubernetes_service_variable(name: &str, value: &str) -> bool {
     const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
     if name.ends_with("_SERVICE_HOST") || name.ends_with("_SERVICE_PORT") || name.contains("_SERVICE_PORT_") {
         return true;
@@ -335,7 +345,7 @@ fn unknown_variable_message(name: &str) -> String {
     let valid_names: BTreeSet<String> = SETTINGS
         .iter()
         .map(|setting| setting.variable(index))
-        .chain(RESERVED.map(str::to_owned))
+        .chain(NON_SETTING_VARIABLES.map(str::to_owned))
         .collect();
     // Authmesh has no separate settings for ports, only addresses.
     let listener = name.strip_suffix("_PORT").map(|section| match section {
@@ -457,8 +467,8 @@ mod tests {
     fn settings_do_not_collide_with_other_variables() {
         for setting in SETTINGS.iter() {
             let name = setting.variable(0);
-            let is_link = is_service_link(&name, "tcp://10.0.0.9:80");
-            assert!(!is_link && !RESERVED.contains(&name.as_str()), "{name}");
+            let is_link = is_kubernetes_service_variable(&name, "tcp://10.0.0.9:80");
+            assert!(!is_link && !NON_SETTING_VARIABLES.contains(&name.as_str()), "{name}");
         }
     }
 }

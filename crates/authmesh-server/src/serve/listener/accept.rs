@@ -1,4 +1,5 @@
-//! Accepts connections, with limits on their number, time and header size.
+//! Accepts connections, with limits on their number, time and header size. Each connection holds a *slot*. When the
+//! regular slots are taken, a few *overflow* slots still serve health checks.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -42,7 +43,7 @@ pub(crate) async fn serve<F: FastPath>(
         .http1()
         // `Activity::wait_for_close` enforces the timeouts.
         .header_read_timeout(None)
-        // Most responses have no body.
+        // Vectored writes do not pay off, because most responses have no body.
         .writev(false)
         .max_headers(MAX_HEADERS)
         .max_buf_size(limits.max_header_bytes());

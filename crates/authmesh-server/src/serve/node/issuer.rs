@@ -1,4 +1,5 @@
-//! Creates the clients and rules of an issuer from its configuration.
+//! Creates the HTTP clients and the token rules of an issuer from its configuration. *Upstream* is the provider's
+//! introspection or userinfo endpoint, and a *preset* has the defaults for a well-known provider.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -18,7 +19,7 @@ use crate::config::{
     read_secret,
 };
 use crate::serve::ServeError;
-use crate::serve::base::reload::{Content, ReadFn, WatchedFile, WatchedFiles};
+use crate::serve::base::reload::{FileContent, ReadFn, WatchedFile, WatchedFiles};
 
 /// Creates the clients for one issuer. They share a connection pool.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ enum ClientCredential {
     None,
 }
 
-impl Content for ClientCredential {}
+impl FileContent for ClientCredential {}
 
 impl IssuerClients {
     /// For one-off commands. Files are read only once.
@@ -163,7 +164,8 @@ impl IssuerClients {
         Ok(source)
     }
 
-    /// Creates the client that terminates users' sessions at the issuer.
+    /// Creates the client that terminates users' sessions at the issuer. The *plan* describes the provider's API for
+    /// that: its requests, and how long it still issues tokens afterwards (`settles`).
     pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<(Arc<SignOut>, SignOutPlan), ServeError> {
         let issuer = &self.issuer;
         let fail = |error: &dyn Display| issuer_error(issuer, &format!("sign_out: {error}"));
@@ -305,14 +307,14 @@ pub(crate) fn upstream_rules(
 ) -> Result<UpstreamRules, ServeError> {
     let mut upstream_rules = upstream.rules.clone();
     upstream_rules.tokens = rules(issuer, danger)?.opaque(upstream.opaque);
-    // Userinfo endpoints accept tokens for any service, so the audience is always checked.
+    // A userinfo endpoint accepts tokens that are meant for any service, so with userinfo the audience stays required.
     if !upstream.require_audience && issuer.validate != Validate::Userinfo {
         upstream_rules.tokens = upstream_rules.tokens.danger_without_audience();
     }
     Ok(upstream_rules)
 }
 
-/// Returns the rules for an issuer's tokens. Settings override the preset, but its other checks still apply.
+/// Returns the rules for an issuer's tokens. Settings override the preset, whose other checks still apply.
 pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeError> {
     let mut rules = match preset(issuer)? {
         Some(preset) => preset.rules,

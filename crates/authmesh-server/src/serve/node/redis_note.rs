@@ -2,7 +2,7 @@
 //!
 //! If Redis is empty or unreachable, a cluster that has moved or lost its data looks like a new cluster. While there
 //! are revocations, a node therefore keeps a note on disk that lists the Redis servers that hold them. A node with a
-//! snapshot needs no note, because the snapshot contains the revocations.
+//! snapshot needs no note, because the snapshot contains the revocations. In names, *marks* are stored revocations.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -53,6 +53,7 @@ pub(crate) struct RedisNote {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct NoteContent {
     cluster: String,
+    /// The prefix of the cluster's keys in Redis.
     prefix: String,
     /// Hosts with their ports.
     servers: Vec<String>,
@@ -68,7 +69,7 @@ impl RedisNote {
 
     fn in_folder(config: &Config, ring: Option<&KeyRing>, folder: &Path) -> Option<Self> {
         let redis = config.redis.as_ref();
-        // A cluster keeps its naming key for its whole life.
+        // The ring's naming key, from which names in Redis are derived, never rotates. Its ID identifies the cluster.
         let path = folder.join(format!("redis-{}.json", ring?.naming_id()));
         let content = NoteContent {
             cluster: config.cluster.name.clone(),
@@ -120,7 +121,6 @@ impl RedisNote {
             match tokio::task::spawn_blocking(move || note.write(last_expiry)).await {
                 Ok(Ok(())) => written_revision = Some(revision),
                 Ok(Err(error)) => {
-                    // The log target refers to the Redis that a restarted node used before.
                     tracing::debug!(
                         target: "authmesh::serve::former_redis",
                         path = %self.path.display(), %error,

@@ -166,8 +166,8 @@ impl<'a> OriginalRequest<'a> {
         self.method.as_deref()
     }
 
-    /// Returns the method and URI that a DPoP proof must match, or `None` if the proxy does not send all parts. Unless
-    /// `origins` is empty, one of them replaces the proxy's origin, which is wrong if an earlier proxy terminates TLS.
+    /// Returns the method and URI that a DPoP proof must match, or `None` if the proxy does not send all parts. The
+    /// proxy's scheme and host are wrong if an earlier proxy terminates TLS, so any configured `origins` replace them.
     pub(crate) fn proof_target<'b>(&'b self, origins: &'b [String]) -> Option<(&'b str, RequestUri<'b>)> {
         let (method, target) = (self.method()?, self.target()?);
         let proxy_origin = self.origin();
@@ -214,10 +214,8 @@ pub(super) fn match_method(method: Option<&str>, methods: &[String]) -> Match {
 
 /// Adds `X-Forwarded-*` headers for gateways that keep the client's method and host, and append its path to `prefix`.
 ///
-/// The HTTP library cuts paths at `#`, so gateways must reject such requests. Envoy does.
-///
-/// # Errors
-/// If there is no host, or if headers describe another request.
+/// Fails if there is no host, or if headers describe another request. The HTTP library cuts a path at `#`, so gateways
+/// must reject such paths themselves, as Envoy does.
 pub(crate) fn describe_appended(parts: &mut Parts, prefix: &str) -> Result<(), AmbiguousRequest> {
     let host = match parts.uri.authority() {
         Some(authority) => HeaderValue::from_bytes(authority.as_str().as_bytes()).ok(),

@@ -40,7 +40,7 @@ pub(super) struct RuleArgs {
     now: Option<Unix>,
 }
 
-/// Options of [`RuleArgs`] about claims. They conflict with commands that ignore claims.
+/// The options of [`RuleArgs`] that concern claims. They conflict with `--jws-only`, which ignores claims.
 pub(super) const CLAIM_OPTIONS: [&str; 6] = ["issuer", "audience", "typ", "leeway", "max_token_lifetime", "now"];
 
 impl RuleArgs {
@@ -61,7 +61,7 @@ impl RuleArgs {
         self.now.unwrap_or(io.now)
     }
 
-    /// Checks a token. Standard error mentions omitted checks, which could otherwise be mistaken for passed ones.
+    /// Checks a token. Prints a note for each skipped check, so that the user does not assume that it passed.
     pub(super) fn check(
         &self,
         token: &Token,

@@ -1,4 +1,5 @@
 //! One run of `authmesh measure`: sends requests with a token at a fixed rate, and revokes the token meanwhile.
+//! The run ends when the rejections are steady, that is, when no request has been accepted for 2 s.
 
 use std::sync::mpsc;
 use std::thread;
@@ -32,6 +33,7 @@ pub(super) enum TokenLocation<'a> {
 
 pub(super) struct Measurement {
     pub(super) outcome: RunOutcome,
+    /// How long the whole run took, including the warm-up.
     pub(super) duration: Duration,
 }
 
@@ -40,7 +42,7 @@ pub(super) struct Measurement {
 pub(super) struct Prober {
     client: Client,
     address: Url,
-    credential: (HeaderName, HeaderValue),
+    token_header: (HeaderName, HeaderValue),
 }
 
 impl Prober {
@@ -60,7 +62,7 @@ impl Prober {
         let client = Client::builder()
             .user_agent(concat!("authmesh/", env!("CARGO_PKG_VERSION")))
             .timeout(TIMEOUT)
-            // No other address receives a request or the token.
+            // Disable proxies and redirects, so that the token goes to no other address.
             .no_proxy()
             .redirect(Policy::none())
             .retry(reqwest::retry::never())
@@ -69,7 +71,7 @@ impl Prober {
         Ok(Self {
             client,
             address: address.clone(),
-            credential: (name, value),
+            token_header: (name, value),
         })
     }
 
@@ -122,6 +124,8 @@ impl Prober {
         Ok(())
     }
 
+    /// Sends the requests. After the warm-up, `start_sender` starts the revocation, and `result_receiver` gets its
+    /// result.
     async fn run(
         &self,
         time_limit: Duration,
@@ -177,7 +181,7 @@ impl Prober {
     }
 
     fn headers(&self) -> HeaderMap {
-        HeaderMap::from_iter([self.credential.clone()])
+        HeaderMap::from_iter([self.token_header.clone()])
     }
 
     async fn send(&self, headers: HeaderMap) -> reqwest::Result<u16> {

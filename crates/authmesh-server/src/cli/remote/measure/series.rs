@@ -27,17 +27,19 @@ impl ProbeResult {
 /// The responses since the revocation began. All times are relative to that moment.
 #[derive(Debug, Default)]
 pub(super) struct Series {
+    /// When each request was sent, and its result.
     responses: Vec<(Duration, ProbeResult)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RunOutcome {
-    /// How long the revocation took to return.
+    /// How long the revoking request or command took.
     pub(super) revocation_time: Duration,
     /// When the last accepted request was sent. `None` if that was before the revocation began.
     pub(super) last_accepted: Option<Duration>,
     /// When the first of the steady rejections was sent. `None` if the run ended before they were steady.
     pub(super) steady_from: Option<Duration>,
+    /// Number of requests that were neither accepted nor rejected.
     pub(super) inconclusive: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Lists the members of the cluster and removes dead ones.
+//! Lists the members of the cluster, and *forgets* dead ones: removes them, so that no node waits for them any more.
+//! A member's *incarnation* is the ID of one run of its process.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,9 +16,9 @@ use crate::serve::api::rest::handler_types::{Params, PathParam};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
-/// Members update their registrations every 10 s, and reading a thousand of them is slow.
+/// Members update their registrations in Redis only every 10 s, and reading a thousand registrations is slow.
 const CACHE_TTL: Duration = Duration::from_secs(10);
-const MAX_LIMIT: usize = 1000;
+const MAX_LISTED_MEMBERS: usize = 1000;
 
 /// Caches the member list for the status page. Concurrent viewers share one read.
 #[derive(Debug, Clone, Default)]
@@ -63,6 +64,7 @@ enum MemberState {
 
 impl MemberState {
     fn from_member(member: &Member) -> Self {
+        // `this`: the member is this node. `figures`: what the member last reported about itself.
         match member {
             member if member.waited_for => Self::WaitedFor,
             member if !member.this && !member.live => Self::Gone,
@@ -98,7 +100,7 @@ pub(super) struct MembersResponse {
 pub(super) struct MembersQuery {
     /// Maximum number of members to return. With a limit, unhealthy members come first, and the list may be up to 10 s
     /// old. Default: all members, sorted by name.
-    #[schemars(range(min = 1, max = MAX_LIMIT))]
+    #[schemars(range(min = 1, max = MAX_LISTED_MEMBERS))]
     limit: Option<usize>,
     /// Returns only members whose name, address or version contains this string.
     find: Option<String>,
@@ -108,7 +110,7 @@ pub(super) async fn list(
     State(app): State<AdminState>,
     Params(MembersQuery { limit, find }): Params<MembersQuery>,
 ) -> Result<Json<MembersResponse>, Problem> {
-    if limit.is_some_and(|limit| !(1..=MAX_LIMIT).contains(&limit)) {
+    if limit.is_some_and(|limit| !(1..=MAX_LISTED_MEMBERS).contains(&limit)) {
         return Err(Problem::new(problem::QUERY, "`limit` must be between 1 and 1,000"));
     }
     let all_members = match limit {
@@ -203,7 +205,7 @@ pub(super) async fn forget(
              until it is restarted. Nothing was forgotten; use `force=true` to forget the member anyway",
         ));
     }
-    let is_redis_down = app.sign_out.mesh.health().redis == RedisHealth::Unavailable;
+    let is_redis_down = app.node.mesh.health().redis == RedisHealth::Unavailable;
     if is_redis_down && require_redis {
         return Err(Problem::new(
             problem::STORE,
@@ -211,7 +213,7 @@ pub(super) async fn forget(
         ));
     }
     let was_forgotten = app
-        .sign_out
+        .node
         .mesh
         .forget_member(&member.incarnation)
         .await
@@ -230,7 +232,7 @@ pub(super) async fn forget(
 }
 
 async fn fetch_members(app: &AdminState) -> Result<Vec<Member>, Problem> {
-    app.sign_out.mesh.members().await.map_err(store_problem)
+    app.node.mesh.members().await.map_err(store_problem)
 }
 
 fn store_problem(error: authmesh::ports::PortError) -> Problem {

@@ -20,12 +20,11 @@ use axum::extract::{FromRef, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
-use http::header::WWW_AUTHENTICATE;
-use http::{HeaderValue, Method};
+use http::Method;
 use serde_json::json;
 
 use self::auth::access::Sender;
-use self::auth::audit::{self, Action};
+use self::auth::audit::{self, AuditedAction};
 use self::page::history::History;
 use super::rest::endpoint::{Endpoint, EndpointRules};
 use super::rest::problem::{self, Problem};
@@ -34,7 +33,7 @@ use crate::config::Role;
 use crate::serve::Limits;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::reload::WatchedFiles;
-use crate::serve::base::replies::no_store;
+use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::requests::traced;
 use crate::serve::observe::trail;
@@ -47,7 +46,8 @@ pub(crate) use self::table::DOCUMENT;
 struct AdminState {
     access: Arc<AdminAccess>,
     history: History,
-    sign_out: SignOutService,
+    /// The node (`mesh`), its own API keys and sessions (`tokens`), and the methods that sign users out.
+    node: SignOutService,
     files: WatchedFiles,
     limits: Limits,
     member_cache: members::MemberCache,
@@ -56,21 +56,21 @@ struct AdminState {
 
 impl FromRef<AdminState> for TokensState {
     fn from_ref(app: &AdminState) -> Self {
-        Self(app.sign_out.tokens.clone())
+        Self(app.node.tokens.clone())
     }
 }
 
 impl AdminState {
-    /// The issuer for requests that specify none. Token records have their own endpoints, so their issuer is the
-    /// default only if there is no other.
+    /// The issuer for requests that specify none, or `None` if there are several. The tokens that authmesh issues
+    /// have their own endpoints, so their issuer is the default only if there is no other.
     fn default_issuer(&self) -> Option<&str> {
         let mut providers = self
-            .sign_out
+            .node
             .mesh
             .issuers()
-            .filter(|issuer| !self.sign_out.is_own_issuer(issuer));
+            .filter(|issuer| !self.node.is_own_issuer(issuer));
         match (providers.next(), providers.next()) {
-            (None, _) => self.sign_out.tokens.as_ref().map(Tokens::issuer),
+            (None, _) => self.node.tokens.as_ref().map(Tokens::issuer),
             (only, None) => only,
             _ => None,
         }
@@ -78,7 +78,7 @@ impl AdminState {
 }
 
 pub(crate) fn router(
-    sign_out: SignOutService,
+    node: SignOutService,
     access: Arc<AdminAccess>,
     history: History,
     files: WatchedFiles,
@@ -88,7 +88,7 @@ pub(crate) fn router(
     let app = AdminState {
         access,
         history,
-        sign_out,
+        node,
         files,
         limits,
         member_cache: members::MemberCache::default(),
@@ -112,7 +112,7 @@ async fn enforce_timeout(State(app): State<AdminState>, request: Request, next: 
 
 async fn with_timeout(timeout: Duration, response: impl Future<Output = Response>) -> Response {
     tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
-        let detail = "the request timed out, but the operation continues in the background";
+        let detail = "the request timed out, but the operation may still complete: send the request again";
         Problem::new(problem::TIMED_OUT, detail).into_response()
     })
 }
@@ -122,22 +122,15 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
     if let Some(sender) = app.access.sender(&request) {
         return no_store(authorize_and_run(&app, sender, request, next).await);
     }
-    audit::log_rejected_request(&app.sign_out.mesh, &request);
-    let mut response = Problem::new(
-        problem::ADMIN_CREDENTIAL,
-        "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`",
-    )
-    .into_response();
-    response.headers_mut().insert(
-        WWW_AUTHENTICATE,
-        HeaderValue::from_static("Bearer realm=\"authmesh admin\""),
-    );
-    no_store(response)
+    audit::log_rejected_request(&app.node.mesh, &request);
+    let detail = "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`";
+    let response = Problem::new(problem::ADMIN_CREDENTIAL, detail).into_response();
+    no_store(with_challenge(response, "Bearer realm=\"authmesh admin\""))
 }
 
 /// Runs a request with a timeout, if the sender's role allows it.
 async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Request, next: Next) -> Response {
-    let action = Action::new(&request, &sender);
+    let action = AuditedAction::new(&request, &sender);
     let (role, extra_time) = match app.rules.find(&request) {
         Some(rule) => (rule.permission.role, rule.extra_timeout),
         // Unknown methods and paths.

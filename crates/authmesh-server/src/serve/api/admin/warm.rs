@@ -17,7 +17,7 @@ use crate::serve::api::rest::handler_types::JsonBody;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
-/// These requests need additional time, because fetching a JWKS takes up to a minute.
+/// Added to the timeout of requests that may fetch a JWKS, which takes up to a minute.
 pub(super) const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_TOKENS: usize = 1000;
 const CONCURRENCY: usize = 32;
@@ -72,17 +72,12 @@ pub(super) struct WarmResponse {
 
 impl WarmResponse {
     fn add(&mut self, result: Result<(), VerifyError>) {
-        let counts = match &result {
-            // A bound token's verdict is cached even without a proof, which is all that warming needs.
-            Ok(()) | Err(VerifyError::Bound | VerifyError::CertificateMismatch(_)) => {
-                self.accepted += 1;
-                return;
-            }
-            Err(error) if error.fault() == Fault::Service => &mut self.unanswered,
-            Err(_) => &mut self.refused,
-        };
-        if let Err(error) = result {
-            *counts.entry(error.code()).or_default() += 1;
+        match result {
+            // A token that is bound to a key or certificate fails here for lack of a proof of possession. Its verdict
+            // is cached anyway, which is all that warming needs.
+            Ok(()) | Err(VerifyError::Bound | VerifyError::CertificateMismatch(_)) => self.accepted += 1,
+            Err(error) if error.fault() == Fault::Service => *self.unanswered.entry(error.code()).or_default() += 1,
+            Err(error) => *self.refused.entry(error.code()).or_default() += 1,
         }
     }
 }
@@ -96,9 +91,9 @@ pub(super) async fn refresh(
     let subject = AuditSubject(body.issuer.clone().unwrap_or_else(|| "all issuers".to_owned()));
     let issuers: Vec<String> = match body.issuer {
         Some(issuer) => vec![issuer],
-        None => app.sign_out.mesh.issuers().map(str::to_owned).collect(),
+        None => app.node.mesh.issuers().map(str::to_owned).collect(),
     };
-    let results = map_concurrently(issuers, app.sign_out.mesh, |mesh, issuer| async move {
+    let results = map_concurrently(issuers, app.node.mesh, |mesh, issuer| async move {
         let result = mesh.refresh_keys(&issuer).await;
         (issuer, result)
     });
@@ -106,7 +101,7 @@ pub(super) async fn refresh(
     for (issuer, result) in results.await {
         match result {
             None if is_single_issuer => return Err(Problem::from(RevokeError::UnknownIssuer)),
-            // This issuer verifies its tokens itself, so the node has no JWKS for it.
+            // The node has no JWKS for this issuer, because it sends the issuer's tokens to the provider.
             None => {}
             Some(result) => issuers.push(IssuerRefreshResult {
                 issuer,
@@ -131,7 +126,7 @@ pub(super) async fn warm(
         .tokens
         .into_iter()
         .map(|token| text::token(&token).unwrap_or(token));
-    let outcomes = map_concurrently(tokens.collect(), app.sign_out.mesh, |mesh, token| async move {
+    let outcomes = map_concurrently(tokens.collect(), app.node.mesh, |mesh, token| async move {
         mesh.verifier().verify(token.as_str()).await.map(drop)
     });
     let mut results = WarmResponse::default();

@@ -15,13 +15,16 @@ use crate::serve::routing::routes::Routes;
 
 #[derive(Debug)]
 pub(crate) struct ForwardSettings {
+    /// Where a request carries its token.
     pub(super) source: TokenSource,
     pub(super) identity: IdentityHeaders,
     pub(super) claims: ClaimHeaders,
-    /// Public origins of the services. If empty, the proxy's headers are trusted.
-    pub(super) origins: Vec<String>,
+    /// The origins that clients use, against which DPoP proofs are checked. If empty, the proxy's headers are trusted.
+    pub(super) public_origins: Vec<String>,
+    /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
     pub(super) routes: Routes,
+    /// The services that may call `/introspect`, `/revoke` and `/follow`.
     pub(super) clients: Clients,
 }
 
@@ -59,7 +62,7 @@ impl ForwardSettings {
                 expires: name(&headers.expires),
             },
             claims: claim_headers(&config.server.claim_headers)?,
-            origins: config.possession.origins.clone(),
+            public_origins: config.possession.origins.clone(),
             routes: Routes::new(
                 mesh,
                 &config.issuers,
@@ -83,7 +86,7 @@ impl ForwardSettings {
 
     /// The settings of development mode: explanations in the responses, headers with roles and tenant, and `/admin` for
     /// callers with the role `admin`. Requests that do not name a path are for `/`.
-    /// Every client is also a follower. Fails if no issuer has the audience of a client.
+    /// Every client may also call `/follow`. Fails if no issuer has the audience of a client.
     pub(crate) fn for_dev(mesh: &AuthMesh, clients: &[Client]) -> Result<Self, ServeError> {
         let followers: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
         let fallback = Route::fallback(WhenBlind::Serve(Duration::MAX));
@@ -96,7 +99,7 @@ impl ForwardSettings {
             source: TokenSource::header(),
             identity: IdentityHeaders::default(),
             claims: claim_headers(&["roles".to_owned(), "tenant".to_owned()])?,
-            origins: Vec::new(),
+            public_origins: Vec::new(),
             cert_header: None,
             routes: Routes::new(mesh, &[], &[admin], fallback, None, |verifier| {
                 Guard::new(verifier).explain(true)

@@ -38,7 +38,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 struct LogoutState {
-    sign_out: SignOutService,
+    node: SignOutService,
     limiter: Limiter,
     limits: Limits,
 }
@@ -49,19 +49,16 @@ struct LogoutForm {
     logout_token: String,
 }
 
-pub(crate) fn router(sign_out: SignOutService, budget: Budget, limits: Limits) -> Router {
+pub(crate) fn router(node: SignOutService, budget: Budget, limits: Limits) -> Router {
     let app = LogoutState {
-        sign_out,
+        node,
         limiter: Limiter::new(budget),
         limits,
     };
     let unknown_path = || async { oauth_error(StatusCode::NOT_FOUND, "invalid_request", "unknown path") };
     let wrong_method = || async {
-        oauth_error(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "invalid_request",
-            "logout tokens must be sent with POST",
-        )
+        let description = "logout tokens must be sent with POST";
+        oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", description)
     };
     Router::new()
         .route(PATH, post(log_out))
@@ -89,15 +86,12 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
         Ok(Ok(Form(body))) => body,
         Ok(Err(error)) => return bad_body(&error),
         Err(_) => {
-            return oauth_error(
-                StatusCode::REQUEST_TIMEOUT,
-                "invalid_request",
-                "timed out while reading the request body",
-            );
+            let description = "timed out while reading the request body";
+            return oauth_error(StatusCode::REQUEST_TIMEOUT, "invalid_request", description);
         }
     };
     // The provider has terminated the session itself, so only the tokens remain to be revoked.
-    let logout = app.sign_out.mesh.back_channel_logout(body.logout_token.as_bytes());
+    let logout = app.node.mesh.back_channel_logout(body.logout_token.as_bytes());
     match tokio::time::timeout(app.limits.request_timeout, with_source(address, logout)).await {
         Ok(Ok(receipt)) if receipt.state == CommitState::Committed => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(
@@ -125,9 +119,6 @@ fn bad_body(error: &FormRejection) -> Response {
     if status == StatusCode::PAYLOAD_TOO_LARGE {
         return oauth_error(status, "invalid_request", "the body is larger than 64 KiB");
     }
-    oauth_error(
-        StatusCode::BAD_REQUEST,
-        "invalid_request",
-        "the body must be application/x-www-form-urlencoded with exactly one logout_token",
-    )
+    let description = "the body must be application/x-www-form-urlencoded with exactly one logout_token";
+    oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description)
 }

@@ -1,4 +1,6 @@
 //! The request and response bodies of the token records API, and the conversion of its errors to problem details.
+//! *Token records* are the API keys, sessions, one-time links and one-time codes that authmesh issues. In names, to
+//! *end* a token means to revoke it.
 
 use std::time::Duration;
 
@@ -63,6 +65,7 @@ pub(super) fn access_settings(request: Option<&AccessTokenRequest>, client: Opti
         lifetime_seconds: request.lifetime_seconds,
         claims: request.claims.clone(),
     };
+    // Only the settings are being checked, so the subject is a placeholder.
     access.apply(Claims::new("a user", &request.audience)).check()?;
     Ok(access)
 }

@@ -23,7 +23,7 @@ pub(crate) struct IdCheck {
 
 impl IdCheck {
     /// Compares the target with the IDs that this node has seen in tokens. `suspicion` says why the ID looks like a
-    /// mistake for any issuer, and is dropped if cached tokens match. `count_cached` scans all of L1 for them.
+    /// mistake at any issuer. `count_cached` counts the matching tokens in L1, and one match drops the suspicion.
     pub(crate) async fn run(
         mesh: &AuthMesh,
         target: &Target,

@@ -12,10 +12,11 @@ use opentelemetry_sdk::logs::{
     BatchConfigBuilder, BatchLogProcessor, LogBatch, LogExporter, SdkLogRecord, SdkLogger, SdkLoggerProvider,
 };
 
+/// How long one batch is retried before its events count as lost.
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Each event takes a few hundred bytes of memory.
 const MAX_QUEUED_EVENTS: usize = 8_192;
-/// Short enough that the last attempt still happens during shutdown.
+/// Shorter than the wait for telemetry at shutdown, so that a failed batch gets one more attempt.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 static LOST_EVENTS: AtomicU64 = AtomicU64::new(0);
@@ -31,6 +32,7 @@ pub(super) fn retry_policy() -> RetryPolicy {
         .with_max_delay(MAX_RETRY_DELAY)
 }
 
+/// This and the next two types count the `queued` events, because a full OpenTelemetry queue drops events silently.
 #[derive(Debug, Clone)]
 pub(crate) struct TrailLoggerProvider {
     pub(crate) sdk: SdkLoggerProvider,
@@ -56,7 +58,7 @@ impl TrailLoggerProvider {
             exporter,
             queued: Arc::clone(&queued),
         };
-        // The queue is never full, because `emit` counts what is in it.
+        // The SDK's queue never overflows, because `TrailLogger::emit` enforces the same limit first.
         let queue = BatchConfigBuilder::default().with_max_queue_size(MAX_QUEUED_EVENTS);
         let processor = BatchLogProcessor::builder(exporter).with_batch_config(queue.build());
         let builder = SdkLoggerProvider::builder().with_log_processor(processor.build());

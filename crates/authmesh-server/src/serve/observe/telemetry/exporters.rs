@@ -60,7 +60,7 @@ impl Exporters {
     }
 
     /// Creates the exporters from the configuration and the environment. Must be called within the runtime. Starts one
-    /// thread per signal, but sends nothing yet.
+    /// thread each for traces, metrics and logs, but sends nothing yet.
     pub(crate) fn new(config: &Config, env: impl Fn(&str) -> Option<String>) -> Result<Self, ServeError> {
         let settings = &config.telemetry;
         let variables = Variables::new(env);
@@ -84,7 +84,7 @@ impl Exporters {
             let ca_file = ca_file(settings, &variables, signal)?;
             let existing = clients
                 .iter()
-                .find(|client: &&CollectorClient| client.trusts(ca_file.as_ref()));
+                .find(|client: &&CollectorClient| client.has_ca_file(ca_file.as_ref()));
             let client = match existing.cloned() {
                 Some(client) => client,
                 None => {
@@ -210,7 +210,7 @@ impl Exporters {
     }
 }
 
-/// Runs a blocking shutdown in a separate thread, because the runtime waits for its own threads when it ends.
+/// Runs a blocking shutdown in a new thread. With `spawn_blocking`, a stalled collector would delay the exit.
 fn shut_down(shutdown: impl FnOnce() -> OTelSdkResult + Send + 'static) -> oneshot::Receiver<Result<(), String>> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
@@ -234,15 +234,13 @@ impl ExportTarget {
             .with_span_processor(BatchSpanProcessor::builder(exporter).build())
             .with_resource(self.resource);
         Ok(match settings.sample {
-            // Traces that the caller samples stay complete.
+            // If the caller has made a sampling decision, follow it, so that its traces have no gaps.
             Some(ratio) => builder.with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio)))),
             None => builder,
         }
         .build())
     }
-}
 
-impl ExportTarget {
     fn logger(self) -> Result<audit::TrailLoggerProvider, ServeError> {
         let exporter = LogExporter::builder()
             .with_http()
@@ -279,8 +277,8 @@ fn ca_file(
     }))
 }
 
-/// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which the SDK adds, and both override the
-/// defaults.
+/// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which the OpenTelemetry SDK adds, and both
+/// override the defaults.
 fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<String>>) -> Resource {
     let settings = &config.telemetry;
     let node_attributes = [
@@ -306,7 +304,7 @@ fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<Strin
         .build()
 }
 
-/// Sets the propagator of the whole process, because the SDK has no narrower scope.
+/// Sets the propagator of the whole process, because the OpenTelemetry SDK has no narrower scope.
 fn install_propagator(propagates_outbound: bool) {
     let propagator = TraceContextPropagator::new();
     match propagates_outbound {

@@ -1,8 +1,8 @@
 //! The environment variables of OpenTelemetry's specification (sdk-environment-variables.md and protocol/exporter.md).
 //!
-//! The SDK reads most of them. This module reads those that decide whether and where to export, and those whose empty
-//! values the SDK does not treat as unset, which the specification requires. Unknown values cause a warning and are
-//! ignored.
+//! OpenTelemetry's SDK reads most of them. This module reads those that decide whether and where to export. It also
+//! reads those for which that SDK ignores the rule that an empty value counts as unset. Unknown values cause a warning
+//! and are ignored.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use authmesh::text::bare;
 use http::Uri;
 
+/// OpenTelemetry's term for a kind of telemetry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Signal {
     Traces,
@@ -165,8 +166,8 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         true
     }
 
-    /// Returns the headers for all signals if the variable for this signal is set but empty. The SDK handles the other
-    /// cases.
+    /// Returns the headers in the general variable if this signal's own variable is set but empty, because the SDK
+    /// would then send none. Otherwise returns no headers, and the SDK reads the variables itself.
     pub(super) fn headers(&self, signal: Signal) -> HashMap<String, String> {
         let signal_variable = format!("OTEL_EXPORTER_OTLP_{}_HEADERS", signal.name());
         if (self.env)(&signal_variable).is_none() || self.get(&signal_variable).is_some() {

@@ -55,14 +55,14 @@ pub(crate) async fn revoke(
         }
         let sign_outs = request.into_sign_outs(&app, &sender, Some(index), false).await;
         let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
-        // `all_issuers` can multiply the list. The client sends the rest again, as after a timeout.
+        // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.
         if requests.len() + sign_outs.len() > MAX_BATCH {
             break;
         }
         requests.extend(sign_outs);
     }
     Ok(Json(match provider {
-        true => BulkResponse::Sessions(app.sign_out.terminate_listed_sessions(requests).await),
-        false => BulkResponse::Revocations(app.sign_out.sign_out_bulk(requests, rate).await?),
+        true => BulkResponse::Sessions(app.node.terminate_listed_sessions(requests).await),
+        false => BulkResponse::Revocations(app.node.sign_out_bulk(requests, rate).await?),
     }))
 }

@@ -48,11 +48,7 @@ pub(crate) async fn revoke(
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
             let requests = body.into_sign_outs(&app, &sender, None, count).await?;
-            let mut receipts = app
-                .sign_out
-                .sign_out(requests, wait)
-                .await
-                .map_err(|batch| batch.error)?;
+            let mut receipts = app.node.sign_out(requests, wait).await.map_err(|batch| batch.error)?;
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
             }
@@ -67,14 +63,14 @@ pub(crate) async fn revoke(
             }
             let (mut requests, mut wait) = (Vec::with_capacity(list.len()), Wait::default());
             for (index, body) in list.into_iter().enumerate() {
-                wait = wait.and(body.wait().map_err(|problem| problem.at(index))?);
+                wait = wait.stricter(body.wait().map_err(|problem| problem.at(index))?);
                 let sign_outs = body.into_sign_outs(&app, &sender, Some(index), false).await;
                 requests.extend(sign_outs.map_err(|problem| problem.at(index))?);
                 if requests.len() > MAX_BATCH {
                     return Err(batch_too_large());
                 }
             }
-            let receipts = app.sign_out.sign_out(requests, wait).await?;
+            let receipts = app.node.sign_out(requests, wait).await?;
             Ok(Json(RevokeResponse::Many { receipts }))
         }
     }

@@ -1,4 +1,6 @@
-//! Parses and validates the body of a revocation request.
+//! Parses and validates the body of a revocation request, and turns it into sign-outs. A *target* says which tokens
+//! are revoked, for example those of one subject. A *sign-out* is the revocation at one issuer, together with ending
+//! the provider's sessions and the *token records*: the API keys and sessions in authmesh's own database.
 
 use std::time::Duration;
 
@@ -155,7 +157,7 @@ pub(crate) struct ParsedTarget {
     pub(crate) target: Target,
     /// Set if the revocation must be confirmed.
     broad: Option<BroadTarget>,
-    /// The token records, if the target is one token.
+    /// The token records to revoke, if the target is a token that is given in full.
     records: Option<RecordSet>,
 }
 
@@ -163,9 +165,10 @@ pub(crate) struct ParsedTarget {
 struct BroadTarget {
     kind: &'static str,
     /// The value that `confirm` must repeat.
-    name: String,
+    confirmation: String,
 }
 
+/// `values` has the kind and value of each target field that the request sets. The kind `issuer` is `whole_issuer`.
 fn parse_target(
     app: &AdminState,
     values: &[(&'static str, &str)],
@@ -185,7 +188,7 @@ fn parse_target(
         }
     };
     if let ("token", value) = first {
-        let (target, records) = app.sign_out.resolve_token(&parse_token("token", value)?);
+        let (target, records) = app.node.resolve_token(&parse_token("token", value)?);
         return Ok(ParsedTarget {
             target,
             broad: None,
@@ -230,7 +233,7 @@ fn parse_target(
     };
     let broad = broad.map(|(kind, name)| BroadTarget {
         kind,
-        name: name.to_owned(),
+        confirmation: name.to_owned(),
     });
     let target = match second {
         None => target(first)?,
@@ -289,7 +292,7 @@ impl RevokeRequest {
         self.whole_issuer && self.issuer(app).is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
     }
 
-    /// Selects the token records of every target except a token, for which [`ParsedTarget`] has them.
+    /// The token records that the target covers. For a token that is given in full, [`ParsedTarget`] has them instead.
     fn records(&self, app: &AdminState) -> Option<RecordSet> {
         let select = |id: &Option<String>, selector: fn(String) -> RecordSelector| {
             Some(self.spellings(id.as_deref()?).into_iter().map(selector).collect())
@@ -320,7 +323,7 @@ impl RevokeRequest {
         };
         let issuer = self
             .issuer(app)
-            .filter(|issuer| self.provider != Some(false) && !app.sign_out.is_own_issuer(issuer))
+            .filter(|issuer| self.provider != Some(false) && !app.node.is_own_issuer(issuer))
             .filter(|issuer| !issuer.ends_with(API_KEYS_SUFFIX))?;
         Some(SessionOwner {
             issuer: issuer.to_owned(),
@@ -342,7 +345,7 @@ impl RevokeRequest {
             });
         }
         let token = parse_token("except_token", self.except_token.as_deref()?).ok()?;
-        let verdict = app.sign_out.mesh.verifier().verify(token).await.ok()?;
+        let verdict = app.node.mesh.verifier().verify(token).await.ok()?;
         verdict.session().map(str::to_owned)
     }
 
@@ -372,7 +375,7 @@ impl RevokeRequest {
         if self.subject.is_none() || self.issuer.is_some() || self.except_token.is_some() {
             return invalid("`all_issuers` requires `subject`, and cannot be combined with `issuer` or `except_token`");
         }
-        let issuers = app.sign_out.mesh.known_issuers();
+        let issuers = app.node.mesh.known_issuers();
         if !(1..=MAX_BATCH).contains(&issuers.len()) {
             return invalid("`all_issuers` requires that the node knows 1 to 1,000 issuers: select one with `issuer`");
         }
@@ -383,7 +386,7 @@ impl RevokeRequest {
         Ok(issuers.into_iter().map(for_issuer).collect())
     }
 
-    /// With `exact`, a whole token is revoked as an ID, which leaves that token valid.
+    /// Returns a warning if an ID is a whole token, which `exact` permits. Revoking that ID leaves the token valid.
     fn find_token_as_id(&self) -> Option<String> {
         let (field, _) = self.ids().find(|(_, id)| self.exact && id::is_token(id))?;
         Some(format!(
@@ -403,11 +406,11 @@ impl RevokeRequest {
             && !self
                 .confirm
                 .as_ref()
-                .is_some_and(|confirm| is_confirmation(&broad.name, confirm))
+                .is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
         {
             let (has_confirm, is_permanent) = (self.confirm.is_some(), self.revokes_all_api_keys(app));
             return Err(broad
-                .into_problem(&app.sign_out.mesh, target, has_confirm, is_permanent)
+                .into_problem(&app.node.mesh, target, has_confirm, is_permanent)
                 .await);
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
@@ -415,7 +418,7 @@ impl RevokeRequest {
             .check_ids(names::warning)
             .or(self.revokes_all_api_keys(app).then(api_keys_warning));
         let suspicion = self.check_ids(names::suspicion).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&app.sign_out.mesh, &target, suspicion, warning, count_cached).await;
+        let id_check = IdCheck::run(&app.node.mesh, &target, suspicion, warning, count_cached).await;
         let (sessions, records) = (
             self.session_owner(app, sender).await,
             records.or_else(|| self.records(app)),
@@ -457,13 +460,14 @@ impl RevokeRequest {
 }
 
 impl BroadTarget {
-    /// The response that explains the effect and asks for a confirmation.
+    /// The response that explains the effect and asks for a confirmation. `has_confirm`: `confirm` is set, but wrong.
+    /// `is_permanent`: the revocation covers API keys, which their owners cannot get back by signing in.
     async fn into_problem(self, mesh: &AuthMesh, target: Target, has_confirm: bool, is_permanent: bool) -> Problem {
         let verdicts = match mesh.preview(target).await {
             Ok(verdicts) => verdicts,
             Err(error) => return error.into(),
         };
-        let Self { kind, name } = self;
+        let Self { kind, confirmation } = self;
         let problem = if has_confirm {
             format!("`confirm` does not match the {kind} to be revoked")
         } else {
@@ -486,7 +490,7 @@ impl BroadTarget {
                  response"
             ),
         )
-        .with("confirm", name)
+        .with("confirm", confirmation)
         .with("verdicts", verdicts)
     }
 }

@@ -1,4 +1,4 @@
-//! Background tasks: rotate signing keys on schedule, and delete old rows.
+//! Background tasks: rotate signing keys on schedule, and sweep (delete) old rows.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::store::Sweep;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node rereads the signing keys even without a change.
 pub(super) const KEY_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
-/// One node of the cluster deletes old rows per interval.
+/// How often old rows are deleted. Each time, only one node of the cluster does so.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
-/// How long an ended row is kept. This matches how long keys stay in the ring.
+/// How long the row of a revoked or consumed token is kept.
 const ENDED_RETENTION: Duration = Duration::from_secs(35 * 86_400);
 
 impl Tokens {
@@ -38,7 +38,7 @@ impl Tokens {
     }
 
     async fn run_maintenance(&self, node_started_at: Moment) {
-        let views = &self.0.views;
+        let cache = &self.0.cache;
         let issuer = self.0.signing.issuer();
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -47,18 +47,20 @@ impl Tokens {
         // Without a database clock, nothing detects that this machine's clock is ahead. It may be corrected soon after
         // startup, so the first sweep is delayed.
         let clock = &self.0.table.clock;
-        let has_only_local_clock = matches!(self.0.table.store.now().await, Ok(None));
+        let has_only_local_clock = matches!(self.store().now().await, Ok(None));
         let mut tombstoned_at = None;
         loop {
+            // A compromised signing key is "withdrawn": revoked on all nodes.
             let is_withdrawn = tokio::select! {
-                _ = ticks.tick() => self.has_withdrawn_key(),
+                _ = ticks.tick() => self.stop_signing_if_withdrawn(),
                 () = self.0.key_withdrawn.notified() => true,
             };
             let now = Instant::now();
             if is_withdrawn {
                 next_read_at = now;
             }
-            if now >= next_read_at || !views.is_cached(issuer) {
+            // A node that changes the keys invalidates the issuer's cache entry, to make the other nodes read them.
+            if now >= next_read_at || !cache.is_cached(issuer) {
                 match self.read_keys().await {
                     Ok(()) => next_read_at = now + KEY_RELOAD_INTERVAL,
                     Err(error) => {
@@ -67,14 +69,15 @@ impl Tokens {
                 }
             }
             if now >= next_announce_at {
-                views.announce(issuer, self.now()).await;
+                // Tells nodes without the table that this issuer has one.
+                cache.announce(issuer, self.now()).await;
                 next_announce_at = now + KEY_RELOAD_INTERVAL;
             }
             if now < next_sweep_at || (has_only_local_clock && clock.boot().since(node_started_at) < SWEEP_INTERVAL) {
                 continue;
             }
             next_sweep_at = now + SWEEP_INTERVAL / 10;
-            if views.claim_job("sweep", SWEEP_INTERVAL).await
+            if cache.claim_job("sweep", SWEEP_INTERVAL).await
                 && let Err(error) = self.sweep(&mut tombstoned_at).await
             {
                 tracing::debug!(target: "authmesh::tokens", %error, "could not delete old rows");
@@ -83,12 +86,13 @@ impl Tokens {
     }
 
     async fn read_keys(&self) -> Result<(), Error> {
-        let (views, signing) = (&self.0.views, &self.0.signing);
+        let (cache, signing) = (&self.0.cache, &self.0.signing);
         self.compare_clocks().await?;
         // Cache the issuer's entry before reading the keys, so that a later change invalidates the entry and is
         // noticed.
-        views.by_owner(signing.issuer()).await?;
-        if signing.load().await?.1 {
+        cache.by_owner(signing.issuer()).await?;
+        let (_, has_changed) = signing.load().await?;
+        if has_changed {
             self.announce_key_change().await;
         }
         Ok(())
@@ -97,7 +101,7 @@ impl Tokens {
     /// Makes all nodes reload the signing keys, both for signing and for verification.
     pub(super) async fn announce_key_change(&self) {
         let issuer = self.0.signing.issuer();
-        self.0.views.invalidate_owner(issuer).await;
+        self.0.cache.invalidate_owner(issuer).await;
         if let Some(Err(error)) = self.0.mesh.refresh_keys(issuer).await {
             tracing::warn!(target: "authmesh::tokens", %error, "this node could not load the new signing keys for verification yet");
         }
@@ -111,12 +115,15 @@ impl Tokens {
         Ok(())
     }
 
+    /// Deletes old rows. Once a day it first turns the rows of revoked imported API keys into permanent tombstones,
+    /// so that a repeated import cannot revive the keys. `tombstoned_at` is when it last did so.
     async fn sweep(&self, tombstoned_at: &mut Option<Instant>) -> Result<(), Error> {
         if tombstoned_at.is_none_or(|at| at.elapsed() >= DAY) {
             self.tombstone_ended_imports().await?;
             *tombstoned_at = Some(Instant::now());
         }
-        let now = self.0.table.clock.earliest(&*self.0.table.store).await?;
+        let clock = &self.0.table.clock;
+        let now = clock.earlier_of_local_and_database(&**self.store()).await?;
         let filter = Sweep::Old {
             life_before: now,
             ended_before: now.saturating_sub(ENDED_RETENTION.as_secs()),
@@ -124,7 +131,7 @@ impl Tokens {
         // Delete in batches. After each batch, leave the database idle for as long as the batch took.
         loop {
             let started_at = Instant::now();
-            let rows = self.0.table.store.sweep(filter, DELETE_BATCH_ROWS).await?;
+            let rows = self.store().sweep(filter, DELETE_BATCH_ROWS).await?;
             self.0.table.metrics.record_sweep(rows);
             if rows < DELETE_BATCH_ROWS.into() {
                 return Ok(());

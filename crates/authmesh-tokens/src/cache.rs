@@ -1,4 +1,5 @@
-//! Cached reads. All records of an owner are one cache entry, so each write invalidates exactly one entry.
+//! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
+//! entry. The same cache holds the locks for cluster-wide jobs, and the announcement that an issuer has a table.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 
@@ -21,27 +22,28 @@ use crate::value::{TokenId, constant_time_eq};
 
 /// Limit on the rows that one query returns: an owner's list, or a page of the table.
 pub(crate) const MAX_ROWS: usize = 1000;
+/// How long an owner's records stay out of the caches while the application's own transaction may change them.
 #[cfg(feature = "sql")]
-/// How long an owner's records stay out of the caches during a caller's transaction.
-const TRANSACTION_HOLD: Duration = Duration::from_secs(10);
+const TRANSACTION_CACHE_PAUSE: Duration = Duration::from_secs(10);
 
-/// A record, with the digest that its value must have. Codes, refresh tokens and signing keys have none here.
+/// A record as it is cached. For an API key or a single-use link, `digest` is the SHA-256 of the secret value, in
+/// base64url.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct View {
+pub(crate) struct CachedRecord {
     #[serde(flatten)]
     pub(crate) record: Record,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
 }
 
-impl View {
+impl CachedRecord {
     pub(crate) fn has_digest(&self, digest: &[u8; 32]) -> bool {
         let hash = self.digest.as_ref().and_then(|hash| base64url::decode(hash.as_bytes()));
         hash.is_some_and(|hash| constant_time_eq(&hash, digest))
     }
 }
 
-impl From<Row> for View {
+impl From<Row> for CachedRecord {
     fn from(row: Row) -> Self {
         let digest = match Secret::from_row(&row) {
             Some(Secret::Digest(digest)) => Some(base64url::encode(&digest)),
@@ -63,10 +65,10 @@ enum LoadError {
 }
 
 #[derive(Debug)]
-pub(crate) struct Views {
+pub(crate) struct RecordCache {
     store: Arc<dyn Store>,
-    owners: Cache<Vec<View>>,
-    ids: Cache<String>,
+    records_by_owner: Cache<Vec<CachedRecord>>,
+    owner_by_id: Cache<String>,
     /// Cluster-wide locks for periodic jobs that only one node needs to run.
     job_locks: Cache<()>,
 }
@@ -75,7 +77,8 @@ fn job_locks(mesh: &AuthMesh) -> Result<Cache<()>, BuildError> {
     mesh.own_cache(Namespace::new("authmesh-tokens/turns").lifetime(DAY))
 }
 
-/// The cache key that announces a table. It changes every half day and lives for a day, so announcements overlap.
+/// The L2 key whose presence tells other nodes that the issuer has a table. The key changes every 12 hours and lives
+/// for a day, so announcements overlap.
 fn announcement_key(issuer: &str, now: Unix) -> String {
     format!("table of {issuer} in {}", now / (DAY.as_secs() / 2))
 }
@@ -93,67 +96,68 @@ pub(crate) async fn is_announced(mesh: &AuthMesh, issuer: &str, now: Unix) -> bo
     false
 }
 
-impl Views {
+impl RecordCache {
     pub(crate) fn new(mesh: &AuthMesh, store: Arc<dyn Store>) -> Result<Self, BuildError> {
         Ok(Self {
             store,
-            owners: mesh.own_cache(Namespace::new("authmesh-tokens/owners").lifetime(HOUR))?,
-            ids: mesh.own_cache(Namespace::new("authmesh-tokens/ids").lifetime(DAY))?,
+            records_by_owner: mesh.own_cache(Namespace::new("authmesh-tokens/owners").lifetime(HOUR))?,
+            owner_by_id: mesh.own_cache(Namespace::new("authmesh-tokens/ids").lifetime(DAY))?,
             job_locks: job_locks(mesh)?,
         })
     }
 
     /// The newest records of an owner.
-    pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<View>>, Error> {
-        let (store, name) = (Arc::clone(&self.store), owner.to_owned());
+    pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<CachedRecord>>, Error> {
+        let (store, owner_id) = (Arc::clone(&self.store), owner.to_owned());
         let load = move || async move {
-            let rows = store.list(&name, None, MAX_ROWS as u32).await?;
+            let rows = store.list(&owner_id, None, MAX_ROWS as u32).await?;
             let token_rows = rows.into_iter().filter(|row| row.kind != SIGNING_KEY);
-            Ok::<_, StoreError>(token_rows.map(View::from).collect::<Vec<_>>())
+            Ok::<_, StoreError>(token_rows.map(CachedRecord::from).collect::<Vec<_>>())
         };
-        self.owners.get_or_load(owner, load).await.map_err(|error| match error {
+        let cached_records = self.records_by_owner.get_or_load(owner, load).await;
+        cached_records.map_err(|error| match error {
             CacheError::Load(error) => error.into(),
             other => Error::unavailable(other.to_string()),
         })
     }
 
-    pub(crate) async fn by_id(&self, id: TokenId) -> Result<Option<View>, Error> {
+    pub(crate) async fn by_id(&self, id: TokenId) -> Result<Option<CachedRecord>, Error> {
         let store = Arc::clone(&self.store);
         let load = move || async move {
             let row = store.get(id).await?;
             row.map(|row| row.owner).ok_or(LoadError::Missing)
         };
-        let owner = match self.ids.get_or_load(id.as_bytes(), load).await {
+        let owner = match self.owner_by_id.get_or_load(id.as_bytes(), load).await {
             Ok(owner) => owner,
             Err(CacheError::Load(LoadError::Missing)) => return Ok(None),
             Err(CacheError::Load(LoadError::Failed(error))) => return Err(error.into()),
             Err(other) => return Err(Error::unavailable(other.to_string())),
         };
-        let views = self.by_owner(&owner).await?;
-        if let Some(view) = views.iter().find(|view| view.record.id == id) {
-            return Ok(Some(view.clone()));
+        let cached_records = self.by_owner(&owner).await?;
+        if let Some(cached) = cached_records.iter().find(|cached| cached.record.id == id) {
+            return Ok(Some(cached.clone()));
         }
         // The record may be missing because the list was truncated.
-        let is_complete = views.len() < MAX_ROWS;
+        let is_complete = cached_records.len() < MAX_ROWS;
         let row = if is_complete { None } else { self.store.get(id).await? };
-        Ok(row.filter(|row| row.kind != SIGNING_KEY).map(View::from))
+        Ok(row.filter(|row| row.kind != SIGNING_KEY).map(CachedRecord::from))
     }
 
     /// Looks a record up in L1 only.
-    pub(crate) fn cached_by_id(&self, id: TokenId) -> Option<View> {
-        let owner = self.ids.try_hit(id.as_bytes())?;
-        let views = self.owners.try_hit(&*owner)?;
-        views.iter().find(|view| view.record.id == id).cloned()
+    pub(crate) fn cached_by_id(&self, id: TokenId) -> Option<CachedRecord> {
+        let owner = self.owner_by_id.try_hit(id.as_bytes())?;
+        let cached_records = self.records_by_owner.try_hit(&*owner)?;
+        cached_records.iter().find(|cached| cached.record.id == id).cloned()
     }
 
     /// Whether L1 has a valid entry for the owner.
     pub(crate) fn is_cached(&self, owner: &str) -> bool {
-        self.owners.try_hit(owner).is_some()
+        self.records_by_owner.try_hit(owner).is_some()
     }
 
     /// Invalidates the owner's entry on every node. If that fails, the entry stays until it expires.
     pub(crate) async fn invalidate_owner(&self, owner: &str) {
-        if let Err(error) = self.owners.remove(owner).await {
+        if let Err(error) = self.records_by_owner.remove(owner).await {
             tracing::warn!(target: "authmesh::tokens", %error, "could not invalidate cached token records; other nodes see the change when their cache entries expire");
         }
     }
@@ -161,14 +165,14 @@ impl Views {
     /// Runs a write to the table, and invalidates the owner's entry on every node.
     ///
     /// Returns as soon as the database has responded. The invalidation continues in the background. Until it completes,
-    /// the owner is on hold, and reads go to the table.
+    /// the owner's records are not cached, and reads go to the table.
     pub(crate) async fn write<T, F>(&self, owner: &str, change: F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (sender, mut result) = oneshot::channel();
-        let write = self.owners.write([owner], || async move {
+        let write = self.records_by_owner.write([owner], || async move {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);
         });
@@ -183,11 +187,11 @@ impl Views {
         }
     }
 
-    /// Keeps the owner's records out of all caches for 10 s, while the caller's transaction runs.
+    /// Keeps the owner's records out of all caches for 10 s, while the application's own transaction runs.
     #[cfg(feature = "sql")]
-    pub(crate) async fn hold(&self, owner: &str) -> Result<(), Error> {
-        let rules = WriteRules::default().linger(TRANSACTION_HOLD);
-        self.owners.write_with(rules, [owner], || async {}).await?;
+    pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
+        let rules = WriteRules::default().linger(TRANSACTION_CACHE_PAUSE);
+        self.records_by_owner.write_with(rules, [owner], || async {}).await?;
         Ok(())
     }
 
@@ -197,13 +201,13 @@ impl Views {
         let _ = self.try_lock_job(&announcement_key(issuer, now), DAY).await;
     }
 
-    /// Whether this node should run a job that one node runs per period.
+    /// Takes the cluster-wide lock for `job`, which lasts for `period`. Returns whether this node got the lock.
     pub(crate) async fn claim_job(&self, job: &str, period: Duration) -> bool {
         // While L2 is unavailable the work can wait.
         self.try_lock_job(job, period).await.unwrap_or(false)
     }
 
-    /// Like [`Views::claim_job`], for a job that cannot wait: while L2 is unavailable, every node runs it.
+    /// Like [`RecordCache::claim_job`], for a job that cannot wait: while L2 is unavailable, every node runs it.
     pub(crate) async fn claim_urgent_job(&self, job: &str, period: Duration) -> bool {
         self.try_lock_job(job, period).await.unwrap_or(true)
     }
