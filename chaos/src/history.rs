@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 /// Upper limit of events in a history, more than an hour of the heaviest load.
 const MAX_EVENTS: usize = 4_000_000;
 
-/// Number of a token, from its [`EventKind::Issued`].
+/// The ID of a token, from its [`EventKind::Issued`].
 pub type TokenId = u32;
-/// Number of a record in the [`crate::database`].
+/// The ID of a record in the [`crate::database`].
 pub type RecordId = usize;
 
 /// An event between two instants.
@@ -34,15 +34,15 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
-    /// A token was created. Bad ones are forged, expired, or meant for another service.
+    /// A token was created.
     Issued {
-        /// Number of the token.
+        /// Its ID.
         token: TokenId,
         /// Its user.
         subject: u32,
         /// The session of that user.
         session: u32,
-        /// Whether it was validly issued.
+        /// `false` if the token is forged, expired, or meant for another service.
         good: bool,
     },
     /// A node was asked to verify a token.
@@ -66,7 +66,7 @@ pub enum EventKind {
     Changed {
         /// The record.
         record: RecordId,
-        /// The new version. `None` without a response, in which case the record may have changed.
+        /// The new version. `None` after an error or a timeout, in which case the record may have changed.
         version: Option<u64>,
         /// Whether the node confirmed that all other nodes will learn of the change, even if it dies.
         committed: bool,
@@ -75,7 +75,7 @@ pub enum EventKind {
     Read {
         /// The record.
         record: RecordId,
-        /// The returned version. `None` without a response.
+        /// The returned version. `None` after an error or a timeout.
         version: Option<u64>,
     },
     /// A health check of a node.
@@ -86,7 +86,7 @@ pub enum EventKind {
     },
     /// The suite had stopped or killed the node, so it could not respond.
     Down {
-        /// Whether a new process replaced it.
+        /// Whether the process ended and was replaced. `false` if it was only frozen.
         killed: bool,
     },
     /// A fault was active.
@@ -133,17 +133,17 @@ pub enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Receipt {
-    /// Committed, and as durable as authmesh promises.
+    /// Committed, and confirmed by a Redis replica or a second node.
     Committed,
-    /// Committed, but no second copy was confirmed, so a single failure could lose the revocation.
+    /// Committed, but confirmed by neither a Redis replica nor a second node, so a single failure could lose it.
     SingleCopy,
-    /// In effect on that node, but not yet confirmed.
+    /// In effect on the responding node, but not yet committed.
     Unconfirmed,
     /// Rejected.
     Refused,
     /// Rejected because too many revocations are pending.
     Busy,
-    /// There was no response.
+    /// There was no response, or a 5xx error. The revocation may have taken effect.
     Unknown,
 }
 
@@ -199,7 +199,7 @@ impl Recorder {
         self.events.lock().clone()
     }
 
-    /// Number of verifications, and how many of them got no verdict.
+    /// Number of verifications, and how many of them got 503 or no response.
     pub fn progress(&self) -> (usize, usize) {
         let events = self.events.lock();
         let verdicts = events.iter().filter_map(|event| match &event.what {

@@ -1,4 +1,4 @@
-//! Injects faults into a cluster of real processes and checks its history.
+//! Injects faults into a cluster of real processes and checks the recorded responses against authmesh's guarantees.
 //!
 //! `cargo xtask chaos` runs the [`scenarios`] one after another. Each starts its own [`world`] (authmesh nodes, a Redis
 //! Cluster, identity providers, a database and the network between them) and a steady [`load`]. It injects faults,

@@ -11,7 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// Start of a message from a sharded channel (RESP3), after its length.
+/// The first element of a RESP3 push message from sharded pub/sub.
 const NOTIFICATION_PREFIX: &[u8] = b"$8\r\nsmessage\r\n";
 /// Deepest nesting that is parsed. Redis never sends more.
 const MAX_DEPTH: u32 = 16;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// How far a node's wall clock can lag, because the node reads the time of the kernel's last tick. A token that is
-/// younger than this can seem to come from the future.
+/// How far a node's wall clock can lag, because it reads a coarse clock that advances once per kernel tick. A token
+/// that is younger than this can seem to come from the future.
 pub const TICK: Duration = Duration::from_millis(20);
 
 /// How a clock differs from the real time. As text: `+300`, `-300`, `~300`.

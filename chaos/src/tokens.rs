@@ -21,13 +21,13 @@ const MAX_REVOKED_IN_LOAD: usize = 100;
 /// Lifetime of tokens in seconds, longer than any run.
 const LIFETIME_SECS: u64 = 6 * 3_600;
 
-/// All tokens of a history.
+/// All tokens of one scenario. The *load* is its background traffic.
 #[derive(Debug)]
 pub struct Tokens {
     idps: Vec<Arc<IdpDouble>>,
     /// A real provider in addition to the mock ones. Its issuer index is `idps.len()`.
     real_idp: Option<Arc<Idp>>,
-    /// How many seconds `iat` is set back.
+    /// How many seconds before the real time `iat` is set.
     issued_ago: u64,
     recorder: Recorder,
     state: Mutex<State>,
@@ -75,7 +75,7 @@ impl Tokens {
         }
     }
 
-    /// Creates a user of the next issuer in turn, with a token for each session.
+    /// Creates a user, at each issuer in turn, with a token for each session.
     pub async fn add_user(&self) {
         let subject = self.next_subject();
         let issuers = self.idps.len() + usize::from(self.real_idp.is_some());
@@ -190,8 +190,8 @@ impl Tokens {
         }
     }
 
-    /// Picks something to revoke and removes its tokens from the valid ones. Returns the scope, a covered token, and
-    /// the request body.
+    /// Picks a subject, session or token to revoke, and removes its tokens from the valid ones. Returns what it picked,
+    /// a covered token, and the body of the revocation request.
     pub fn pick_victim(&self, dice: &mut Dice) -> (Scope, TokenId, Value) {
         let mut state = self.state.lock();
         let token = *dice.choose(&state.valid);

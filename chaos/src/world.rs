@@ -51,7 +51,8 @@ pub struct Shape {
     pub embedded: usize,
     /// Whether the servers start with the previous version, if it is available ([`Program::previous`]).
     pub previous: bool,
-    /// The protocol mechanisms that the embedded nodes disable, separated by commas, to show that the suite notices.
+    /// The mechanisms that the embedded nodes disable, such as `anti-entropy`, separated by commas. Tests use this to
+    /// show that the suite detects a broken node.
     pub without: &'static str,
     /// Whether there is a Redis Cluster of three primaries and three replicas.
     pub redis: bool,
@@ -63,14 +64,13 @@ pub struct Shape {
     pub snapshot: bool,
     /// Number of simulated identity providers.
     pub issuers: usize,
-    /// Whether the real `oidc-provider` is an additional issuer.
+    /// Whether a real provider, the npm package `oidc-provider`, is an additional issuer.
     pub real_issuer: bool,
-    /// The tolerance for the lifetime of tokens, in seconds.
+    /// The clock skew that nodes tolerate for `exp` and `nbf`, in seconds.
     pub leeway: u64,
-    /// How many seconds ago the tokens of the load were issued. With wrong clocks, they must not seem to come from the
-    /// future.
+    /// By how many seconds the `iat` of tokens is backdated, so that a node whose clock is behind accepts them.
     pub issued_ago: u64,
-    /// Additional settings of the first issuer, one per line.
+    /// Additional settings of the first issuer, as TOML.
     pub issuer: String,
 }
 
@@ -133,7 +133,7 @@ pub struct World {
     _reserved_ports: Vec<Port>,
     folder: TempDir,
     /// A lock that keeps other test clusters from running at the same time.
-    _turn: File,
+    _cluster_lock: File,
 }
 
 impl World {
@@ -145,7 +145,7 @@ impl World {
             (Network::Any, Err(_)) => None,
             (_, Ok(())) => Some(Arc::new(Namespaces::create(shape.nodes + REDIS_NODES))),
         };
-        let turn = turn().await;
+        let cluster_lock = turn().await;
         let folder = tempfile::tempdir().expect("a scratch folder");
         let ring = key_ring(folder.path());
         let redis = match (&spaces, shape.redis) {
@@ -164,10 +164,10 @@ impl World {
             None
         };
         let database = Database::start(host.into()).await;
-        let mesh = (shape.network == Network::Proxy).then(|| Mesh::new(seed));
-        let places: Vec<Node> = mesh
+        let proxy = (shape.network == Network::Proxy).then(|| Mesh::new(seed));
+        let places: Vec<Node> = proxy
             .iter()
-            .flat_map(|mesh| (0..shape.nodes).map(|_| mesh.join()))
+            .flat_map(|proxy| (0..shape.nodes).map(|_| proxy.join()))
             .collect();
         let mut ports = Vec::new();
         // For each node: the address that it binds, and the one that it advertises.
@@ -202,11 +202,11 @@ impl World {
             shape,
             recorder: recorder.clone(),
             namespaces: spaces,
-            proxy: mesh,
+            proxy,
             places,
             _reserved_ports: ports,
             folder,
-            _turn: turn,
+            _cluster_lock: cluster_lock,
         };
         world.fleet.ready(HEALTHY_TIMEOUT).await;
         world.until_healthy().await;
@@ -252,7 +252,7 @@ impl World {
         }
     }
 
-    /// Number of packets between nodes and Redis that were refused, as proof of the fault.
+    /// Number of packets from nodes to Redis that the kernel rejected, as proof of [`World::refuse_redis`].
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
             (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.space_of_redis(n))));
@@ -290,7 +290,7 @@ impl World {
         self.record_up(node);
     }
 
-    /// Restarts a node and waits only until it listens. Its responses count from then on.
+    /// Restarts a node and waits only until it listens. From then on, the checker expects responses from it.
     pub async fn restart_unready(&mut self, node: usize) {
         if self.down[node].is_none() {
             self.kill(node);
@@ -310,8 +310,8 @@ impl World {
         if let Some(spaces) = &self.namespaces {
             spaces.heal();
         }
-        if let Some(mesh) = &self.proxy {
-            mesh.everywhere().heal();
+        if let Some(proxy) = &self.proxy {
+            proxy.everywhere().heal();
         }
         for idp in &self.idps {
             idp.behave(Manner::Prompt);

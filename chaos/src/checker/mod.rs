@@ -1,16 +1,16 @@
-//! Checks a history against the guarantees of authmesh. The history is the checker's only input. All times are
-//! microseconds since its beginning: `from` is when a request was sent, and `to` is when its response arrived.
+//! Checks a *history*, the recorded requests and responses of a run, against the guarantees of authmesh. All times are
+//! microseconds since the run began: `from` is when a request was sent, and `to` is when its response arrived.
 //!
 //! | rule | violated if |
 //! | --- | --- |
-//! | `revoked` | a node that claims to be coherent accepts a token more than [`Bounds::blindness`] after its revocation was committed in two copies, or any node accepts it after the cluster has recovered |
-//! | `origin` | the node that received a revocation accepts the token afterwards |
+//! | `revoked` | a node that claims to be coherent accepts a token more than [`Bounds::blindness`] after its revocation was committed and confirmed by a Redis replica or a second node, or any node accepts it after the cluster has recovered |
+//! | `origin` | the node to which a revocation was submitted accepts the token afterwards |
 //! | `regression` | a node accepts a token that it has rejected as revoked |
 //! | `never-issued` | a node accepts a token that was never validly issued |
 //! | `wronged` | a node rejects a valid token that was not revoked |
 //! | `blind-sensitive` | a blind node accepts a token on a sensitive route |
 //! | `disagreement` | nodes disagree about a token after the cluster has recovered |
-//! | `stale-record` | a node returns an old version of a record more than [`Bounds::blindness`] after the change was committed; or the node that made the change does so at any time, or any node after the cluster has recovered |
+//! | `stale-record` | a node returns an old version of a cached database record more than [`Bounds::blindness`] after the change was committed, or after the cluster has recovered, or after it made the change itself |
 
 mod records;
 #[cfg(test)]
@@ -53,11 +53,11 @@ pub struct Findings {
     pub violations: Vec<Violation>,
     /// The number of requests to verify a token.
     pub questions: usize,
-    /// Requests with valid tokens on ordinary routes, and reads of records, that a running node did not answer.
+    /// Requests to a running node that got 503 or no response: valid tokens on ordinary routes, and reads of records.
     pub errors: usize,
     /// Tokens accepted by nodes that reported that they were blind.
     pub blind: usize,
-    /// Valid tokens that got 503 on sensitive routes.
+    /// Requests with valid tokens on sensitive routes that got 503 or no response from a running node.
     pub withheld: usize,
     /// Committed revocations.
     pub revocations: usize,
@@ -263,9 +263,9 @@ impl TokenChecker<'_> {
                 )
             });
         }
-        let is_unanswered =
+        let is_undecided =
             matches!(verdict, Verdict::Unavailable | Verdict::Unknown) && !self.downtimes.overlaps(node, from, to);
-        if is_valid && is_unanswered {
+        if is_valid && is_undecided {
             let counter = if sensitive {
                 &mut self.findings.withheld
             } else {
@@ -275,6 +275,7 @@ impl TokenChecker<'_> {
         }
     }
 
+    /// Checks that a node did not accept the token too long after a revocation.
     fn check_not_late(&mut self, request: &VerifyRequest) {
         let VerifyRequest {
             from, node, verdict, ..
@@ -291,17 +292,17 @@ impl TokenChecker<'_> {
             };
             if revocation.is_committed() && from > revocation.to {
                 self.findings.oldest_stale = self.findings.oldest_stale.max(delay);
-                // The bound does not apply to `SingleCopy`: other nodes may be unable to reach the only copy.
+                // The bound does not apply to `SingleCopy`: only one server has the revocation, and it may be cut off.
                 let is_late = delay > bound && verdict == Verdict::Accepted && revocation.receipt == Receipt::Committed;
                 if is_late || self.recovered_at.is_some_and(|recovered_at| from > recovered_at) {
                     self.violations.add("revoked", describe);
                     continue;
                 }
             }
-            let is_at_origin = revocation.node == node
+            let is_at_revoking_node = revocation.node == node
                 && from > revocation.to
                 && !self.downtimes.was_killed(node, revocation.from, from);
-            if is_at_origin && !matches!(revocation.receipt, Receipt::Refused | Receipt::Unknown) {
+            if is_at_revoking_node && !matches!(revocation.receipt, Receipt::Refused | Receipt::Unknown) {
                 self.violations.add("origin", describe);
             }
         }

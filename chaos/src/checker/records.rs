@@ -1,11 +1,11 @@
-//! Checks cached records: a read after a change must return the change.
+//! Checks the records of the mock database that nodes cache: a read after a change must return the new version.
 
 use std::collections::BTreeMap;
 
 use super::{Bounds, Downtimes, Findings, ViolationLog, seconds};
 use crate::history::{Event, EventKind, RecordId, micros};
 
-/// A completed change of a record at a node. Its request and response times are microseconds in the history.
+/// A completed change of a record at a node. `from` and `to` are the times of request and response, in microseconds.
 struct Change {
     from: u64,
     to: u64,

@@ -1,4 +1,5 @@
-//! The load: verifications, revocations, changes of records and health checks. All of them are recorded in the history.
+//! The background traffic of a scenario: verifications, revocations, changes of cached database records and health
+//! checks. All of it is recorded in the history, which the checker reads.
 
 mod records;
 mod storm;
@@ -90,7 +91,7 @@ impl Caller {
         }
     }
 
-    /// Verifies a token without recording it, for floods. Returns the status, or 0 without a response.
+    /// Verifies a token without recording it in the history. Returns the HTTP status, or 0 without a response.
     pub async fn status(&self, token: &str) -> u16 {
         self.forward_auth("/", token).await.map_or(0, |answer| answer.status)
     }
@@ -232,7 +233,7 @@ impl Load {
         self
     }
 
-    /// Starts all tasks. Each gets its own random generator ([`Dice`]), derived from the seed.
+    /// Starts all tasks. Each gets its own random generator ([`Dice`]), derived from the seed and a task number.
     pub fn start(&mut self, seed: u64) {
         for node in 0..self.shared.callers.len() {
             let dice = Dice::new(seed, &[1, node as u64]);
@@ -298,8 +299,8 @@ impl Load {
         receipt
     }
 
-    /// Revokes `count` new users in lists of up to 1,000, as fast as the node accepts them. The node waits up to `wait`
-    /// for each list to be confirmed. Returns how many were committed.
+    /// Revokes `count` new users in batches of up to 1,000, as fast as the node accepts them. The node waits up to
+    /// `wait` for each batch to be confirmed. Returns how many were committed.
     pub async fn revoke_many(&self, node: usize, count: usize, wait: Duration) -> usize {
         let (mut committed, mut remaining) = (0, count);
         while remaining > 0 {
@@ -315,8 +316,8 @@ impl Load {
         committed
     }
 
-    /// Revokes new users in one list, with `extra_fields` in each request. Returns the receipts and a token of
-    /// each user.
+    /// Revokes `size` new users in one request, with `extra_fields` in each revocation. Returns the receipts and a
+    /// token of each user.
     pub async fn revoke_list(&self, node: usize, size: usize, extra_fields: &Value) -> (Vec<Receipt>, Vec<TokenId>) {
         let mut users: Vec<_> = (0..size).map(|_| self.shared.tokens.user_to_revoke()).collect();
         for (_, _, body) in &mut users {

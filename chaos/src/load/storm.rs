@@ -15,9 +15,9 @@ use crate::history::{EventKind, Receipt};
 const BATCH_SIZE: usize = 500;
 /// How many revocations per batch concern users with tokens, which are verified afterwards. The rest match no token.
 const USERS_WITH_TOKENS: usize = 5;
-/// The limit on concurrent requests to one node. A node can queue 16 of them and rejects the rest at once.
+/// The limit on concurrent requests to one node. It exceeds the 16 that a node queues, so some can be rejected.
 const MAX_IN_FLIGHT: usize = 20;
-/// Long enough for a full queue on a busy machine.
+/// How long a node waits for the others to confirm a batch. Long enough for a full queue on a busy machine.
 const CONFIRM_TIMEOUT_SECS: u64 = 50;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 

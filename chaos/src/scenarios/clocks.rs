@@ -12,8 +12,8 @@
 //! - A node whose clock is wrong by more than 30 s does not trust the age of a JWKS that another node fetched, and
 //!   fetches the JWKS itself.
 //!
-//! A revocation through a node whose clock is behind still covers everything, because the node compares its clock with
-//! that of Redis. And no node becomes blind, because leases are measured with the monotonic clock.
+//! A revocation through a node whose clock is behind still covers all earlier tokens, because the node compares its
+//! clock with that of Redis. No node becomes blind, because leases are measured with the monotonic clock.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -29,7 +29,7 @@ use crate::world::Shape;
 const SKEW_SECS: i64 = 300;
 /// The tolerance for a token's `nbf` and `exp`.
 const LEEWAY_SECS: u64 = 2;
-/// How long to verify tokens whose lifetime begins or ends meanwhile.
+/// How long each round keeps verifying tokens. Their lifetimes begin or end within this time.
 const WATCH_DURATION: Duration = Duration::from_secs(9);
 /// More time than a revocation needs to reach the last node on a busy machine.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -176,6 +176,7 @@ async fn check_lifetimes(node: Caller, shift: Shift, tokens: Vec<TimedToken>) ->
     let (began, mut counts) = (Instant::now(), ResponseCounts::default());
     while began.elapsed() < WATCH_DURATION {
         for token in &tokens {
+            // The node's clock can lag by one kernel tick.
             let sent_at = real_time() - TICK;
             let status = node.status(&token.token).await;
             // The node may have decided at any second between request and response.

@@ -1,5 +1,5 @@
 //! Faults of the network between the nodes. Each node has its own network namespace (*space*), in which the kernel
-//! drops packets; `struck` counts them, as proof that a fault happened.
+//! drops packets; `struck` counts the dropped packets, as proof that a fault happened.
 
 use std::time::{Duration, Instant};
 
@@ -96,16 +96,16 @@ async fn partition(drill: &mut Drill) {
 async fn cut_one_direction(drill: &mut Drill) {
     let fault = drill.begin_fault("packets from node 0 to node 1 are lost");
     drill.world.spaces().cut_one_way(0, 1);
-    let (began, mut suspected) = (Instant::now(), 0);
+    let (began, mut declared_dead) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(15) {
-        suspected += drill.suspected().await;
+        declared_dead += drill.suspected().await;
         drill.wait(Duration::from_millis(250)).await;
     }
     let lost = drill.world.spaces().struck(0, 1);
     drill.world.spaces().heal();
     let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
-    drill.count("times that a node declared a living one dead", suspected, 0);
+    drill.count("times that a node declared a living one dead", declared_dead, 0);
     let limit = Duration::from_secs(10);
     drill.time("until all views agreed", recovery_time, Some(limit));
 }

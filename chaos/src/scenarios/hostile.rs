@@ -1,4 +1,5 @@
-//! Attacks on the network and in Redis.
+//! Attacks on the gossip network and in Redis. `world.mesh()` is the proxy that carries the gossip, and `world.places`
+//! are the nodes' addresses in it.
 
 use std::time::Duration;
 
@@ -63,6 +64,7 @@ async fn forge_packets(drill: &mut Drill) {
     }
     drill.wait(Duration::from_secs(1)).await;
     let mut refused = 0;
+    // `unopened` packets failed to decrypt, and `limited` ones exceeded a rate limit.
     for counter in ["unopened", "limited", "malformed", "replayed"] {
         refused += drill.stats(&format!("/gossip/counts/{counter}")).await;
     }
@@ -133,6 +135,7 @@ fn key_ids(file: &str) -> Vec<String> {
 }
 
 async fn tamper_with_redis(drill: &mut Drill) {
+    // Fills the logs and tables with 20 revocations per second, and then returns to the default rate.
     drill.load.revocations(20);
     drill.wait(Duration::from_secs(3)).await;
     drill.load.revocations(4);

@@ -1,5 +1,6 @@
 //! The identity provider is slow, unavailable or wrong, or rotates its keys. The mock provider (`idp`) responds in the
-//! [`Manner`] that a scenario sets, and `key_sets` counts its JWKS requests.
+//! [`Manner`] that a scenario sets, and `key_sets` counts the JWKS requests that it has received. `rotate(true)` adds a
+//! signing key and keeps the old ones. `excuse_errors` allows nodes to return 503 throughout a scenario.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -253,7 +254,7 @@ async fn bogus_kids(drill: &mut Drill) {
     let time = began.elapsed();
     drill.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
     drill.count("forged tokens accepted", accepted, 0);
-    // Each node may fetch the JWKS ten times at once, and once more every 10 s. The rotation adds one fetch.
+    // Each node may fetch the JWKS in a burst of ten, and then once every 10 s. The rotation adds one fetch.
     let budget = u64::try_from(nodes).unwrap_or(0) * (10 + time.as_secs() / 10 + 1) + 1;
     drill.count("requests for the key set", idp.key_sets() - fetches_before, budget);
     let limit = Duration::from_secs(2);
@@ -266,6 +267,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     drill.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&drill.world.idps[0]);
     let fetches_before = idp.key_sets();
+    // The provider delays its responses until the manner changes.
     idp.behave(Manner::Held);
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
@@ -344,7 +346,7 @@ async fn garbage(drill: &mut Drill) {
     drill.end_fault(fault, format!("{calls} requests"));
 }
 
-/// Asks a node to refresh its JWKS until the provider gets a request, which can take a while after a failure.
+/// Asks a node to refresh its JWKS until the provider gets a request. After a failure, the node backs off first.
 async fn force_refresh(drill: &Drill, node: usize, mut was_called: impl AsyncFnMut() -> bool) {
     let wait = drill.until("the provider gets a request", Duration::from_secs(60), async || {
         drill.load.caller(node).post("/v1/keys/refresh").await;

@@ -5,12 +5,12 @@
 //! | `redis` | Redis loses nodes, writes, or all data |
 //! | `notifications` | messages are lost, duplicated, too many, or too large |
 //! | `outage` | Redis is unavailable for a long time |
-//! | `gossip` | the network between the nodes |
-//! | `issuer` | the identity provider |
+//! | `gossip` | the network between the nodes loses packets or is partitioned |
+//! | `issuer` | the identity provider fails or rotates its keys |
 //! | `recheck` | a user is disabled at the provider |
 //! | `hostile` | attacks |
 //! | `clocks` | clocks show the wrong time |
-//! | `nodes` | authmesh nodes are starved, restarted, or replaced |
+//! | `nodes` | authmesh nodes are starved of CPU time, restarted, or replaced |
 //! | `random` | random combinations |
 
 mod clocks;
@@ -29,12 +29,12 @@ use crate::drill::Scenario;
 /// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
 /// its settings ([`Shape`](crate::world::Shape)), and the function that runs it.
 macro_rules! scenario {
-    ($number:literal, $name:literal, $fault:literal, $holds:literal, $shape:expr, $run:path) => {
+    ($number:literal, $name:literal, $fault:literal, $expected:literal, $shape:expr, $run:path) => {
         $crate::drill::Scenario {
             number: $number,
             name: $name,
             fault: $fault,
-            holds: $holds,
+            holds: $expected,
             shape: $shape,
             run: |drill| Box::pin($run(drill)),
         }

@@ -45,18 +45,18 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 async fn starve_node(drill: &mut Drill) {
     let victim = drill.world.shape.nodes - 1;
     let fault = drill.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
-    let (began, mut freezes, mut suspected) = (Instant::now(), 0, 0);
+    let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
     while began.elapsed() < Duration::from_secs(10) {
         drill.world.freeze(victim);
-        let ((), suspicions) = tokio::join!(drill.wait(Duration::from_millis(190)), drill.suspected());
-        suspected += suspicions;
+        let ((), count) = tokio::join!(drill.wait(Duration::from_millis(190)), drill.suspected());
+        declared_dead += count;
         drill.world.thaw(victim);
         drill.wait(Duration::from_millis(10)).await;
         freezes += 1;
     }
-    suspected += drill.suspected().await;
+    declared_dead += drill.suspected().await;
     drill.end_fault(fault, format!("it was stopped {freezes} times"));
-    drill.count("times that a node declared a living one dead", suspected, 0);
+    drill.count("times that a node declared a living one dead", declared_dead, 0);
 }
 
 async fn rolling_restart(drill: &mut Drill) {
@@ -83,7 +83,7 @@ async fn rolling_restart(drill: &mut Drill) {
         proof = proof_if(versions_differ, text);
     }
     drill.end_fault(fault, proof);
-    // A new node loads each issuer's JWKS from L2, and the cluster confirms it with one request to that issuer.
+    // A new node loads both issuers' JWKS from L2, and the cluster revalidates it with one request to each issuer.
     let calls = drill.idp_calls() - calls_before;
     drill.count("requests to the providers during the fault", calls, 2 * replaced);
     let fault_rate = per_second(redis_reads(drill).await - reads_before, began);

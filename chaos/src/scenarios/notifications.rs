@@ -1,5 +1,6 @@
-//! Messages are lost, duplicated, too many, or too large. A *statement* is the wire message of a revocation, and a
-//! *bell* is its Redis pub/sub notification.
+//! Messages are lost, duplicated, too many, or too large. A *statement* is the wire message of a revocation, a
+//! *bell* is its Redis pub/sub notification, and a *note* is its field `why` or `by`. `world.spaces()` are the network
+//! namespaces, `world.mesh()` is the proxy that carries the gossip, and `world.places` are the nodes' addresses in it.
 
 use std::time::{Duration, Instant};
 
@@ -111,7 +112,7 @@ async fn drop_notifications(drill: &mut Drill) {
 }
 
 /// Revokes a user, lets the user log in again, and revokes the user again. Returns the datagrams of the first
-/// revocation, which covers fewer tokens. A node that let them replace the second revocation would admit the user.
+/// revocation, which covers fewer tokens. When they are replayed, they must not undo the second revocation.
 async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
     let (user, scope, body) = drill.load.tokens().user_to_revoke();
     drill.load.revoke(0, scope, &body).await;
@@ -271,6 +272,7 @@ async fn large_statements(drill: &mut Drill) {
 }
 
 async fn storm(drill: &mut Drill) {
+    // Lowers the background traffic, in requests per second.
     drill.load.verifications(10).revocations(1);
     let fault = drill.begin_fault("10,000 statements per second in total");
     let (began, time) = (Instant::now(), Duration::from_secs(10));

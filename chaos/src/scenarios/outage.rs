@@ -8,7 +8,7 @@ use crate::drill::{Drill, Scenario, proof_if};
 use crate::history::Verdict;
 use crate::world::{Network, Shape};
 
-/// Nodes that cannot load the revocations reject all requests for at least this long.
+/// A starting node that cannot load the revocations rejects all requests for at least this long.
 const MIN_STARTUP_WAIT: Duration = Duration::from_secs(9);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -107,7 +107,7 @@ async fn all_restarted(drill: &mut Drill) {
     drill.excuse_errors();
     drill.world.refuse_redis();
     (0..nodes).for_each(|node| drill.world.kill(node));
-    // The wait counts from the first start, because the first node may begin to serve before the last one runs.
+    // `MIN_STARTUP_WAIT` counts from the first start, because the first node may serve before the last one runs.
     let started = Instant::now();
     for node in 0..nodes {
         drill.world.restart_unready(node).await;

@@ -48,6 +48,7 @@ enum FaultKind {
     IdpHangs,
     /// The identity provider rotates its signing key.
     Rotate,
+    /// Redis closes all pub/sub connections.
     CutSubscribers,
     /// Many revocations at once.
     Storm,
@@ -72,7 +73,7 @@ const ALL_FAULTS: [FaultKind; 15] = [
 ];
 
 async fn random(drill: &mut Drill) {
-    // Several faults together may leave a node without keys or revocations.
+    // Allows 503, because several faults together may leave a node without signing keys or revocations.
     drill.excuse_errors();
     let (began, time) = (Instant::now(), Duration::from_secs_f64(drill.minutes * 60.0));
     while began.elapsed() < time {

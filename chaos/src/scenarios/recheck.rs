@@ -44,7 +44,7 @@ async fn statuses(drill: &Drill, token: &str) -> Vec<u16> {
     statuses
 }
 
-/// Checks for `time` that every node rejects the token of the disabled user, and accepts the other one.
+/// Checks for `time` that every node rejects the token of the disabled user, and accepts that of the other user.
 async fn check_for(drill: &mut Drill, time: Duration, [disabled, enabled]: &[String; 2]) {
     let began = Instant::now();
     while began.elapsed() < time {
@@ -61,17 +61,19 @@ async fn check_for(drill: &mut Drill, time: Duration, [disabled, enabled]: &[Str
 async fn user_disabled(drill: &mut Drill) {
     let idp = Arc::clone(&drill.world.idps[0]);
     let tokens = ["leaver", "colleague"].map(|subject| idp.token_with(json!({"sub": subject, "scope": "openid"})));
-    let all_nodes_return =
+    let all_nodes_respond_with =
         async |drill: &Drill, status| statuses(drill, &tokens[0]).await.iter().all(|seen| *seen == status);
     drill.wait(RECHECK_LIFETIME).await;
-    let is_accepted = all_nodes_return(drill, 200).await;
+    let is_accepted = all_nodes_respond_with(drill, 200).await;
     drill.check(is_accepted, "served", || "a valid token was rejected".to_owned());
 
     let fault = drill.begin_fault("a user is disabled");
     idp.disable("leaver");
     let goal = "every node rejects the user";
     let time = drill
-        .until(goal, 5 * RECHECK_LIFETIME, async || all_nodes_return(drill, 401).await)
+        .until(goal, 5 * RECHECK_LIFETIME, async || {
+            all_nodes_respond_with(drill, 401).await
+        })
         .await;
     let limit = RECHECK_LIFETIME + ROUNDING;
     drill.time("until all nodes rejected the user", time, Some(limit));
@@ -84,7 +86,7 @@ async fn user_disabled(drill: &mut Drill) {
     check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     drill.world.kill(0);
     drill.world.restart(0).await;
-    // Longer than nodes cache an inactive response.
+    // Lasts longer than nodes cache the provider's rejection of a token.
     check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     let failures = drill.stats("/counts/rechecks_failed").await;
     drill.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));

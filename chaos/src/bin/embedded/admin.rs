@@ -37,8 +37,8 @@ pub(crate) fn router(mesh: AuthMesh, clock: Arc<ShiftedClock>, credential: &str)
     };
     let set_clock = move |Path(shift): Path<String>| ready(shift_clock(&clock, &shift));
     Router::new()
-        .route("/v1/health", get(async |State(mesh): Mesh| Json(mesh.health())))
-        .route("/v1/stats", get(async |State(mesh): Mesh| Json(mesh.stats())))
+        .route("/v1/health", get(async |State(mesh): MeshState| Json(mesh.health())))
+        .route("/v1/stats", get(async |State(mesh): MeshState| Json(mesh.stats())))
         .route("/v1/members", get(members))
         .route("/v1/members/{incarnation}", delete(forget_member))
         .route("/v1/revocations", post(revoke))
@@ -49,15 +49,15 @@ pub(crate) fn router(mesh: AuthMesh, clock: Arc<ShiftedClock>, credential: &str)
         .with_state(mesh)
 }
 
-type Mesh = State<AuthMesh>;
+type MeshState = State<AuthMesh>;
 
-async fn members(State(mesh): Mesh) -> Result<Json<Value>, StatusCode> {
+async fn members(State(mesh): MeshState) -> Result<Json<Value>, StatusCode> {
     let members = mesh.members().await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     Ok(Json(json!({ "members": members })))
 }
 
 /// Removes a dead member. An *incarnation* is the ID of one run of a node.
-async fn forget_member(State(mesh): Mesh, Path(incarnation): Path<String>) -> StatusCode {
+async fn forget_member(State(mesh): MeshState, Path(incarnation): Path<String>) -> StatusCode {
     match mesh.forget_member(&incarnation).await {
         Ok(true) => StatusCode::OK,
         Ok(false) => StatusCode::NOT_FOUND,
@@ -71,7 +71,7 @@ fn shift_clock(clock: &ShiftedClock, shift: &str) -> Result<Json<Value>, StatusC
     Ok(Json(json!({ "shows": clock.now().wall })))
 }
 
-async fn refresh_keys(State(mesh): Mesh) -> StatusCode {
+async fn refresh_keys(State(mesh): MeshState) -> StatusCode {
     let issuers: Vec<String> = mesh.issuers().map(str::to_owned).collect();
     let mut status = StatusCode::OK;
     for issuer in issuers {
@@ -105,7 +105,7 @@ enum RevokeBody {
     One(Box<RevokeRequest>),
 }
 
-async fn revoke(State(mesh): Mesh, Json(body): Json<RevokeBody>) -> Response {
+async fn revoke(State(mesh): MeshState, Json(body): Json<RevokeBody>) -> Response {
     let (requests, is_single) = match body {
         RevokeBody::Several(requests) => (requests, false),
         RevokeBody::One(request) => (vec![*request], true),

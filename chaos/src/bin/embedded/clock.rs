@@ -6,8 +6,8 @@ use authmesh::proto::time::Now;
 use authmesh_chaos::shift::Shift;
 use parking_lot::Mutex;
 
-/// The system clocks, with a shift of wall time. The monotonic clock, which measures leases, is never changed: no
-/// operator can set it either.
+/// The system clocks, with a shift of wall time. The monotonic clock, which measures leases, is never shifted,
+/// because it cannot be set on a real machine either.
 #[derive(Debug)]
 pub(crate) struct ShiftedClock(Mutex<Shift>);
 
@@ -36,6 +36,7 @@ impl Clock for ShiftedClock {
         self.shifted(SystemClock.now())
     }
 
+    /// Like `now`, but reads the precise wall clock instead of the coarse one.
     fn exactly(&self) -> Now {
         self.shifted(SystemClock.exactly())
     }

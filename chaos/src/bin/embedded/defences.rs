@@ -1,5 +1,5 @@
-//! Disables single *defences* (mechanisms that keep revocations from being lost), so that tests can show that the chaos
-//! suite notices.
+//! Disables individual *defences* (mechanisms that keep revocations from being lost), so that tests can show that the
+//! chaos suite detects a broken node.
 //!
 //! The product has no switches for defences. Instead, wrappers around the node's Redis and gossip adapters hide the
 //! events that a defence would react to. A *bell* is a pub/sub notification.
@@ -29,7 +29,7 @@ enum Defence {
     Resubscribe,
     /// Nodes poll the newest position (the *head*) of each log, so they notice lost notifications.
     PollHeads,
-    /// Nodes commit revocations again that Redis has lost.
+    /// When Redis has lost revocations, nodes commit them again.
     Recommit,
 }
 
@@ -114,7 +114,8 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
     }
 }
 
-/// Rewrites a member's gossip response, so that it reports no revocations. `said` counts the member's own ones.
+/// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
+/// revocation, a *mark* is its table entry, and `said` is the number of statements that the member has made itself.
 fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Answer::decode(bytes) else { return };
     match &mut answer {

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | [`settings`] | the part of the configuration file that applies to the SDK |
 //! | [`node`], [`clock`] | the node, and a clock that can be shifted |
-//! | [`defences`], [`forgetful`] | defences that can be disabled |
+//! | [`defences`], [`forgetful`] | disable protocol mechanisms, to show that the suite detects a broken node |
 //! | [`service`], [`admin`], [`records`] | the HTTP routes |
 
 #![forbid(unsafe_code)]
@@ -81,7 +81,7 @@ async fn serve(config: PathBuf) -> Result<ExitCode, Box<dyn Error>> {
         result = async { axum::serve(listener, service).await } => { result?; ExitCode::SUCCESS }
         result = async { axum::serve(admin, admin_api).await } => { result?; ExitCode::SUCCESS }
         _ = sigterm.recv() => ExitCode::SUCCESS,
-        // The server exits too when the cluster has removed (forgotten) it, because it can never become coherent again.
+        // Like the server, exit once the cluster has removed (forgotten) this node: it can never be coherent again.
         () = until_forgotten(&mesh) => ExitCode::from(3),
     };
     mesh.shutdown().await;

@@ -50,7 +50,7 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
             seeds: swim.seeds.clone(),
             ..GossipConfig::default()
         };
-        // The expected cluster size matters only without Redis, where members cannot register.
+        // The expected cluster size matters only without Redis. With Redis, nodes read the list of members there.
         let expect = swim.expect.filter(|_| settings.redis.is_none()).unwrap_or(1);
         builder = match &disabled {
             None => builder.swim_with(config),

@@ -1,4 +1,4 @@
-//! Records in the SDK's cache, like the data that a service looks up for each request.
+//! Routes that read and change the records of the mock database through the SDK's cache.
 
 use std::error::Error;
 
@@ -22,7 +22,7 @@ struct Records {
 
 /// `GET /records/RECORD` returns the version of a record, `POST` increments it.
 pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
-    // The checker cannot tell that a record came from a blind node, so a blind node must bypass its cache.
+    // The checker cannot tell whether a record came from a blind node, so `Deny` makes a blind node bypass its cache.
     let namespace = Namespace::new("records").when_blind(WhenBlind::Deny);
     let records = Records {
         versions: mesh.cache(namespace)?,
