@@ -7,7 +7,7 @@ use authmesh::proto::time::{Moment, Now, Unix};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Simulates a machine that has been running for a while.
+/// Where the monotonic clock starts, as on a machine that has been running for a while.
 const INITIAL_UPTIME: Duration = Duration::from_secs(5000);
 
 /// A clock that follows tokio's clock, and that the test can move.
@@ -61,7 +61,7 @@ impl TestClock {
         tokio::time::sleep(duration).await;
     }
 
-    /// Moves both clocks forward without firing timers, as if the machine had been suspended.
+    /// Moves the wall clock and the monotonic clock forward without firing timers, as after a suspend.
     pub fn skip(&self, duration: Duration) {
         self.0.lock().skipped += duration;
     }

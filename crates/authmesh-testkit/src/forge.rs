@@ -41,7 +41,7 @@ pub fn claims(token: &str) -> Value {
     decode_part(parts(token)[1])
 }
 
-/// The signature of a token, to search logs for leaks.
+/// The signature of a token, for instance to check that it does not appear in logs.
 pub fn signature(token: &str) -> &str {
     parts(token)[2]
 }

@@ -40,14 +40,14 @@
 //!
 //! | item | purpose |
 //! | --- | --- |
-//! | [`TestMesh`] | nodes that share a cluster in memory; stop, crash, restart, partition, heal |
+//! | [`TestMesh`] | nodes with an in-memory Redis and gossip network; stop, crash, restart, partition, heal |
 //! | [`TestIssuer`] | tokens in one line, key rotation, outages, opaque tokens |
 //! | [`TestClock`] | time that the test controls |
 //! | [`Faulty`], [`Faults`] | delays, failures, losses, hangs and changed responses for Redis, gossip and providers |
 //! | [`forge`] | forged tokens |
 //! | [`eventually`], [`soon`] | waiting with a deadline |
 //!
-//! Not for production: the key ring is public, and errors panic. See `docs/testing.md`.
+//! Not for production: the key ring is not secret, and errors panic. See `docs/testing.md`.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 // A panic fails the test, which is the right way to report an error here.

@@ -1,4 +1,6 @@
 //! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside.
+//! A *mark* is a revocation in a table, and a *statement* is its wire message. An `Origin` is a node's ID, and
+//! *sealed* means encrypted. A log gets a new *epoch* (generation ID) when its entries may have been lost.
 
 use std::fmt;
 use std::time::Duration;
@@ -75,9 +77,9 @@ ops! {
         Renew,
         /// Writes an L2 value: [`Store::store`](authmesh::ports::Store::store).
         StoreValue,
-        /// Keeps an entry out of the caches: [`Store::hold`](authmesh::ports::Store::hold).
+        /// Keeps an entry uncached during a database write: [`Store::hold`](authmesh::ports::Store::hold).
         Hold,
-        /// Releases a hold: [`Store::unhold`](authmesh::ports::Store::unhold).
+        /// Makes such an entry cacheable again: [`Store::unhold`](authmesh::ports::Store::unhold).
         Unhold,
         /// Releases a fill lease without a value: [`Store::release`](authmesh::ports::Store::release).
         Release,
@@ -217,13 +219,13 @@ pub enum Call {
         value: Vec<u8>,
         ttl: Duration,
     },
-    /// Keeps an entry out of the caches.
+    /// Keeps an entry uncached during a database write.
     Hold {
         name: EntryName,
         nonce: Nonce,
         ttl: Duration,
     },
-    /// Releases a hold.
+    /// Ends a `Hold`.
     Unhold { name: EntryName, nonce: Nonce },
     /// Releases a fill lease without a value.
     Release { name: EntryName, nonce: Nonce },
@@ -349,7 +351,7 @@ pub enum Heard {
         /// The request.
         request: Vec<u8>,
     },
-    /// This node is slow, so it has extended its timeouts.
+    /// This node is slow, so it has extended its failure detection timeouts.
     Slow(Duration),
 }
 

@@ -37,7 +37,7 @@
 //! | [`When::alter`] | the response is changed | - |
 //!
 //! Faults apply in the order in which they were created, and all that match take effect: two delays add up. An error
-//! ends the call, so later faults do not count it. Faults that are created while a call hangs apply to it as well.
+//! ends the call, so later faults do not see it. Faults that are created while a call hangs apply to it as well.
 //!
 //! [`BusEvent::Broken`]: authmesh::ports::BusEvent::Broken
 
@@ -174,6 +174,7 @@ impl Faults {
     /// Disconnects the node until the fault is lifted: all calls fail as unavailable, and no notifications or messages
     /// from members arrive. Membership events still do, because the adapter itself creates them.
     pub fn cut(&self) -> Fault {
+        // `Hear` is an incoming gossip event, and `Bell` is a pub/sub notification.
         self.all().decide(|call| match call {
             Call::Hear(Heard::Item(_) | Heard::Asked { .. }) | Call::Bell(_) | Call::Broadcast(_) | Call::Leave => {
                 Action::Lose
@@ -183,7 +184,7 @@ impl Faults {
         })
     }
 
-    /// Lifts all faults. Calls that hang continue.
+    /// Lifts all faults, and releases the calls that they block.
     pub fn clear(&self) {
         let rules = std::mem::take(&mut *self.0.rules.lock());
         for rule in rules {
@@ -342,7 +343,7 @@ impl Faults {
 struct Plan {
     call: Call,
     actions: Vec<(Arc<Rule>, Action)>,
-    /// The number of the last rule that was checked.
+    /// The `Rule::number` of the last rule that was checked.
     last_rule: u64,
 }
 

@@ -14,27 +14,27 @@ use authmesh::proto::log::Head;
 pub enum Reply<'a> {
     /// The result of a commit.
     Committed(&'a mut Result<Committed, PortError>),
-    /// The newest position and the epoch of each channel's log.
+    /// The newest position and the epoch (generation ID) of each channel's log.
     Heads(&'a mut Result<Vec<Option<Head>>, PortError>),
     /// A part of a log.
     Slice(&'a mut Result<LogSlice, PortError>),
     /// A table of revocations.
     Table(&'a mut Result<MarkTable, PortError>),
-    /// Whether a new epoch, a renewal, a store or an insert succeeded.
+    /// The result of `Mint`, `Renew`, `StoreValue`, `InsertIfAbsent` or `IsRegistered` (see [`Op`](super::Op)).
     Flag(&'a mut Result<bool, PortError>),
     /// The result of a call that returns no value.
     Done(&'a mut Result<(), PortError>),
     /// A value from L2.
     Read(&'a mut Result<StoreRead, PortError>),
-    /// The result of requesting a fill lease.
+    /// The result of requesting a fill lease, the single-flight lock in L2.
     Lease(&'a mut Result<LeaseOutcome, PortError>),
-    /// The result of placing a hold, which keeps an entry out of the caches.
+    /// The result of placing a hold, which keeps an entry uncached during a database write.
     Hold(&'a mut Result<HoldOutcome, PortError>),
     /// The value after an increment.
     Number(&'a mut Result<i64, PortError>),
     /// The value of a counter, if there is one.
     Counter(&'a mut Result<Option<i64>, PortError>),
-    /// The result of writing a member's registration: the server's wall clock time.
+    /// The result of writing a member's registration: the wall clock time of Redis.
     Time(&'a mut Result<Duration, PortError>),
     /// The list of members.
     Members(&'a mut Result<Vec<MemberEntry>, PortError>),
@@ -42,7 +42,7 @@ pub enum Reply<'a> {
     Bytes(&'a mut Result<Vec<u8>, PortError>),
     /// The result of a key fetch.
     Keys(&'a mut Result<Fetched, UpstreamError>),
-    /// The state of a token.
+    /// The result of introspecting a token.
     Token(&'a mut Result<TokenState, UpstreamError>),
     /// A stream of notifications or gossip events was opened. Its events are separate [`Op`](super::Op)s.
     Opened,
@@ -94,13 +94,13 @@ impl Outcome for Result<GossipStream, PortError> {
     }
 }
 
-/// The error that a fault injects. Either variant works with every port: it is converted to the port's error type.
+/// The error that a fault injects. Either variant works with every call: it is converted to the call's error type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failure {
-    /// For log, bus, store, members and gossip.
+    /// For calls to Redis and gossip.
     Port(PortError),
-    /// For key and token sources.
+    /// For calls to an identity provider.
     Upstream(UpstreamError),
 }
 

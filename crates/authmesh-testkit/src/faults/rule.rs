@@ -23,7 +23,7 @@ pub enum Action {
     Delay(Duration),
     /// Returns an error.
     Fail(Failure),
-    /// Drops the call.
+    /// Drops the call, and returns an error with an unknown outcome.
     Lose,
     /// Executes the call, but loses the response.
     LoseAnswer,
@@ -112,12 +112,12 @@ impl<const N: usize> From<[Port; N]> for Select {
     }
 }
 
-/// A fault. Clones are the same fault, which continues to apply when all of them are dropped.
+/// A handle to a fault. Dropping all handles does not end the fault: [`Fault::lift`] does.
 #[derive(Debug, Clone)]
 pub struct Fault(pub(super) Arc<Rule>);
 
 impl Fault {
-    /// Ends the fault. Calls that hang continue.
+    /// Ends the fault, and releases the calls that it blocks.
     pub fn lift(&self) {
         self.0.lift();
     }

@@ -13,7 +13,7 @@ pub(super) struct MessageKind<E> {
     pub(super) to_call: fn(&E) -> Call,
     /// A copy of the message; `None` if it cannot be copied.
     pub(super) copy: fn(&E) -> Option<E>,
-    /// The message that replaces one that fails, if any.
+    /// The message to deliver instead when a fault's action is `Fail`, if any.
     pub(super) replacement: fn() -> Option<E>,
 }
 

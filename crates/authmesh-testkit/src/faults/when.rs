@@ -58,7 +58,7 @@ impl<'a> When<'a> {
         self
     }
 
-    /// Only counts the calls.
+    /// Changes nothing, but counts the matching calls in [`Fault::hits`].
     pub fn count(self) -> Fault {
         self.with_action(Action::Forward)
     }
@@ -78,7 +78,7 @@ impl<'a> When<'a> {
         self.with_action(Action::Fail(error.into()))
     }
 
-    /// Loses the request.
+    /// Drops the call, and returns an error with an unknown outcome.
     pub fn lose(self) -> Fault {
         self.with_action(Action::Lose)
     }

@@ -29,7 +29,7 @@ pub const ISSUER: &str = "https://issuer.test";
 /// The default audience of its tokens.
 pub const AUDIENCE: &str = "api";
 
-/// An issuer that signs any token, publishes its keys, and can be unavailable. Clones share its state.
+/// An issuer that signs any token, publishes its keys, and can simulate outages. Clones share its state.
 ///
 /// ```
 /// use authmesh_testkit::TestIssuer;
@@ -187,7 +187,7 @@ impl TestIssuer {
         self.0.clock.exactly().wall
     }
 
-    /// Rules that its tokens satisfy: its audience, and the defaults.
+    /// Verification rules that accept its tokens: the defaults, with its audience.
     #[must_use]
     pub fn rules(&self) -> Rules {
         Rules::for_audiences([&*self.0.audience])
@@ -224,7 +224,7 @@ impl TestIssuer {
         Mint::new(self)
     }
 
-    /// The claims of [`TestIssuer::token_with`].
+    /// The default claims of a token, with `overrides` applied; `null` removes a claim.
     #[must_use]
     pub fn claims(&self, overrides: Value) -> Value {
         let now = self.now();
@@ -246,13 +246,13 @@ impl TestIssuer {
             .expect("a signature")
     }
 
-    /// Its key source for a node, see [`Builder::issuer`].
+    /// Its JWKS endpoint, from which a node fetches keys. See [`Builder::issuer`].
     #[must_use]
     pub fn source(&self) -> Arc<dyn KeySource> {
         Arc::clone(&self.0.key_source) as _
     }
 
-    /// Its introspection for a node, see [`Builder::upstream`] and [`Mint::opaque`].
+    /// Its introspection endpoint, for opaque tokens. See [`Builder::upstream`] and [`Mint::opaque`].
     #[must_use]
     pub fn introspection(&self) -> Arc<dyn TokenSource> {
         Arc::clone(&self.0.opaque) as _
@@ -270,13 +270,13 @@ impl TestIssuer {
         self.0.opaque.inner()
     }
 
-    /// The faults of key fetches: [`Op::Fetch`].
+    /// Injects faults into JWKS fetches: [`Op::Fetch`].
     #[must_use]
     pub fn faults(&self) -> &Faults {
         self.0.key_source.faults()
     }
 
-    /// The faults of introspection: [`Op::AskToken`].
+    /// Injects faults into introspection requests: [`Op::AskToken`].
     #[must_use]
     pub fn introspection_faults(&self) -> &Faults {
         self.0.opaque.faults()

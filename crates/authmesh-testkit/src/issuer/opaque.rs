@@ -43,7 +43,7 @@ impl OpaqueTokens {
         token
     }
 
-    /// Makes a token inactive. Nodes do not learn about it until their cached responses expire.
+    /// Makes a token inactive. Nodes do not notice until their cached responses expire.
     pub fn end(&self, token: &str) {
         self.state.lock().tokens.remove(token);
     }

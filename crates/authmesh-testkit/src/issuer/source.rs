@@ -7,7 +7,7 @@ use authmesh::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, Upst
 use authmesh::proto::time::Unix;
 use parking_lot::Mutex;
 
-/// A key source with a document and its HTTP metadata. Returns "not modified" to a fetch with the current entity tag.
+/// A mock JWKS endpoint: a document and its HTTP headers. Returns "not modified" to a fetch with the current `ETag`.
 pub struct Published(Mutex<PublishedState>);
 
 // Users may pass it to `catch_unwind`, and `parking_lot` does not implement this marker.

@@ -14,7 +14,7 @@ use crate::clock::TestClock;
 use crate::faults::Faulty;
 use crate::issuer::TestIssuer;
 
-/// The key ring that the nodes of a test share. It is public, so use it only in tests.
+/// The key ring that the nodes of a test share. Its keys are not secret, so use it only in tests.
 #[must_use]
 pub fn key_ring() -> KeyRing {
     match KeyRing::new([1; 32], [[2; 32]]) {
@@ -23,7 +23,8 @@ pub fn key_ring() -> KeyRing {
     }
 }
 
-/// Short intervals for reading the revocation log, so that tests finish quickly. The lease keeps its default.
+/// Short intervals for reading the revocation log, so that tests finish quickly: for polling it, catching up, retrying,
+/// restarting it after lost writes, and comparing tables. The coherence lease keeps its default of 3 s.
 #[must_use]
 pub fn quick() -> FollowerConfig {
     FollowerConfig {
@@ -84,8 +85,8 @@ impl MeshBuilder {
         self
     }
 
-    /// Whether the nodes share a cluster in memory, which replaces Redis. Default: yes. With neither Redis nor gossip,
-    /// nodes are isolated.
+    /// Whether the nodes share an in-memory replacement for Redis. Default: yes. With neither Redis nor gossip, nodes
+    /// are isolated.
     pub fn redis(mut self, redis: bool) -> Self {
         self.redis = redis;
         self
@@ -165,7 +166,7 @@ impl Settings {
         }
         if let Some(gossip) = node.gossip() {
             builder = builder.gossip(Arc::clone(gossip) as _).gossip_config(GossipConfig {
-                // Without Redis, nodes cannot find out how many there are.
+                // The number of nodes to wait for at the start. With Redis, nodes read the list of members there.
                 expect: if self.redis { 1 } else { self.nodes },
                 ..GossipConfig::default()
             });

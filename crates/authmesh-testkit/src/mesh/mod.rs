@@ -1,4 +1,4 @@
-//! Nodes in one process that share a cluster in memory.
+//! Nodes in one process, with in-memory replacements for Redis ([`Cluster`]) and the gossip network ([`Hub`]).
 
 mod builder;
 mod node;
@@ -19,7 +19,7 @@ pub use node::TestNode;
 
 use builder::Settings;
 
-/// A mesh in the memory of this process: nodes, a cluster that replaces Redis, and an issuer whose tokens they accept.
+/// Several nodes in this process, with an in-memory replacement for Redis and an issuer whose tokens they accept.
 /// Every node is a complete [`AuthMesh`] with its own cache, and their messages are encrypted as in production.
 ///
 /// `mesh[0]` is the first node.
@@ -81,14 +81,14 @@ impl TestMesh {
         &self.settings.issuer
     }
 
-    /// The clock of the nodes, the issuer and the cluster.
+    /// The clock of the nodes, the in-memory Redis and the default issuer.
     #[must_use]
     pub fn clock(&self) -> &TestClock {
         &self.settings.clock
     }
 
-    /// The cluster that replaces Redis: it can be unavailable, be emptied, and lose data ([`Cluster`]). Not used if the
-    /// mesh was built without Redis.
+    /// The in-memory replacement for Redis, which a test can make unavailable, empty or lose data. Not used if the mesh
+    /// was built without Redis.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
@@ -150,7 +150,7 @@ impl TestMesh {
         eventually("all nodes are coherent and know each other", || async {
             running_nodes.iter().all(|node| {
                 let health = node.mesh().health();
-                // A single node has no members whose responses could make it coherent.
+                // Gossip cannot make a lone node coherent, because no other member responds.
                 let knows_all = health.gossip.is_none_or(|gossip| {
                     gossip.members + 1 == running_nodes.len() && (gossip.members == 0 || gossip.coherent_by_gossip)
                 });
@@ -160,8 +160,7 @@ impl TestMesh {
         .await;
     }
 
-    /// Cuts the network between two sides, until [`TestMesh::heal`]. The **second** side keeps its connection to Redis
-    /// (the cluster), the first loses it.
+    /// Cuts the network between two groups of nodes, until [`TestMesh::heal`]. The first group also loses Redis.
     ///
     /// # Panics
     /// If the node does not exist.
@@ -174,7 +173,7 @@ impl TestMesh {
         }
     }
 
-    /// Cuts nodes off from Redis (the cluster) only, until [`TestMesh::heal`].
+    /// Cuts nodes off from Redis, but not from each other, until [`TestMesh::heal`].
     ///
     /// # Panics
     /// If the node does not exist.

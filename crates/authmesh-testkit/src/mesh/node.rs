@@ -34,7 +34,7 @@ impl TestNode {
         }
     }
 
-    /// The node itself.
+    /// The node's SDK handle.
     #[must_use]
     pub fn mesh(&self) -> &AuthMesh {
         match &self.mesh {
@@ -55,19 +55,19 @@ impl TestNode {
         &self.redis
     }
 
-    /// The faults of its calls to Redis.
+    /// Injects faults into its calls to Redis.
     #[must_use]
     pub fn redis_faults(&self) -> &Faults {
         self.redis.faults()
     }
 
-    /// Its gossip; `None` if the mesh has none.
+    /// Its connection to the in-memory gossip network; `None` if the mesh was built without gossip.
     #[must_use]
     pub fn gossip(&self) -> Option<&Arc<Faulty<HubGossip>>> {
         self.gossip.as_ref()
     }
 
-    /// The faults of its gossip.
+    /// Injects faults into its gossip.
     ///
     /// # Panics
     /// If the mesh has no gossip.

@@ -1,4 +1,5 @@
-//! Injects faults into the `Bus` port (Redis pub/sub).
+//! Injects faults into the `Bus` port (Redis pub/sub). An `Origin` is a node's ID, `tell` sends a message to one node,
+//! and a `Bell` is an incoming notification.
 
 use authmesh::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
 

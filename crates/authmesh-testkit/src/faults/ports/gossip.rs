@@ -1,4 +1,5 @@
 //! Injects faults into the `Gossip` port. `forward` passes a call to the wrapped adapter, and may run more than once.
+//! `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is an incoming event.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

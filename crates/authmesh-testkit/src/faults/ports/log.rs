@@ -1,4 +1,5 @@
-//! Injects faults into the `Log` port (the revocation logs and tables in Redis).
+//! Injects faults into the `Log` port (the revocation logs and tables in Redis). [`Log`] documents the methods.
+//! A *mark* is a revocation, `mint` gives a log a new *epoch* (generation ID), and `reseal` re-encrypts.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -51,6 +52,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
                 known: known_digests.map(Box::new),
             };
             // Faults treat this call as `load`, whose result is only the table, so the flag is returned separately.
+            // It is `false` if Redis rejects commits, in which case the table may be out of date.
             let is_proven = AtomicBool::new(true);
             let forward = || -> BoxFuture<'_, Result<MarkTable, PortError>> {
                 Box::pin(async {

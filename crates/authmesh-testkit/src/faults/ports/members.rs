@@ -1,4 +1,5 @@
-//! Injects faults into the `Members` port (the nodes' registrations in Redis).
+//! Injects faults into the `Members` port (the nodes' registrations in Redis). `sealed` is an encrypted record, and
+//! *figures* are a node's statistics, which get no faults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -66,6 +67,7 @@ impl<T: Members + ?Sized> Members for Faulty<T> {
     fn list_current(&self) -> BoxFuture<'_, Result<Registry, PortError>> {
         Box::pin(async move {
             // Faults treat this call as `list`, whose result is only the records, so `server` is returned separately.
+            // It identifies the Redis server that has the records.
             let server_slot = Mutex::new(Vec::new());
             let forward = || -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
                 Box::pin(async {

@@ -1,4 +1,6 @@
-//! Injects faults into the `Store` port (the L2 cache in Redis).
+//! Injects faults into the `Store` port (the L2 cache in Redis). [`Store`] documents the methods.
+//! A *lease* is the single-flight lock of an entry, and `gone` waits for its end. A *hold* keeps an entry uncached
+//! during a database write. `nonce` identifies the owner of either, and `over` is an invalid value to overwrite.
 
 use std::time::Duration;
 

@@ -28,7 +28,8 @@ impl<T: TokenSource + ?Sized> TokenSource for Faulty<T> {
 
     fn recheck<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Option<TokenState>, UpstreamError>> {
         Box::pin(async move {
-            // Faults treat a recheck as `ask`, which cannot return `None`, so a flag records that result.
+            // A recheck returns `None` if the provider declines to check the token. Faults treat the call as `ask`
+            // (introspection), which has no such result, so a flag records it.
             let is_declined = &AtomicBool::new(false);
             let recheck = move || -> BoxFuture<'_, _> {
                 Box::pin(async move {
