@@ -67,7 +67,7 @@ impl ResponseError for AuthError {
 
 type ExtractorFuture<T> = Pin<Box<dyn Future<Output = Result<T, AuthError>>>>;
 
-/// The rejection, with the response of the request's innermost middleware.
+/// Builds the error for a rejection. The request's innermost middleware decides what the response looks like.
 fn reject(request: &HttpRequest, rejection: Rejection) -> AuthError {
     // Convert all headers, because a custom `MapRejection` may read any of them.
     match Head::convert(request, None) {
@@ -81,7 +81,7 @@ async fn find_auth<C>(request: &HttpRequest, max_age: Option<Duration>) -> Resul
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
-    // The middleware has left the caller in the request's extensions, so usually no header needs to be read.
+    // The middleware has stored the caller in the `RequestScope` (not an OAuth scope), so usually no header is read.
     let scope = request.extensions().get::<RequestScope>().cloned();
     if let (None, Some(scope)) = (max_age, scope)
         && let Some(cached_auth) = authmesh_tower::Auth::known(&scope)
@@ -89,7 +89,7 @@ where
         let cached_auth = cached_auth.map(|auth| Some(Auth(auth)));
         return cached_auth.map_err(|rejection| reject(request, rejection));
     }
-    // Convert all headers, because the guards of a request may read different ones.
+    // Convert all headers, because nested middlewares may read different ones.
     let head = Head::convert(request, None).map_err(AuthError::without_head)?;
     match authmesh_tower::Auth::find(&head.as_ref(), max_age).await {
         Ok(auth) => Ok(auth.map(Auth)),
@@ -155,8 +155,8 @@ where
     }
 }
 
-/// The caller, if the request has a token. For routes whose guard is [`optional`](authmesh_tower::Guard::optional) or
-/// public.
+/// The caller, if the request has a token. For routes that are public, or whose middleware makes the token
+/// [`optional`](authmesh_tower::Guard::optional).
 ///
 /// Rejects an invalid token. Do not use `Option<Auth<C>>` instead: actix-web turns **every** rejection into `None`
 /// there.

@@ -15,13 +15,14 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// Converts only the headers that `guard` uses, or all of them without a guard. Rejects a request that cannot be
-    /// converted.
+    /// Converts only the headers that `guard` needs to admit or reject the request, or all headers if `guard` is
+    /// `None`. Rejects a request that cannot be converted.
     pub(crate) fn convert(request: &HttpRequest, guard: Option<&Guard>) -> Result<Self, Rejection> {
         let bad_request = || Rejection::bad_request("the request line is not valid HTTP");
         let mut extensions = Extensions::new();
         {
             let actix_extensions = request.extensions();
+            // A `RequestScope` holds the caller that an outer middleware has verified. It is not an OAuth scope.
             if let Some(scope) = actix_extensions.get::<RequestScope>() {
                 extensions.insert(scope.clone());
             }

@@ -16,7 +16,7 @@ use pin_project_lite::pin_project;
 use crate::head::Head;
 use crate::respond;
 
-/// Admits only requests with a valid token: `App::new().wrap(mesh.protect())`, also on scopes and resources.
+/// Admits only requests with a valid token: `App::new().wrap(mesh.protect())`, also on a `Scope` or `Resource`.
 ///
 /// Cheap to clone. A cached token needs no allocation for the middleware's future. Nested middlewares verify a token
 /// once, and the token must meet the policies of all of them.
@@ -25,12 +25,12 @@ use crate::respond;
 pub struct Protection(Guard);
 
 impl Protection {
-    /// Uses a configured guard, with its policy, token source and responses for rejections.
+    /// Uses a configured guard, which says where the token is, what it must allow, and how to respond to rejections.
     pub const fn new(guard: Guard) -> Self {
         Self(guard)
     }
 
-    /// The guard that decides.
+    /// The guard that admits or rejects each request.
     #[must_use]
     pub const fn guard(&self) -> &Guard {
         &self.0
@@ -121,6 +121,7 @@ where
 
 /// Stores the caller in the request's extensions for the extractors. Returns the changes to make to the response.
 fn store_caller(request: &ServiceRequest, admission: Admission) -> Finish {
+    // An outer middleware may already have stored it.
     if admission.is_new {
         request.extensions_mut().insert(admission.scope);
     }
@@ -201,7 +202,7 @@ where
                 }
                 Poll::Ready(Ok(response.map_into_left_body()))
             }
-            // A completed future must not be polled again.
+            // `None` only if the future is polled again after it has completed.
             StateProj::Rejected { response } => match response.take() {
                 Some(response) => Poll::Ready(Ok(response)),
                 None => Poll::Pending,

@@ -18,13 +18,13 @@ pub(crate) fn to_actix(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> 
     response
 }
 
-/// Applies the guard's changes to the response of an admitted request.
+/// Applies the middleware's header changes (`Finish`), such as `Cache-Control`, to the response of an admitted request.
 pub(crate) fn apply_changes(changes: Finish, headers: &mut HeaderMap) {
     if changes.is_nothing() {
         return;
     }
     let mut new_headers = http::HeaderMap::new();
-    // Copy the WebSocket protocol that the handler chose, so that `write` can remove it if it is the token.
+    // Copy the WebSocket protocol that the handler chose, so that `write` can remove it if it carries the token.
     for protocol in headers.get_all(SEC_WEBSOCKET_PROTOCOL) {
         if let Ok(protocol) = http::HeaderValue::from_bytes(protocol.as_bytes()) {
             new_headers.append(http::header::SEC_WEBSOCKET_PROTOCOL, protocol);

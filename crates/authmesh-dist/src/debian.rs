@@ -78,6 +78,7 @@ Description: cluster-aware auth cache
 fn ar_archive(timestamp: u64, members: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = b"!<arch>\n".to_vec();
     for (name, content) in members {
+        // The name, modification time, owner, group, octal mode and size.
         let header = format!(
             "{name:<16}{timestamp:<12}{:<6}{:<6}{:<8}{:<10}`\n",
             0,

@@ -15,8 +15,8 @@ use crate::{Result, sha256};
 /// The ID of the user and the group that run the server. The Helm chart uses the same ID.
 const USER_ID: u64 = 65_532;
 
-/// The image name if no registry is given. An engine that lacks the image then tries localhost, never a public
-/// registry.
+/// The image name if no registry is given. A container engine that lacks the image then pulls from localhost, never
+/// from a public registry.
 pub(crate) const LOCAL_IMAGE_NAME: &str = "localhost/authmesh";
 
 const CONFIG_PATH: &str = "/etc/authmesh/authmesh.toml";

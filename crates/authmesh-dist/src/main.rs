@@ -3,7 +3,7 @@
 //! | module | what it makes |
 //! | --- | --- |
 //! | [`program`] | the static `authmesh` binary, unless a prebuilt one is given |
-//! | [`documents`] | manual pages, completions and notices, which all packages contain |
+//! | [`documents`] | manual pages, shell completions and licence texts |
 //! | [`debian`] | the Debian package |
 //! | [`image`] | the container image |
 //! | [`chart`] | the Helm chart, which names that image by its digest |

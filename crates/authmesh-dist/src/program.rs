@@ -52,7 +52,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
             )));
         }
     };
-    // An explicit target keeps the flags from applying to build scripts, which must be linked dynamically.
+    // With an explicit target, cargo does not pass the flags to build scripts, which must be linked dynamically.
     let target = host.target_triple();
     let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned()];
     let mut c_flags = Vec::new();
@@ -165,8 +165,8 @@ pub(crate) fn run(programs: &[Program], arguments: &[&str]) -> Result<String> {
     run_for_stdout(Command::new(&native_program.path).args(arguments).env_clear())
 }
 
-/// Reads the architecture of an ELF file, and checks that it is linked statically. The error continues a sentence
-/// that begins with the path.
+/// Reads the architecture of an ELF file, and checks that it is linked statically. The error is a phrase such as
+/// "is not static", which the caller appends to the file's path.
 fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static str> {
     const NOT_ELF: &str = "is not a program for 64-bit Linux";
     // The type of the program header that names a dynamic loader.

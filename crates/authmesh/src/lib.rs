@@ -84,7 +84,7 @@
 //! | `oidc` | `authmesh::oidc` | identity providers: discovery, JWKS, opaque tokens, presets |
 //! | `redis` | `authmesh::redis` | clustering through Redis: revocation log, pub/sub and the L2 cache |
 //! | `gossip` | `authmesh::gossip` | clustering through SWIM gossip between the nodes |
-//! | `tokens` | `authmesh::tokens` | API keys, links, sessions and signing keys in PostgreSQL or SQLite |
+//! | `tokens` | `authmesh::tokens` | API keys, single-use links, sessions and signing keys in PostgreSQL or SQLite |
 //! | `opentelemetry` | `Builder::meter` | metrics and distributed tracing; on by default |
 //! | `testkit` | `authmesh::testkit` | in-memory nodes, a mock issuer, a controllable clock and fault injection for your tests |
 //!
@@ -145,7 +145,7 @@ pub mod testkit {
     pub use authmesh_testkit::*;
 }
 
-/// API keys, links, sessions and signing keys in PostgreSQL or SQLite.
+/// API keys, single-use links, sessions and signing keys in PostgreSQL or SQLite.
 ///
 /// Overview: [`authmesh_tokens`].
 #[cfg(feature = "tokens")]
@@ -154,7 +154,7 @@ pub mod tokens {
     pub use authmesh_tokens::*;
 }
 
-/// The layer for axum, tonic and other `tower` services, and the parts for other frameworks.
+/// The layer for axum, tonic and other `tower` services, and building blocks for adapters to other frameworks.
 ///
 /// Overview: [`authmesh_tower`].
 #[cfg(any(feature = "axum", feature = "tonic"))]
