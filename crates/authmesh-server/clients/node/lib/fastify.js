@@ -5,7 +5,7 @@ const { createGuard } = require('./guard.js');
 /** @type {typeof import('../types/fastify.js').requireToken} */
 const requireToken = (mesh, options) => {
   const guard = createGuard(mesh, options);
-  // Not an async hook: this way, the handler runs only after `done`, however long a rejection takes to send.
+  // Not an async hook, after which Fastify could run the handler while a rejection is still being sent.
   return (request, reply, done) => {
     guard(request.headers.authorization)
       .then((outcome) => {

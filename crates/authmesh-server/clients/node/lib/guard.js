@@ -8,7 +8,7 @@ const { DESCRIPTIONS, Refused, invalidArgument } = require('./errors.js');
 /** @import { Claims, GuardOptions, Mesh } from '../types/index.js' */
 /** @typedef {{ status: number, headers: Record<string, string>, body: string }} Rejection */
 
-/** The codes with which jose reports that it could not get the JWKS. It uses the generic one for a status like 500. */
+/** The error codes of the `jose` library for a failed JWKS fetch. The generic one covers statuses such as 500. */
 const JOSE_OUTAGES = new Set(['ERR_JWKS_TIMEOUT', 'ERR_JWKS_INVALID', 'ERR_JOSE_GENERIC']);
 const MAX_CAUSE_DEPTH = 8;
 

@@ -6,9 +6,9 @@ const { claimValues } = require('./stream/names.js');
 
 /** @import { Claims, WhenBlind } from '../types/index.js' */
 
-/** `types/testing.d.ts` documents this class. */
+/** A fake `Mesh` for unit tests. `types/testing.d.ts` documents it. "Blind" means that revocations may be missing. */
 class FakeMesh {
-  /** @type {((token: string, claims: Claims) => boolean)[]} Each tells whether it covers a token. */
+  /** @type {((token: string, claims: Claims) => boolean)[]} Each returns whether a token is revoked. */
   #revocations = [];
   /** @type {Date | null} */
   #blindSince = null;

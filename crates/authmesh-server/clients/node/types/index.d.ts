@@ -4,7 +4,7 @@ export type Claims = Record<string, unknown>;
 /** What `check` does while revocations may be missing: accept tokens, accept them for some time, or reject them. */
 export type WhenBlind = 'serve' | 'deny' | `serve ${number}${'ms' | 's' | 'm' | 'h'}`;
 
-/** Why a token was rejected. Only the adapters use `missing` and `unavailable`. */
+/** Why a token was rejected. Only the Express and Fastify adapters use `missing` and `unavailable`. */
 export type Reason = 'revoked' | 'issuer' | 'lifetime' | 'invalid' | 'missing' | 'blind' | 'unavailable';
 
 /** The part of `console`, pino or winston that the package uses. */
@@ -18,7 +18,7 @@ type Pem = string | Uint8Array;
 
 /** Options for `tls.connect`, which also receives any that are not listed here. */
 export interface TlsOptions {
-  /** The authorities to trust, instead of the default ones. */
+  /** The certificate authorities to trust, instead of the default ones. */
   ca?: Pem | Pem[];
   /** A client certificate. */
   cert?: Pem | Pem[];
@@ -102,7 +102,7 @@ export class SetupError extends Error {
 export interface GuardOptions {
   /** Verifies the signature, expiry, issuer and audience. Returns the claims, and throws if the token is invalid. */
   verify(token: string): object | Promise<object>;
-  /** Overrides the option of `follow` for these routes. */
+  /** Overrides `whenBlind` of `follow` for these routes. */
   whenBlind?: WhenBlind;
 }
 

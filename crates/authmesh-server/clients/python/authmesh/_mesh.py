@@ -98,7 +98,7 @@ class Mesh:
         self._max_blind_time = parse_when_blind(when_blind)
         self._start_blind = start_blind
         self._state = State()
-        # By process ID. A fork does not copy the thread, so each process starts its own follower when it needs one.
+        # The background threads, by process ID. A fork does not copy threads, so each process starts its own.
         self._followers: dict[int, Follower] = {}
         self._catch_up_deadline = 0.0
         if not _is_uwsgi_master():
@@ -133,7 +133,7 @@ class Mesh:
         """Raises `Refused` if a verified token is revoked, or if that cannot be known."""
         max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
         jwt, state = parse_token(token, claims), self._state
-        # Coherence is checked before the table is read, so that the table has every revocation that it guarantees.
+        # Coherence is checked first. A table that is read earlier could lack revocations that arrived in between.
         blind_time = self._blind_time()
         table = state.table
         reason = table.judge(jwt, claims) if table else None
@@ -216,7 +216,7 @@ class Mesh:
         pid = os.getpid()
         if pid in self._followers or self._state.is_closed:
             return False
-        # Set first, so that a thread that finds the new follower also finds the deadline.
+        # The deadline is set first, so that a thread that finds the new follower also waits for it.
         self._catch_up_deadline = time.monotonic() + _CATCH_UP_TIMEOUT
         follower = Follower(self._endpoints, self._state)
         # `setdefault` is atomic. A lock could have been held by another thread at the time of the fork.

@@ -17,13 +17,13 @@ _Send = Callable[[Any], Awaitable[None]]
 class AuthmeshMiddleware:
     """Puts the claims of the request's token into `scope["authmesh.claims"]`, or responds with 401 or 503.
 
-    A WebSocket is checked once, when it opens. The server rejects it with 403.
+    A WebSocket is checked once, when it opens. If its token is rejected, the ASGI server responds with 403.
 
     Args:
         verify: Verifies the signature, expiry, issuer and audience. Returns the claims, and raises if the token is
             invalid. An ordinary function runs in a thread.
         public_paths: Paths that need no token. They must match exactly.
-        when_blind: Overrides the argument of `follow`.
+        when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
     """
 
     def __init__(

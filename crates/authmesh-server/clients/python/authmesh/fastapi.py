@@ -26,7 +26,7 @@ def require_token(
     Args:
         verify: Verifies the signature, expiry, issuer and audience. Returns the claims, and raises if the token is
             invalid. An ordinary function runs in a thread.
-        when_blind: Overrides the argument of `follow`.
+        when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
     """
     guard = Guard(mesh, verify, when_blind)
 

@@ -21,7 +21,7 @@ class FakeMesh(Mesh):
     def __init__(self, when_blind: str = "serve") -> None:
         # The base class is not initialized, because it would connect. This class overrides all of its methods.
         self._max_blind_time = parse_when_blind(when_blind)
-        # Each tells whether it covers a token.
+        # One predicate for each revocation, which returns whether it covers a token.
         self._revocations: list[Callable[[str, Mapping[str, Any]], bool]] = []
         self._blind_since: float | None = None
 
@@ -43,7 +43,7 @@ class FakeMesh(Mesh):
         self._revocations.append(lambda jwt, _: jwt == revoked)
 
     def go_blind(self, seconds: float = 0) -> None:
-        """Simulates an outage that began `seconds` ago."""
+        """Simulates an outage that began `seconds` ago. The mesh is then "blind": revocations may be missing."""
         self._blind_since = time.time() - seconds
 
     def recover(self) -> None:

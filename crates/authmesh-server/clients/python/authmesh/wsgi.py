@@ -20,7 +20,7 @@ class AuthmeshMiddleware:
         verify: Verifies the signature, expiry, issuer and audience. Returns the claims, and raises if the token is
             invalid.
         public_paths: Paths that need no token. They must match exactly.
-        when_blind: Overrides the argument of `follow`.
+        when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
     """
 
     def __init__(

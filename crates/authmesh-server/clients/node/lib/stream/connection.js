@@ -22,7 +22,7 @@ const ADDRESS_HINT = "use the node's server.listen address, without a path";
  * Resolves when the node ends the stream. Rejects with `SetupError` if trying again will not help.
  * @param {URL} url
  * @param {Credentials & { cursor?: string, signal: AbortSignal }} options
- * @param {(message: Message, sentAt: Instant) => void} onMessage `sentAt` is the request's time. Throws to disconnect.
+ * @param {(message: Message, sentAt: Instant) => void} onMessage Gets the request's time. May throw to disconnect.
  * @returns {Promise<void>}
  */
 function readStream(url, { auth, tls, cursor, signal }, onMessage) {
@@ -61,7 +61,7 @@ function readStream(url, { auth, tls, cursor, signal }, onMessage) {
         isInHandshake = isTls;
         onActivity();
       });
-      // A node's guarantees (leases) count from `sentAt`. Taking it before connecting would shorten them.
+      // Leases (a node's guarantees of completeness) count from this time, so take it after connecting.
       socket.once(isTls ? 'secureConnect' : 'connect', () => {
         isInHandshake = false;
         sentAt = new Instant();

@@ -19,7 +19,7 @@ const MAX_RECONNECT_DELAY = 3000;
 const REPORT_INTERVAL = 250;
 /** A new lease is late if less than this is left of it when it arrives. */
 const MIN_LEASE_LEFT = 1000;
-/** Leases are late while the follower works through a backlog. If they stay late, only a new request helps. */
+/** Leases are late while the follower works through a backlog. If they stay late this long, it reconnects. */
 const MAX_LATE_TIME = 3000;
 
 const NODE_IS_BLIND = 'the node cannot prove that it has every revocation: it has lost Redis or the other nodes';
@@ -45,7 +45,7 @@ class Follower {
     this.#credentials = credentials;
     this.#state = state;
     this.#reporter = reporter;
-    // A timer is needed, because no event announces the end of a lease.
+    // Polls the state for the log, because no event announces the end of a lease.
     this.#reportTimer = setInterval(() => reporter.reportState(), REPORT_INTERVAL).unref();
     void this.#run();
   }
@@ -93,7 +93,7 @@ class Session {
   #hasOtherNodes;
   /** @type {Table | undefined} */
   #table;
-  /** The end of the latest lease, counted from the request. */
+  /** The end of the latest lease, in milliseconds since the request. */
   #lastUntil = 0;
   /** @type {number | undefined} Since when every lease has been late. */
   #lateSince;

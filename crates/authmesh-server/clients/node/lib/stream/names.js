@@ -9,7 +9,7 @@ const { createHash, createHmac } = require('node:crypto');
 /**
  * @typedef {object} IssuerRule
  * @property {RegExp} pattern Matches the whole `iss`.
- * @property {[kind: number, pointer: string][]} extraClaims Further claims with a session, subject or client.
+ * @property {[kind: number, pointer: string][]} extraClaims Other claims that hold a session, subject or client ID.
  * @property {boolean} ignoresSlash Whether revocations may spell the issuer with or without a trailing slash.
  */
 
@@ -17,7 +17,7 @@ const Kind = { TOKEN: 1, JWT_ID: 2, SESSION: 3, SUBJECT: 4, CLIENT: 5, KEY: 6, I
 const NAME_BYTES = 16;
 
 /**
- * @param {Buffer} key The cluster's key for scope names.
+ * @param {Buffer} key The HMAC key from which the cluster derives scope names.
  * @param {IssuerRule} rule
  * @param {Iterable<string>} pointers JSON pointers to the claims by which tokens have been revoked.
  * @param {string} token

@@ -69,7 +69,7 @@ class Reporter {
     try {
       this.#logger[level](message);
     } catch {
-      // A broken logger must not stop the follower.
+      // A broken logger must not stop the stream of revocations.
       process.emitWarning(message, 'AuthmeshWarning');
     }
   }

@@ -10,14 +10,14 @@ const MAX_FAILURE_GAP = 7000;
 const MAX_LEASE_GAP = 1000;
 
 /**
- * What the follower has learned: the revocations, until when they are complete (the "lease"), and what went wrong.
- * Once the lease has ended, the follower is "blind".
+ * What the stream client (the "follower") has learned from the nodes: the revocations, the time until which they are
+ * guaranteed to be complete (the "lease"), and connection errors. After the lease, the follower is "blind".
  */
 class State {
   /** @type {Table | undefined} Set once a node has sent all revocations. */
   table;
   isClosed = false;
-  /** The end of the lease. Before the first lease, the time of the start. */
+  /** The end of the lease. Before the first lease, the time when this state was created. */
   #leaseEnd = new Instant();
   /** @type {Instant | undefined} When a node last sent a lease, even an expired one. */
   #lastLeaseAt;
@@ -41,7 +41,7 @@ class State {
    * @param {Instant | undefined} lease `undefined` if the node is blind.
    */
   confirm(table, lease) {
-    // A lease of another cluster proves nothing about this table.
+    // A different table means a different cluster, so the old lease ends now.
     if (table !== this.table && this.blindTime() < 0) this.#leaseEnd = new Instant();
     this.table = table;
     this.#lastLeaseAt = new Instant();

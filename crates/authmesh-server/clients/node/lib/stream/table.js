@@ -19,10 +19,10 @@ const { scopeNames } = require('./names.js');
  * @property {string} [cursor]
  */
 
-/** @typedef {{ notBefore: number, expires: number }} Revocation The latest revoked `iat`, and the expiry. */
+/** @typedef {{ notBefore: number, expires: number }} Revocation Revokes tokens with `iat <= notBefore`. */
 /** @typedef {{ token: string, names: Set<string>, version: number }} CacheEntry */
 
-/** The cache of accepted tokens has two generations of this size. */
+/** Accepted tokens are cached in two maps of this size. When the newer one is full, it replaces the older one. */
 const CACHE_SIZE = 5000;
 /** The cache key is the end of the signature, because hashing a whole token would cost more than the check. */
 const CACHE_KEY_LENGTH = 43;
@@ -38,13 +38,13 @@ class Table {
   #issuers = [];
   /** @type {Set<string>} JSON pointers to the claims by which tokens have been revoked. */
   #pointers = new Set();
-  /** @type {[since: number, seconds: number][]} The longest lifetime of tokens that were issued since each time. */
+  /** @type {[since: number, seconds: number][]} A token issued at or after `since` may live for `seconds`. */
   #lifetimes = [];
   /** @type {Map<string, Revocation>} By scope name. */
   #unconditional = new Map();
-  /** @type {Map<string, Map<string, Revocation>>} By scope name and condition. */
+  /** @type {Map<string, Map<string, Revocation>>} By scope name, then by condition (see `#isRevoked`). */
   #conditional = new Map();
-  /** @type {Set<string>} The scope names of revoked keys that have left the JWKS. */
+  /** @type {Set<string>} The scope names of revoked signing keys that are no longer in the JWKS. */
   #withdrawnKeys = new Set();
   /** Revocations that expired up to this Unix time have been deleted. */
   #prunedUntil = 0;
@@ -55,7 +55,7 @@ class Table {
   /** @type {Map<string, CacheEntry>} */
   #olderCache = new Map();
 
-  /** @param {string} key The cluster's key for scope names. */
+  /** @param {string} key The HMAC key from which the cluster derives scope names. */
   constructor(key) {
     this.key = key;
     this.#secret = Buffer.from(key, 'base64url');
@@ -65,7 +65,7 @@ class Table {
   apply({ issuers, past, claims, marks, withdrawn, lifetimes, cursor }) {
     if (marks || withdrawn || lifetimes) this.#version += 1;
     if (issuers || claims) {
-      // The cached scope names depend on both.
+      // The cached scope names depend on the issuers and the claims.
       this.#newerCache.clear();
       this.#olderCache.clear();
     }

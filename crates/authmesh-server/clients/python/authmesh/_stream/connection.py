@@ -67,7 +67,7 @@ class Connection:
         try:
             self._socket = _ProcessSocket(self._endpoint)
             with self._socket:
-                # A node's guarantees (leases) count from this time. Taking it before connecting would shorten them.
+                # Leases (a node's guarantees of completeness) count from this time, so take it after connecting.
                 sent_at = Instant.now()
                 for line in _read_lines(self._request(cursor)):
                     if line.startswith(b"data:"):
@@ -102,7 +102,7 @@ class _ProcessSocket:
     """The methods of a socket that `http.client` uses. Only the process that opened the socket can use it.
 
     Under gevent the follower's thread is a greenlet, which survives a fork. Its copy in the child must not take data
-    from the connection, or the parent would miss revocations and still get its leases.
+    from the connection, or the parent would miss revocations and still believe that it has all of them.
     """
 
     def __init__(self, endpoint: Endpoint) -> None:
@@ -121,8 +121,8 @@ class _ProcessSocket:
 
     def recv_into(self, buffer: memoryview) -> int:
         self._check_process()
-        # A fork can happen during the wait, so this waits without taking data. TLS does not allow that, and does not
-        # need it: after a lost record the parent's connection fails.
+        # A fork can happen during the wait, so this waits with MSG_PEEK. TLS sockets do not support that flag. They
+        # do not need it either: if the child takes a TLS record, the parent's connection fails.
         if not isinstance(self._socket, ssl.SSLSocket):
             self._socket.recv(1, socket.MSG_PEEK)
             self._check_process()

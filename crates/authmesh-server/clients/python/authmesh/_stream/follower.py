@@ -22,7 +22,7 @@ _MAX_RECONNECT_DELAY = 3.0
 _REPORT_INTERVAL = 0.25
 #: A new lease is late if less than this is left of it when it arrives.
 _MIN_LEASE_LEFT = 1.0
-#: Leases are late while the follower works through a backlog. If they stay late, only a new request helps.
+#: Leases are late while the follower works through a backlog. If they stay late this long, it reconnects.
 _MAX_LATE_TIME = 3.0
 
 _NODE_IS_BLIND = "the node cannot prove that it has every revocation: it has lost Redis or the other nodes"
@@ -98,7 +98,7 @@ class Follower:
             raise ConnectionError("the stream ended before all revocations had arrived")
 
     def _sleep(self, seconds: float) -> None:
-        """Sleeps in steps, because the lease may expire in the meantime."""
+        """Sleeps in steps, to log a warning if the lease expires in the meantime."""
         while seconds > _REPORT_INTERVAL and self._is_active():
             time.sleep(_REPORT_INTERVAL)
             seconds -= _REPORT_INTERVAL

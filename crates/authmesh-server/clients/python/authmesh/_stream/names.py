@@ -32,7 +32,7 @@ class IssuerRule(NamedTuple):
 
     #: A regular expression for the whole `iss`.
     pattern: str
-    #: Further claims with a session, subject or client, as pairs of kind and JSON pointer.
+    #: Other claims that hold a session, subject or client ID, as pairs of `_Kind` and JSON pointer.
     extra_claims: Sequence[tuple[int, str]]
     #: Whether revocations may spell the issuer with or without a trailing slash.
     ignores_slash: bool = False

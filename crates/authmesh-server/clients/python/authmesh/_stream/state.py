@@ -1,4 +1,4 @@
-"""What the follower knows: the revocations, until when they are complete (the "lease"), and what went wrong."""
+"""What the stream client (the "follower") knows: the revocations, their "lease", and connection errors."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class State:
         self.table: Table | None = None
         self.is_closed = False
         self.reporter = Reporter()
-        #: The end of the lease. Before the first lease, the time of the start.
+        #: Until when a node guarantees that the table is complete (the lease). At first, the time of creation.
         self._lease_end = Instant.now()
         #: When a node last sent a lease, even an expired one.
         self._last_lease_at: Instant | None = None
@@ -56,7 +56,7 @@ class State:
     def confirm(self, table: Table, lease: Instant | None) -> None:
         """Records that a node has sent its whole table. `lease` is `None` if the node is blind."""
         if table is not self.table and self.blind_time() < 0:
-            # A lease of another cluster proves nothing about this table.
+            # A different table means a different cluster, so the old lease ends now.
             self._lease_end = Instant.now()
         self.table = table
         self._last_lease_at = Instant.now()

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from .._errors import Reason
 from .names import IssuerRule, decode_base64url, scope_names
 
-#: The cache of accepted tokens has two generations of this size.
+#: Accepted tokens are cached in two dicts of this size. When the newer one is full, it replaces the older one.
 _CACHE_SIZE = 5_000
 
 #: The latest revoked `iat`, and when the revocation expires. A plain tuple costs the garbage collector nothing.
@@ -40,7 +40,7 @@ class Table:
     """
 
     def __init__(self, key: str) -> None:
-        #: The cluster's key for scope names.
+        #: The HMAC key from which the cluster derives scope names.
         self.key = key
         #: Tells a node which revocations this table already has.
         self.cursor: str | None = None
@@ -50,9 +50,9 @@ class Table:
         self._lifetimes: list[tuple[int, int]] = []
         #: By scope name.
         self._unconditional: dict[str, _Revocation] = {}
-        #: By scope name and condition.
+        #: By scope name, then by condition (see `_is_revoked`).
         self._conditional: dict[str, dict[str, _Revocation]] = {}
-        #: The scope names of revoked keys that have left the JWKS.
+        #: The scope names of revoked signing keys that are no longer in the JWKS.
         self._withdrawn_keys: frozenset[str] = frozenset()
         self._pruned_until = 0
         #: Increases with every change that can affect an accepted token.
@@ -84,7 +84,7 @@ class Table:
         if "withdrawn" in message:
             self._withdrawn_keys = frozenset(message["withdrawn"])
         self._lifetimes = message.get("lifetimes", self._lifetimes)
-        # After the changes, so that a token that was accepted in the meantime is judged again.
+        # The version increases last, so that a token that another thread accepted during the changes is judged again.
         if message.keys() & {"marks", "withdrawn", "lifetimes"}:
             self._version += 1
         self.cursor = message.get("cursor", self.cursor)
