@@ -1,5 +1,5 @@
-//! Rejects addresses with our name that someone else could own. This project is not published anywhere, so whatever is
-//! fetched from such an address is not ours.
+//! Rejects URLs, image names and crates.io dependencies that contain this project's name. The project is not published
+//! anywhere, so a stranger could own any such address.
 
 use crate::rules::{self, Finding};
 use crate::steps::Outcome;
@@ -21,7 +21,7 @@ const RESERVED_SUFFIXES: [&str; 10] = [
     "test",
 ];
 
-/// Other suffixes are taken for file extensions, as in `authmesh.toml`.
+/// Suffixes that make a word a domain. Others count as file extensions, as in `authmesh.toml`.
 const TOP_LEVEL_DOMAINS: [&str; 7] = ["app", "cloud", "com", "dev", "io", "net", "org"];
 
 /// URLs that are only compared and never fetched: problem types, and a Kubernetes label.
@@ -39,7 +39,7 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
         if !line.contains(PROJECT_NAME) {
             return None;
         }
-        if let Some(address) = words(line).find(|word| is_claimable_address(word)) {
+        if let Some(address) = address_candidates(line).find(|word| is_claimable_address(word)) {
             return Some(format!(
                 "{address} belongs to another project: name a path in the clone, or a placeholder such as \
                  registry.example.com"
@@ -61,8 +61,7 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
         .collect()
 }
 
-/// The parts of a line that may be addresses.
-fn words(line: &str) -> impl Iterator<Item = &str> {
+fn address_candidates(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| !c.is_ascii_alphanumeric() && !"-._~:/@%+".contains(c))
 }
 
@@ -102,7 +101,7 @@ fn fetches_our_crate(line: &str, command: &str) -> bool {
         return false;
     };
     let has_source = ["--path", "--git"].iter().any(|option| arguments.contains(option));
-    !has_source && words(arguments).any(|word| word.starts_with(PROJECT_NAME))
+    !has_source && address_candidates(arguments).any(|word| word.starts_with(PROJECT_NAME))
 }
 
 /// Whether a line declares a crates.io dependency on a crate with our name.

@@ -18,7 +18,7 @@ pub(crate) struct Program {
     pub(crate) name: String,
     cargo_target: String,
     pub(crate) path: PathBuf,
-    /// The package's folder, in which cargo would run the program.
+    /// The package's folder, which `cargo test` would use as the working directory.
     pub(crate) folder: PathBuf,
     is_test: bool,
 }
@@ -56,7 +56,7 @@ impl BuildArtifacts {
         command.arg("build").args(arguments);
         command.args(["--message-format", "json-render-diagnostics"]);
         println!("    $ {}", shell::command_line(&command));
-        // Cargo writes its progress and diagnostics to stderr, which stays the user's.
+        // Cargo writes its progress and diagnostics to stderr, which is not captured, so the user sees them.
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut cargo = command.spawn().map_err(|error| shell::spawn_error(&command, &error))?;
         let mut programs = Vec::new();

@@ -10,21 +10,21 @@ use crate::{Error, Exit, Result};
 /// Arguments of `cargo xtask chaos`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
-pub(crate) struct Options {
+pub(crate) struct ChaosOptions {
     /// Passed on to the chaos suite, which also prints its own `--help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
-/// Options with which the suite only prints something.
+/// Flags with which the suite only prints information and runs no scenario.
 const INFO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
 
 pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
-    run(workspace, &Options { arguments: Vec::new() })
+    run(workspace, &ChaosOptions { arguments: Vec::new() })
 }
 
 /// Builds the server and the suite, then runs the suite. Its output and exit code are passed through.
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
+pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit> {
     // `--help` and `--list` should not wait for a server build.
     let runs_scenarios = !options
         .arguments
@@ -39,9 +39,9 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
         return Ok(Exit::Unusable);
     }
     // The server is tested as it is shipped. The suite only sends requests and counts, so a debug build is enough.
-    let build_server_args = ["build", "--release", "--package", "authmesh-server"];
     if runs_scenarios {
-        shell::run(tools.cargo(workspace).args(build_server_args))?;
+        let build_server = ["build", "--release", "--package", "authmesh-server"];
+        shell::run(tools.cargo(workspace).args(build_server))?;
     }
     shell::run(tools.cargo(workspace).args(["build", "--workspace", "--bins"]))?;
     let mut suite = tools.program(workspace, workspace.target().join("debug/chaos"));

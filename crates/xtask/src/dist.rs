@@ -10,7 +10,7 @@ use crate::{Error, Exit, Result};
 /// Arguments of `cargo xtask dist`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
-pub(crate) struct Options {
+pub(crate) struct DistOptions {
     /// Passed on to authmesh-dist, which also prints its own `--help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
@@ -18,19 +18,13 @@ pub(crate) struct Options {
 
 /// Builds authmesh-dist in release mode, because it does a lot of compression, and runs it in the current directory, so
 /// that the user's relative paths work.
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
+pub(crate) fn run(workspace: &Workspace, options: &DistOptions) -> Result<Exit> {
     let mut dist = shell::cargo();
-    dist.args([
-        "run",
-        "--release",
-        "--quiet",
-        "--package",
-        "authmesh-dist",
-        "--manifest-path",
-    ])
-    .arg(workspace.root().join("Cargo.toml"))
-    .arg("--")
-    .args(&options.arguments);
+    dist.args(["run", "--release", "--quiet", "--package", "authmesh-dist"])
+        .arg("--manifest-path")
+        .arg(workspace.root().join("Cargo.toml"))
+        .arg("--")
+        .args(&options.arguments);
     let status = dist
         .status()
         .map_err(|error| Error(format!("could not start cargo: {error}")))?;

@@ -1,6 +1,6 @@
 //! Checks that the tests can reuse what `cargo run` and `cargo xtask` have compiled.
 //!
-//! Cargo compiles a dependency again, with everything above it, if the tests enable another feature of it.
+//! Cargo compiles a dependency again, with all its dependents, if the tests enable a different set of its features.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};
 
-/// The package that evens out the features. It has no code, so its own features do not matter.
+/// The package that enables the tests' features in all builds. It has no code, so its own features do not matter.
 const FEATURES_PACKAGE: &str = "authmesh-test-features ";
 
 pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
@@ -35,14 +35,14 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 /// Describes each package of `programs` that `tests` has only with other features. Both are lists from `cargo tree`.
 fn find_differences(programs: &str, tests: &str) -> Vec<String> {
-    fn builds(list: &str) -> BTreeSet<(&str, &str)> {
+    fn packages_with_features(list: &str) -> BTreeSet<(&str, &str)> {
         let lines = list.lines().filter(|line| !line.starts_with(FEATURES_PACKAGE));
         // `(*)` marks a package that was listed before.
         lines
             .filter_map(|line| line.trim_end_matches(" (*)").split_once(" with "))
             .collect()
     }
-    let (programs, tests) = (builds(programs), builds(tests));
+    let (programs, tests) = (packages_with_features(programs), packages_with_features(tests));
     let describe = |&(package, features): &(&str, &str)| {
         let in_tests = tests.iter().filter(|(other, _)| *other == package);
         let in_tests: Vec<&str> = in_tests.map(|(_, features)| *features).collect();

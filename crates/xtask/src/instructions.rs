@@ -1,6 +1,7 @@
 //! Counts the instructions of a cache hit with callgrind, a figure that other load on the machine cannot change.
 //!
-//! `hit-probe` makes hits in L1, and `door-probe` makes them through each endpoint of the server. Neither figure includes the start-up.
+//! The program `hit-probe` makes hits in the L1 cache, and `door-probe` makes them through each endpoint of the server.
+//! Neither figure includes the start-up.
 
 use std::fs;
 use std::path::Path;
@@ -14,9 +15,10 @@ use crate::{Error, Result};
 
 const LIMITS_FILE: &str = "tests/hit-instructions.limit";
 
-const HITS: u64 = 20_000;
+const MEASURED_HITS: u64 = 20_000;
 const COUNTED_FUNCTION: &str = "hit_probe::counted_hits";
 
+/// Instructions per hit, by the name of the measurement.
 type InstructionCounts = Vec<(String, u64)>;
 
 /// Compares the instructions per hit with the limits. The programs were built together with the tests.
@@ -24,12 +26,12 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -
     if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
         return Outcome::Skipped("the limits apply to Linux on x86-64 only".into());
     }
-    let outcome = limits(workspace.root()).and_then(|limits| {
+    let outcome = read_limits(workspace.root()).and_then(|limits| {
         let mut counts = vec![(
             "hit".to_owned(),
-            count_l1(workspace, tools, bins.program("hit-probe")?)?,
+            count_l1_hit(workspace, tools, bins.program("hit-probe")?)?,
         )];
-        counts.extend(count_listener_hits(workspace, tools, bins)?);
+        counts.extend(count_endpoint_hits(workspace, tools, bins)?);
         for (name, count) in &counts {
             println!("    {count} instructions for {name}");
         }
@@ -61,7 +63,7 @@ fn compare_with_limits(counts: &InstructionCounts, limits: &InstructionCounts) -
     ))
 }
 
-fn count_listener_hits(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Result<InstructionCounts> {
+fn count_endpoint_hits(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Result<InstructionCounts> {
     let mut probe = tools.program(workspace, bins.program("door-probe")?);
     probe
         .current_dir(workspace.target())
@@ -73,7 +75,7 @@ fn count_listener_hits(workspace: &Workspace, tools: &Tools, bins: &BuildArtifac
     }
 }
 
-fn count_l1(workspace: &Workspace, tools: &Tools, probe: &Path) -> Result<u64> {
+fn count_l1_hit(workspace: &Workspace, tools: &Tools, probe: &Path) -> Result<u64> {
     let out = workspace.target().join("callgrind.hit.out");
     let mut valgrind = tools.program(workspace, "valgrind");
     valgrind
@@ -81,7 +83,7 @@ fn count_l1(workspace: &Workspace, tools: &Tools, probe: &Path) -> Result<u64> {
         .arg(format!("--toggle-collect={COUNTED_FUNCTION}"))
         .arg(format!("--callgrind-out-file={}", out.display()))
         .arg(probe)
-        .arg(HITS.to_string());
+        .arg(MEASURED_HITS.to_string());
     let output = capture(&mut valgrind)?;
     if !output.ok {
         return Err(Error(format!("hit-probe failed under callgrind:\n{}", output.stderr)));
@@ -90,7 +92,7 @@ fn count_l1(workspace: &Workspace, tools: &Tools, probe: &Path) -> Result<u64> {
     // If the function is renamed, callgrind counts nothing, which would be below every limit.
     let total = parse_total(&text).filter(|total| *total > 0);
     let total = total.ok_or_else(|| Error(format!("{} has no count for {COUNTED_FUNCTION}", out.display())))?;
-    Ok(total / HITS)
+    Ok(total / MEASURED_HITS)
 }
 
 /// Reads the total from callgrind's output: `summary: N`, or `totals: N` at the end.
@@ -104,7 +106,7 @@ fn parse_total(text: &str) -> Option<u64> {
     text.lines().find_map(total)
 }
 
-fn limits(root: &Path) -> Result<InstructionCounts> {
+fn read_limits(root: &Path) -> Result<InstructionCounts> {
     let path = root.join(LIMITS_FILE);
     let text = fs::read_to_string(&path).map_err(|e| Error(format!("could not read {LIMITS_FILE}: {e}")))?;
     parse_counts(&text).ok_or_else(|| {
@@ -114,7 +116,7 @@ fn limits(root: &Path) -> Result<InstructionCounts> {
     })
 }
 
-/// Reads lines with a name and a number. `None`: there are others, or none.
+/// Parses lines of the form `NAME NUMBER`, and skips `#` comments. `None` if a line is malformed or there is none.
 fn parse_counts(text: &str) -> Option<InstructionCounts> {
     let lines = text
         .lines()

@@ -9,14 +9,14 @@ use crate::{Exit, Result, python};
 /// Arguments of `cargo xtask kubernetes`.
 #[derive(Debug, Default, Args)]
 #[command(disable_help_flag = true)]
-pub(crate) struct Options {
+pub(crate) struct KubernetesOptions {
     /// Passed on to the suite, which also prints its own `--help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
-    // The lints need the same Python. The suite installs or names its other programs itself.
+pub(crate) fn run(workspace: &Workspace, options: &KubernetesOptions) -> Result<Exit> {
+    // `Need::Lint` provides Python and pip. The suite installs its other programs itself, or reports them as missing.
     let tools = Tools::prepare(workspace, Need::Lint)?;
     let mut arguments = vec!["tests/kubernetes/run.py".to_owned()];
     arguments.extend_from_slice(&options.arguments);

@@ -7,20 +7,20 @@ use crate::rules::{self, Finding};
 use crate::steps::Outcome;
 use crate::workspace::Workspace;
 
-/// The files that declare layers, each as a `mod NAME { ... }` block.
-const ROOTS: [&str; 3] = [
+/// The roots: the files that declare layers, each layer as a `mod NAME { ... }` block.
+const ROOT_FILES: [&str; 3] = [
     "crates/authmesh-core/src/lib.rs",
     "crates/authmesh-server/src/serve/mod.rs",
     "crates/authmesh-server/src/config/mod.rs",
 ];
-/// Starts the comment in a root that lists the modules in order. Each following line is like `mesh: builder, observer`.
-const HEADING: &str = "// The layers, from the top";
-const INDENT: &str = "//   ";
+/// Starts a root's comment that lists its modules in order. The next lines look like `LAYER: MODULE, MODULE`.
+const LIST_HEADING: &str = "// The layers, from the top";
+const LIST_INDENT: &str = "//   ";
 
 pub(crate) fn run(workspace: &Workspace) -> Outcome {
-    let texts = ROOTS.map(|root| fs::read_to_string(workspace.root().join(root)));
+    let texts = ROOT_FILES.map(|root| fs::read_to_string(workspace.root().join(root)));
     let mut layer_lists = Vec::new();
-    for (root, text) in ROOTS.iter().zip(&texts) {
+    for (root, text) in ROOT_FILES.iter().zip(&texts) {
         let text = text.as_deref().map_err(ToString::to_string);
         match text.and_then(|text| Layers::parse(root, text)) {
             Ok(layers) => layer_lists.push(layers),
@@ -42,7 +42,7 @@ pub(crate) fn run(workspace: &Workspace) -> Outcome {
 struct Layers<'a> {
     folder: &'a str,
     /// Module path of the root in its crate.
-    prefix: Vec<&'a str>,
+    root_path: Vec<&'a str>,
     /// Position of each module in the list, from the top. A layer has the position of its highest module, and a name
     /// that the root re-exports has the position of its module.
     depths: BTreeMap<&'a str, usize>,
@@ -50,8 +50,8 @@ struct Layers<'a> {
 
 impl<'a> Layers<'a> {
     fn parse(root: &'a str, text: &'a str) -> Result<Self, String> {
-        let list = text.lines().skip_while(|line| !line.starts_with(HEADING)).skip(1);
-        let list = list.map_while(|line| line.strip_prefix(INDENT)?.split_once(':'));
+        let list = text.lines().skip_while(|line| !line.starts_with(LIST_HEADING)).skip(1);
+        let list = list.map_while(|line| line.strip_prefix(LIST_INDENT)?.split_once(':'));
         let (mut depths, mut listed_modules) = (BTreeMap::new(), BTreeSet::new());
         for (layer, modules) in list {
             depths.insert(layer, depths.len());
@@ -69,7 +69,7 @@ impl<'a> Layers<'a> {
         }
         let mut layers = Self {
             folder: root.trim_end_matches(|c| c != '/'),
-            prefix: module_path(root),
+            root_path: module_path(root),
             depths,
         };
         for export in ["pub use ", "pub(crate) use "]
@@ -89,7 +89,7 @@ impl<'a> Layers<'a> {
     fn check(&self, file: &str, text: &str) -> Vec<(usize, String)> {
         let file_module = module_path(file);
         // The root and the tests may import anything.
-        let module = file_module.get(self.prefix.len() + 1);
+        let module = file_module.get(self.root_path.len() + 1);
         let module = module.filter(|_| file.starts_with(self.folder) && !file_module.contains(&"tests"));
         let Some((module, module_depth)) = module.and_then(|module| self.depths.get_key_value(module)) else {
             return Vec::new();
@@ -109,7 +109,7 @@ impl<'a> Layers<'a> {
                 let base = &file_module[..file_module.len().saturating_sub(levels_up)];
                 for path in parse_paths(rest) {
                     let path = [base, &path].concat();
-                    let path = path.strip_prefix(&self.prefix[..]).unwrap_or_default();
+                    let path = path.strip_prefix(&self.root_path[..]).unwrap_or_default();
                     if self.depth(path).is_some_and(|depth| depth < *module_depth) {
                         let line = code[..offset].matches('\n').count() + 1;
                         let path = path[..path.len().min(2)].join("::");
@@ -163,12 +163,12 @@ fn strip_non_code(text: &str) -> String {
 
 /// Returns the paths at the start of a string: a single path, or those of a group such as `cache::{Cache, entry::Entry}`.
 fn parse_paths(text: &str) -> Vec<Vec<&str>> {
-    let (mut results, mut path, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut results, mut path, mut open_group_lengths) = (Vec::new(), Vec::new(), Vec::new());
     let mut rest = text;
     loop {
         rest = rest.trim_start();
         if let Some(inside) = rest.strip_prefix('{') {
-            groups.push(path.len());
+            open_group_lengths.push(path.len());
             rest = inside;
             continue;
         }
@@ -187,10 +187,10 @@ fn parse_paths(text: &str) -> Vec<Vec<&str>> {
         if let Some(alias) = rest.strip_prefix("as ") {
             rest = alias[first_name(alias).len()..].trim_start();
         }
-        while let Some(after) = rest.strip_prefix('}').filter(|_| groups.pop().is_some()) {
+        while let Some(after) = rest.strip_prefix('}').filter(|_| open_group_lengths.pop().is_some()) {
             rest = after.trim_start();
         }
-        match (groups.last(), rest.strip_prefix(',')) {
+        match (open_group_lengths.last(), rest.strip_prefix(',')) {
             (Some(group), Some(next)) => {
                 path.truncate(*group);
                 rest = next;
@@ -219,7 +219,7 @@ mod tests {
                        Load};\npub use low::error::Fault;\n";
 
     fn lines(path: &str, text: &str) -> Vec<usize> {
-        let found = Layers::parse(ROOTS[0], LIB)
+        let found = Layers::parse(ROOT_FILES[0], LIB)
             .unwrap()
             .check(&format!("crates/authmesh-core/src/{path}"), text);
         found.into_iter().map(|(line, _)| line).collect()
@@ -271,13 +271,13 @@ mod tests {
             LIB.replace("mod low", "mod deep"),
             LIB.replace("node", "cache"),
         ] {
-            assert!(Layers::parse(ROOTS[0], &lib).is_err(), "{lib}");
+            assert!(Layers::parse(ROOT_FILES[0], &lib).is_err(), "{lib}");
         }
     }
 
     #[test]
     fn layers_may_begin_below_the_root_of_a_crate() {
-        let layers = Layers::parse(ROOTS[1], LIB).unwrap();
+        let layers = Layers::parse(ROOT_FILES[1], LIB).unwrap();
         let count = |file: &str, text| layers.check(&format!("crates/authmesh-server/src/{file}"), text).len();
         assert_eq!(count("serve/low/node.rs", "use crate::serve::high::cache::Entry;"), 1);
         assert_eq!(count("serve/low/node.rs", "use crate::serve::Load;"), 1);

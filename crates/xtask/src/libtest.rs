@@ -1,4 +1,4 @@
-//! Reads the output of test programs.
+//! Parses the output of test programs, which libtest (Rust's test harness) writes.
 
 use crate::steps::Outcome;
 
@@ -36,7 +36,7 @@ impl Counts {
         };
         let failed_count = number_before(result, " failed")?;
         for test in output.lines().filter_map(failed_test) {
-            let text = section(output, test);
+            let text = failure_output(output, test);
             let problem = |text: String| TestProblem {
                 test: test.to_owned(),
                 text,
@@ -57,6 +57,7 @@ impl Counts {
         Some(counts)
     }
 
+    /// Counts the outcome of a check that is not a libtest test as one more test.
     pub(crate) fn add_check(&mut self, check: &str, outcome: Outcome) {
         let problem = |text| TestProblem {
             test: check.to_owned(),
@@ -84,7 +85,7 @@ fn test_lines(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| line.strip_prefix("test "))
 }
 
-/// The name in `NAME ... RESULT`, and whether the result is there yet.
+/// Parses `NAME ... RESULT` into the name, and whether the result has been printed yet.
 fn started_test(line: &str) -> Option<(&str, bool)> {
     let (name, result) = line.split_once(" ... ")?;
     Some((
@@ -104,17 +105,17 @@ impl Progress {
     /// Reads the output of a test program that may still be running.
     pub(crate) fn parse(output: &str) -> Self {
         let tests = test_lines(output).filter_map(started_test);
-        let announced = |line: &str| line.strip_prefix("running ")?.split(' ').next()?.parse().ok();
+        let parse_total = |line: &str| line.strip_prefix("running ")?.split(' ').next()?.parse().ok();
         Self {
             finished: tests.filter(|(_, has_finished)| *has_finished).count(),
-            total: output.lines().find_map(announced).unwrap_or(0),
+            total: output.lines().find_map(parse_total).unwrap_or(0),
         }
     }
 }
 
 /// The tests that are still running. With one thread, libtest prints a name before the test runs. With more, it reports
 /// each test that has run for 60 s.
-pub(crate) fn unfinished(output: &str) -> Vec<&str> {
+pub(crate) fn unfinished_tests(output: &str) -> Vec<&str> {
     let mut running = Vec::new();
     for line in test_lines(output) {
         let slow_test = line
@@ -139,7 +140,7 @@ fn number_before(line: &str, word: &str) -> Option<u64> {
 }
 
 /// The output of a failed test: from its heading to the next one, or to the list at the end.
-fn section(output: &str, test: &str) -> String {
+fn failure_output(output: &str, test: &str) -> String {
     let heading = format!("---- {test} stdout ----");
     let mut lines = output.lines().skip_while(|line| *line != heading).skip(1).peekable();
     let mut text = String::new();
@@ -183,7 +184,7 @@ mod tests {
         let output = "running 3 tests\ntest a ... ok\ntest b has been running for over 60 seconds\n\
             test c has been running for over 60 seconds\ntest b ... FAILED\n";
         assert_eq!(Progress::parse(output), Progress { finished: 2, total: 3 });
-        assert_eq!(unfinished(output), ["c"]);
+        assert_eq!(unfinished_tests(output), ["c"]);
     }
 
     #[test]

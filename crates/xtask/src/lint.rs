@@ -12,7 +12,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Need::Lint)?;
     install_components(workspace, &tools)?;
     let mut steps = Steps::default();
-    steps.run("format", "the code is formatted", || format(workspace, &tools).into());
+    steps.run("format", "the code is formatted", || {
+        check_format(workspace, &tools).into()
+    });
     steps.run("rules", "rules for files of this repository", || rules::run(workspace));
     steps.run("addresses", "no addresses of other projects under our name", || {
         addresses::run(workspace)
@@ -44,13 +46,13 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     });
     steps.run("clippy", "no lint fires", || clippy(workspace, &tools).into());
     steps.run("documentation", "it builds without a warning", || {
-        document(workspace, &tools).into()
+        build_docs(workspace, &tools).into()
     });
     println!("\n{}", steps.summary("lint"));
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
 }
 
-fn format(workspace: &Workspace, tools: &Tools) -> Result<()> {
+fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let workspace_result = call(tools.cargo(workspace).args(["fmt", "--all", "--check"]));
     // `cargo fmt` covers only members of the workspace, and these files belong to none.
     let extra_files = [
@@ -77,26 +79,19 @@ fn check_lock_files(workspace: &Workspace, tools: &Tools) -> Result<()> {
         .iter()
         .try_for_each(|manifest| {
             let mut update = tools.cargo(workspace);
-            update.args([
-                "update",
-                "--workspace",
-                "--locked",
-                "--quiet",
-                "--manifest-path",
-                manifest,
-            ]);
-            call(&mut update)
+            update.args(["update", "--workspace", "--locked", "--quiet"]);
+            call(update.args(["--manifest-path", manifest]))
         })
 }
 
 fn check_dependencies(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
-    match Deny::find(workspace, tools) {
+    match Deny::find_or_install(workspace, tools) {
         Ok(deny) => {
             steps.run("dependencies", "import rules, licences, sources", || {
-                deny.rules(workspace, tools)
+                deny.check_rules(workspace, tools)
             });
             steps.run("advisories", "no known vulnerability", || {
-                deny.advisories(workspace, tools)
+                deny.check_advisories(workspace, tools)
             });
         }
         Err(error) => {
@@ -111,7 +106,7 @@ fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let mut scripts = rules::list_files(workspace.root())?;
     scripts.retain(|path| path.ends_with(".sh"));
     let mut shellcheck = tools.program(workspace, "shellcheck");
-    // Later versions add hints about style, which must not fail a build.
+    // Newer versions of ShellCheck add hints about style, which must not fail a build.
     shellcheck.args(["--severity=warning", ".cargo/runner", ".ci/run"]);
     call(shellcheck.args(scripts))
 }
@@ -132,7 +127,7 @@ fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
 }
 
 fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    // For cargo, "all targets" are only those that `cargo test` runs.
+    // `--all-targets` omits the test programs that `cargo test` does not run by default.
     let extra_targets = ["--test=peers", "--test=soak", "--test=searches"];
     let lint = |targets: &[&str]| {
         let mut clippy = tools.cargo(workspace);
@@ -142,7 +137,7 @@ fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
     lint(&["--all-targets"]).and(lint(&extra_targets))
 }
 
-fn document(workspace: &Workspace, tools: &Tools) -> Result<()> {
+fn build_docs(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let mut doc = tools.cargo(workspace);
     doc.env("RUSTDOCFLAGS", "-D warnings")
         .args(["doc", "--workspace", "--no-deps", "--lib"]);

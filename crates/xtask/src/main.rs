@@ -1,15 +1,14 @@
-//! Commands for contributors: `cargo xtask test`, `peers`, `lint`, `soak`, `bench`, `simulate`, `chaos`,
-//! `providers`, `docs` and `dist`.
+//! `cargo xtask`: the commands for contributors, which [`Command`] lists.
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`mod@test`], [`peers`] | run tests |
+//! | [`mod@test`], [`peers`] | run the quick tests; run the tests that need external programs such as nginx |
 //! | [`artifacts`], [`suite`] | build test programs, and run them in parallel |
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
 //! | [`deny`], [`probe`], [`rules`] | dependencies; `authmesh-proto` without std; rules for the repository's files |
-//! | [`features`] | the tests reuse the build of `cargo run` |
+//! | [`features`], [`layers`] | the tests reuse the build of `cargo run`; modules import only from lower layers |
 //! | [`addresses`] | no file names an address that another project owns |
 //! | [`soak`] | checks that take hours or need an idle machine |
 //! | [`previous`] | the last release: its binary and its API |
@@ -79,14 +78,14 @@ enum Command {
     /// Build and run the tests that need no external program except Redis, PostgreSQL and PgBouncer.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
-    Test(test::Options),
+    Test(test::TestOptions),
     /// Run the tests with nginx, Caddy, HAProxy, Envoy, Helm and an identity provider. Count the instructions of a
     /// cache hit.
     ///
     /// Tests whose program is missing are skipped and listed.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
-    Peers(suite::Selection),
+    Peers(suite::TestSelection),
     /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
@@ -102,7 +101,7 @@ enum Command {
     /// binary is tested and nothing is compiled.
     ///
     /// Exit codes: 0 all passed, 1 a scenario failed, 2 a program is missing or the filter matches nothing.
-    Providers(providers::Options),
+    Providers(providers::ProvidersOptions),
     /// Build and run the benchmarks, and compare each figure with its goal.
     ///
     /// The merged figures are written to bench/report.json in the target directory.
@@ -120,14 +119,14 @@ enum Command {
     /// options.
     ///
     /// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments or a missing tool.
-    Chaos(chaos::Options),
+    Chaos(chaos::ChaosOptions),
     /// Install, upgrade and roll back the chart on a real Kubernetes control plane. `--list` names the scenarios,
     /// `--help` the options.
     ///
     /// Needs Linux and root. If AUTHMESH_BIN is set, that binary is tested and nothing is compiled.
     ///
     /// Exit codes: 0 all passed, 1 a scenario failed, 2 invalid arguments or a missing program.
-    Kubernetes(kubernetes::Options),
+    Kubernetes(kubernetes::KubernetesOptions),
     /// Build the manual as a site with search: manual/site/index.html in the target directory.
     ///
     /// Exit codes: 0 built, 1 failed.
@@ -136,7 +135,7 @@ enum Command {
     /// options.
     ///
     /// Exit codes: 0 made, 1 failed.
-    Dist(dist::Options),
+    Dist(dist::DistOptions),
 }
 
 /// Why a command failed: what was wrong, where, and what to do.

@@ -11,7 +11,7 @@ use crate::workspace::Workspace;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Link<'a> {
-    /// Where the target is in the text.
+    /// The byte range of the link's target in the page.
     pub(crate) span: Range<usize>,
     /// The part of the target before `#`.
     pub(crate) path: &'a str,
@@ -19,7 +19,7 @@ pub(crate) struct Link<'a> {
     pub(crate) heading: Option<&'a str>,
 }
 
-/// The lines outside of code blocks, each with its position.
+/// The lines outside of code blocks, each with its byte offset.
 fn prose_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let (mut offset, mut in_code) = (0, false);
     text.split_inclusive('\n').filter_map(move |line| {
@@ -58,7 +58,7 @@ pub(crate) fn links(text: &str) -> Vec<Link<'_>> {
 }
 
 /// The anchors of a page's headings, as GitHub and mdBook derive them.
-fn headings(text: &str) -> BTreeSet<String> {
+fn heading_anchors(text: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (_, line) in prose_lines(text) {
         let Some(title) = line.strip_prefix('#') else { continue };
@@ -69,7 +69,7 @@ fn headings(text: &str) -> BTreeSet<String> {
     names
 }
 
-/// A path relative to the repository, from a link in the page `from`. `None` if it leads outside.
+/// Turns a link in the page `from` into a path relative to the repository. `None` if it leaves the repository.
 pub(crate) fn resolve(from: &str, path: &str) -> Option<String> {
     if path.is_empty() {
         return Some(from.to_owned());
@@ -102,7 +102,7 @@ fn check(root: &Path, path: &str, text: &str) -> Vec<Finding> {
             return Some(format!("{} does not exist", link.path));
         }
         let heading = link.heading.filter(|_| target.ends_with(".md"))?;
-        let has_heading = headings(&fs::read_to_string(file).unwrap_or_default()).contains(heading);
+        let has_heading = heading_anchors(&fs::read_to_string(file).unwrap_or_default()).contains(heading);
         (!has_heading).then(|| format!("{target} has no heading #{heading}"))
     };
     let links = links(text);
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn headings_have_the_names_of_github() {
-        let names = headings("# One\n## `/verify` and more\n### A node's name: 2\n```\n# no\n```\n");
+        let names = heading_anchors("# One\n## `/verify` and more\n### A node's name: 2\n```\n# no\n```\n");
         assert_eq!(
             names.iter().map(String::as_str).collect::<Vec<_>>(),
             ["a-nodes-name-2", "one", "verify-and-more"]

@@ -1,12 +1,12 @@
 //! `cargo xtask peers`: runs the tests that need external programs such as nginx, and counts a hit's instructions.
 
 use crate::artifacts::BuildArtifacts;
-use crate::suite::{self, RunOptions, Selection};
+use crate::suite::{self, RunOptions, TestSelection};
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
 
-/// Selects the same packages as `cargo xtask test`, so that both compile them with the same features.
+/// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
 pub(crate) const TARGETS: [&str; 11] = [
     "--workspace",
     "--exclude",
@@ -21,7 +21,7 @@ pub(crate) const TARGETS: [&str; 11] = [
     "--bin=door-probe",
 ];
 
-pub(crate) fn run(workspace: &Workspace, selection: &Selection) -> Result<Exit> {
+pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Need::Peers)?;
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {

@@ -1,8 +1,7 @@
-//! Proves that `authmesh-proto` needs no standard library, by linking it into a static library without one.
+//! Proves that `authmesh-proto` needs no standard library, by linking it into the probe: a `no_std` static library.
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use crate::shell::{CommandOutput, capture, command_line};
 use crate::steps::Outcome;
@@ -10,9 +9,10 @@ use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};
 
-const MANIFEST: &str = "crates/authmesh-proto/probe/Cargo.toml";
+const PROBE_MANIFEST: &str = "crates/authmesh-proto/probe/Cargo.toml";
 
-/// "found duplicate lang item": std has a panic handler, and so has the probe.
+/// The compiler's "duplicate lang item" error. It means that std is linked, whose panic handler clashes with the
+/// probe's.
 const TWO_PANIC_HANDLERS: &str = "error[E0152]";
 
 pub(crate) fn run(workspace: &Workspace, tools: &Tools) -> Outcome {
@@ -29,16 +29,18 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools) -> Outcome {
 /// Copies the workspace's lock file to the probe, so that it tests the dependency versions that are shipped.
 fn copy_lock_file(workspace: &Workspace) -> Result<()> {
     let from = workspace.root().join("Cargo.lock");
-    let to = workspace.root().join(Path::new(MANIFEST).with_file_name("Cargo.lock"));
+    let to = workspace
+        .root()
+        .join(Path::new(PROBE_MANIFEST).with_file_name("Cargo.lock"));
     fs::copy(&from, &to)
         .map(|_| ())
         .map_err(|e| Error(format!("could not copy {} to {}: {e}", from.display(), to.display())))
 }
 
 fn build(workspace: &Workspace, tools: &Tools, extra_args: &[&str]) -> Result<CommandOutput> {
-    let mut command: Command = tools.cargo(workspace);
+    let mut command = tools.cargo(workspace);
     command
-        .args(["build", "--manifest-path", MANIFEST, "--target-dir"])
+        .args(["build", "--manifest-path", PROBE_MANIFEST, "--target-dir"])
         .arg(workspace.target().join("probe"));
     command.args(extra_args);
     println!("    $ {}", command_line(&command));
@@ -54,7 +56,7 @@ fn check_build(ok: bool, stderr: &str) -> Result<()> {
             "the probe did not build, but not because of std:\n{stderr}"
         )));
     }
-    let culprit = importer(stderr).unwrap_or("one of its dependencies");
+    let culprit = crate_that_imports_std(stderr).unwrap_or("one of its dependencies");
     Err(Error(format!(
         "authmesh-proto depends on std, brought in by {culprit}\n    \
          Look for a missing `#![no_std]` or `default-features = false`:\n    \
@@ -75,7 +77,7 @@ fn check_control_build(ok: bool, stderr: &str) -> Result<()> {
 }
 
 /// The crate in the compiler's note "first defined in crate `std` (which `bincode` depends on)".
-fn importer(stderr: &str) -> Option<&str> {
+fn crate_that_imports_std(stderr: &str) -> Option<&str> {
     let (_, rest) = stderr.split_once("defined in crate `std` (which `")?;
     rest.split('`').next()
 }

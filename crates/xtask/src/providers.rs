@@ -8,7 +8,7 @@ use crate::{Exit, Result, peers, python, shell};
 
 /// Arguments of `cargo xtask providers`.
 #[derive(Debug, Default, Args)]
-pub(crate) struct Options {
+pub(crate) struct ProvidersOptions {
     /// Run only the scenarios of this provider or client.
     provider: Option<Provider>,
     /// Run only the scenarios whose name matches, such as "test_logout and 26.4.0".
@@ -30,6 +30,7 @@ enum Provider {
 }
 
 impl Provider {
+    /// The provider's folder in `tests/providers`. Go has none, because its tests are written in Rust.
     const fn folder(self) -> &'static str {
         match self {
             Self::Keycloak => "keycloak",
@@ -42,8 +43,8 @@ impl Provider {
     }
 }
 
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
-    // A missing program is no error yet, because the selected scenarios may not need it. Those that do end the run.
+pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<Exit> {
+    // A missing program is not an error here. If a selected scenario needs it, that scenario ends the run.
     let tools = Tools::prepare(workspace, Need::Providers)?;
     let runs_everything = options.provider.is_none() && options.filter.is_none() && !options.record;
     if runs_everything || options.provider == Some(Provider::Go) {
@@ -63,7 +64,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
     python::run_suite(workspace, &tools, &arguments)
 }
 
-/// These tests are part of the suite for proxies, but `cargo xtask peers` ignores them because they need Go.
+/// These tests are part of the test program `peers`, but `cargo xtask peers` ignores them because they need Go.
 fn test_go_middleware(workspace: &Workspace, tools: &Tools) -> Result<()> {
     shell::run(tools.cargo(workspace).arg("build").args(peers::TARGETS))?;
     let mut test = tools.cargo(workspace);

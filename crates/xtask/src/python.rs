@@ -9,18 +9,13 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result};
 
 /// The folders that `cargo xtask lint` checks. Their settings are in `tests/pyproject.toml`.
-const FOLDERS: &[&str] = &[
-    "tests/tools",
-    // The suites.
-    "tests/providers",
-    "tests/kubernetes",
-];
+const LINTED_FOLDERS: &[&str] = &["tests/tools", "tests/providers", "tests/kubernetes"];
 
 /// Calls Python with `arguments` in the workspace root, and passes its output and exit code through.
 ///
 /// The suite finds the server in `AUTHMESH_BIN`. Unless the caller has set that variable, the server is built first.
 pub(crate) fn run_suite(workspace: &Workspace, tools: &Tools, arguments: &[String]) -> Result<Exit> {
-    let mut suite = tools.program(workspace, install(workspace, tools)?);
+    let mut suite = tools.program(workspace, prepare_venv(workspace, tools)?);
     if env::var_os("AUTHMESH_BIN").is_none() {
         // The whole workspace is selected so that the build shares its features, and thus its cache, with the tests.
         shell::run(tools.cargo(workspace).args(["build", "--workspace", "--bin=authmesh"]))?;
@@ -37,7 +32,7 @@ pub(crate) fn run_suite(workspace: &Workspace, tools: &Tools, arguments: &[Strin
 
 /// Checks formatting, lints and types. A failed check does not stop the others.
 pub(crate) fn lint(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    let python = install(workspace, tools)?;
+    let python = prepare_venv(workspace, tools)?;
     let check = |tool: &[&str], folders: &[&str]| {
         let mut command = tools.program(workspace, &python);
         command
@@ -45,16 +40,16 @@ pub(crate) fn lint(workspace: &Workspace, tools: &Tools) -> Result<()> {
             .env("MYPY_CACHE_DIR", workspace.tools().join("mypy-cache"));
         shell::run(command.arg("-m").args(tool).args(folders))
     };
-    let style = check(&["ruff", "check"], FOLDERS).and(check(&["ruff", "format", "--check"], FOLDERS));
+    let style = check(&["ruff", "check"], LINTED_FOLDERS).and(check(&["ruff", "format", "--check"], LINTED_FOLDERS));
     // One folder at a time, because two suites may have modules of the same name.
-    let types = FOLDERS
+    let types = LINTED_FOLDERS
         .iter()
         .map(|folder| check(&["mypy", "--config-file=tests/pyproject.toml"], &[folder]));
     types.fold(style, Result::and)
 }
 
-/// Returns a Python with the packages of `tests/tools/requirements.txt`. Once they are there, pip needs no network.
-fn install(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
+/// Returns a Python with the packages of `tests/tools/requirements.txt`. Only the first call needs the network.
+fn prepare_venv(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     let environment = workspace.tools().join("python-suites");
     let python = environment.join("bin/python");
     if !environment.join("bin/pip").exists() {

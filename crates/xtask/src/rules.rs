@@ -12,13 +12,13 @@ use crate::{Error, Result};
 /// Source files must be shorter than this.
 const LINE_LIMIT: usize = 1000;
 
-const MAX_PRINTED: usize = 50;
+const MAX_PRINTED_FINDINGS: usize = 50;
 
 /// Larger files were not written by hand and are not checked.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
-// Split, so that this file does not violate its own rules.
-const PRIVATE_ROOTS: [&str; 3] = [concat!("/wo", "rk/"), concat!("/ho", "me/"), concat!("/Us", "ers/")];
+// The strings are split, so that this file does not violate its own rules.
+const MACHINE_SPECIFIC_DIRS: [&str; 3] = [concat!("/wo", "rk/"), concat!("/ho", "me/"), concat!("/Us", "ers/")];
 const PLACEHOLDER_MACROS: [&str; 2] = [concat!("to", "do!"), concat!("unimple", "mented!")];
 
 const CRATES_IO: &str = "registry+https://github.com/rust-lang/crates.io-index";
@@ -41,7 +41,7 @@ pub(crate) fn run(workspace: &Workspace) -> Outcome {
     check_files(workspace, check)
 }
 
-/// Checks the path and text of each file of this repository, and prints what it finds.
+/// Calls `check` with the path and the text of each file of this repository, and prints the findings.
 pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> Vec<Finding>) -> Outcome {
     let files = match list_files(workspace.root()) {
         Ok(files) => files,
@@ -49,17 +49,17 @@ pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> V
     };
     let mut findings = Vec::new();
     for path in &files {
-        match text(&workspace.root().join(path)) {
+        match read_text(&workspace.root().join(path)) {
             Ok(Some(text)) => findings.extend(check(path, &text)),
             Ok(None) => {}
             Err(error) => return Outcome::Failed(error.to_string()),
         }
     }
-    for finding in findings.iter().take(MAX_PRINTED) {
+    for finding in findings.iter().take(MAX_PRINTED_FINDINGS) {
         println!("    {finding}");
     }
-    if findings.len() > MAX_PRINTED {
-        println!("    and {} more", findings.len() - MAX_PRINTED);
+    if findings.len() > MAX_PRINTED_FINDINGS {
+        println!("    and {} more", findings.len() - MAX_PRINTED_FINDINGS);
     }
     match findings.len() {
         0 => {
@@ -73,14 +73,8 @@ pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> V
 /// All files that are tracked or that `git add` would track, so that violations show up before the commit.
 pub(crate) fn list_files(root: &Path) -> Result<Vec<String>> {
     let mut git = program("git");
-    git.current_dir(root).args([
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-        "--deduplicate",
-    ]);
+    git.current_dir(root).args(["ls-files", "-z", "--deduplicate"]);
+    git.args(["--cached", "--others", "--exclude-standard"]);
     let output = capture(&mut git)?;
     if !output.ok {
         return Err(Error(output.stderr.trim().to_owned()));
@@ -88,8 +82,8 @@ pub(crate) fn list_files(root: &Path) -> Result<Vec<String>> {
     Ok(output.stdout.split_terminator('\0').map(str::to_owned).collect())
 }
 
-/// The text of a file. `None` for binary files, directories, and files that were deleted but are still tracked.
-fn text(path: &Path) -> Result<Option<String>> {
+/// `None` for binary or very large files, directories, and files that were deleted but are still tracked.
+fn read_text(path: &Path) -> Result<Option<String>> {
     let read_error = |e: std::io::Error| Error(format!("could not read {}: {e}", path.display()));
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() && metadata.len() <= MAX_FILE_BYTES => {}
@@ -112,8 +106,17 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
     };
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_rust = name.ends_with(".rs");
+    // For a lock file: the text before the source of a package, and the only registry that is allowed there.
+    let lock_format = match name {
+        "Cargo.lock" => Some(("source = \"", CRATES_IO)),
+        "package-lock.json" => Some(("\"resolved\": \"", NPM)),
+        _ => None,
+    };
     for (line, content) in text.lines().enumerate().map(|(i, content)| (i + 1, content)) {
-        if let Some(root) = PRIVATE_ROOTS.into_iter().find(|root| has_path_under(content, root)) {
+        if let Some(root) = MACHINE_SPECIFIC_DIRS
+            .into_iter()
+            .find(|root| has_path_under(content, root))
+        {
             report(
                 line,
                 format!("a path below {root} exists on one machine only: use a relative path"),
@@ -122,19 +125,12 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
         if is_rust && let Some(word) = PLACEHOLDER_MACROS.into_iter().find(|word| content.contains(word)) {
             report(line, format!("`{word}` panics: finish the code or return an error"));
         }
-        let bad_source = match name {
-            "Cargo.lock" => foreign_source(content, "source = \"", CRATES_IO),
-            "package-lock.json" => foreign_source(content, "\"resolved\": \"", NPM),
-            _ => None,
-        };
-        if bad_source.is_some() {
-            report(
-                line,
-                format!(
-                    "the locked source is not {}: update the lock file from the public registry",
-                    public_registry(name)
-                ),
-            );
+        if let Some((key, registry)) = lock_format
+            && let Some(source) = content.trim_start().strip_prefix(key)
+            && !source.starts_with(registry)
+        {
+            let message = format!("the locked source is not {registry}: update the lock file from the public registry");
+            report(line, message);
         }
     }
     let lines = text.lines().count();
@@ -147,23 +143,12 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
-fn public_registry(lock: &str) -> &'static str {
-    if lock == "Cargo.lock" { CRATES_IO } else { NPM }
-}
-
 /// Whether a line contains an absolute path below `root`, not just a relative path or URL that includes it.
 fn has_path_under(line: &str, root: &str) -> bool {
     line.match_indices(root).any(|(at, _)| {
         let previous_char = line[..at].chars().next_back();
         !previous_char.is_some_and(|c| c.is_alphanumeric() || matches!(c, '.' | '-' | '_' | '/' | '}' | '~'))
     })
-}
-
-/// The value after `key` in a line of a lock file, unless it begins with `registry`.
-fn foreign_source<'a>(line: &'a str, key: &str, registry: &str) -> Option<&'a str> {
-    line.trim_start()
-        .strip_prefix(key)
-        .filter(|value| !value.starts_with(registry))
 }
 
 #[cfg(test)]
@@ -177,7 +162,7 @@ mod tests {
 
     #[test]
     fn absolute_private_paths_are_found() {
-        for root in PRIVATE_ROOTS {
+        for root in MACHINE_SPECIFIC_DIRS {
             let text = format!("fine\nsee {root}jo/notes\n`{root}x`\npath={root}x\n");
             assert_eq!(lines("docs/a.md", &text), [2, 3, 4], "{root}");
             assert_eq!(lines("Makefile", &format!("{root}x")), [1], "{root}");
@@ -186,7 +171,7 @@ mod tests {
 
     #[test]
     fn relative_paths_and_urls_are_allowed() {
-        for root in PRIVATE_ROOTS {
+        for root in MACHINE_SPECIFIC_DIRS {
             let text = format!("docs{root}x .{root}x ..{root}x ${{HERE}}{root}x https://example.com{root}x ~{root}x");
             assert_eq!(lines("docs/a.md", &text), [0_usize; 0], "{root}");
         }
@@ -235,8 +220,8 @@ mod tests {
     #[test]
     fn missing_and_binary_files_are_skipped() {
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-        assert!(text(&here.join("no-such-file")).unwrap().is_none());
-        assert!(text(here).unwrap().is_none());
-        assert!(text(&here.join("Cargo.toml")).unwrap().is_some());
+        assert!(read_text(&here.join("no-such-file")).unwrap().is_none());
+        assert!(read_text(here).unwrap().is_none());
+        assert!(read_text(&here.join("Cargo.toml")).unwrap().is_some());
     }
 }

@@ -1,14 +1,15 @@
-//! Tests `.cargo/runner` with the real test harness: this program starts itself through the script.
+//! Tests `.cargo/runner`, the script that makes `cargo test` report a test as skipped if it lacks a program. This test
+//! program starts itself through the script.
 
 use std::env;
 use std::process::Command;
 
-/// Lists how `first` and `second` end in the inner process, separated by a comma.
-const ENDINGS: &str = "XTASK_TEST_ENDINGS";
+/// The variable that sets the outcomes of `first` and `second` in the inner process, such as `skip,pass`.
+const OUTCOMES_VARIABLE: &str = "XTASK_TEST_ENDINGS";
 
-fn end_as_told(position: usize) {
-    let endings = env::var(ENDINGS).unwrap_or_default();
-    match endings.split(',').nth(position) {
+fn act_out_outcome(position: usize) {
+    let outcomes = env::var(OUTCOMES_VARIABLE).unwrap_or_default();
+    match outcomes.split(',').nth(position) {
         Some("skip") => panic!("cannot run here: `redis-server` is not installed"),
         Some("fail") => panic!("left is 1"),
         Some("crash") => std::process::exit(101),
@@ -19,21 +20,21 @@ fn end_as_told(position: usize) {
 #[test]
 #[ignore = "only the test of the runner starts it"]
 fn first() {
-    end_as_told(0);
+    act_out_outcome(0);
 }
 
 #[test]
 #[ignore = "only the test of the runner starts it"]
 fn second() {
-    end_as_told(1);
+    act_out_outcome(1);
 }
 
 /// Returns whether the run succeeded, and its output.
-fn run(endings: &str, option: &str) -> (bool, String) {
+fn run(outcomes: &str, option: &str) -> (bool, String) {
     let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.cargo/runner"))
         .arg(env::current_exe().unwrap())
         .args(["runner_tests", "--ignored", option])
-        .env(ENDINGS, endings)
+        .env(OUTCOMES_VARIABLE, outcomes)
         .output()
         .unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())

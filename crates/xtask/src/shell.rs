@@ -10,7 +10,7 @@ use crate::{Error, Result};
 
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
-    /// Whether it exited with code 0.
+    /// Whether the program exited with code 0.
     pub(crate) ok: bool,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -84,7 +84,7 @@ pub(crate) fn capture(command: &mut Command) -> Result<CommandOutput> {
     })
 }
 
-pub(crate) fn run_within(command: &mut Command, timeout: Duration) -> Result<()> {
+pub(crate) fn run_with_timeout(command: &mut Command, timeout: Duration) -> Result<()> {
     println!("    $ {}", command_line(command));
     let mut child = command
         .stdin(Stdio::null())
@@ -97,7 +97,7 @@ pub(crate) fn run_within(command: &mut Command, timeout: Duration) -> Result<()>
             Ok(Some(status)) => return Err(Error(format!("`{}` failed: {status}", command_line(command)))),
             Ok(None) if started.elapsed() < timeout => thread::sleep(Duration::from_millis(50)),
             Ok(None) => {
-                // Killing fails if it has just exited. Either way `wait` reaps it.
+                // `kill` fails if the child has just exited. Either way, `wait` reaps it.
                 let _ = child.kill();
                 let _ = child.wait();
                 return Err(Error(format!(
@@ -139,7 +139,7 @@ mod tests {
         let mut command = program("sleep");
         command.arg("600");
         let started = Instant::now();
-        let error = run_within(&mut command, Duration::from_millis(100)).unwrap_err();
+        let error = run_with_timeout(&mut command, Duration::from_millis(100)).unwrap_err();
         assert!(error.to_string().contains("did not finish"), "{error}");
         assert!(started.elapsed() < Duration::from_secs(300), "it was not killed");
     }
@@ -148,8 +148,8 @@ mod tests {
     #[test]
     fn exit_codes_other_than_zero_are_errors() {
         assert!(run(&mut program("false")).is_err());
-        assert!(run_within(&mut program("false"), Duration::from_secs(60)).is_err());
+        assert!(run_with_timeout(&mut program("false"), Duration::from_secs(60)).is_err());
         assert!(run(&mut program("true")).is_ok());
-        assert!(run_within(&mut program("true"), Duration::from_secs(60)).is_ok());
+        assert!(run_with_timeout(&mut program("true"), Duration::from_secs(60)).is_ok());
     }
 }

@@ -53,7 +53,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run(
         "properties",
         "the quick tests, with fresh cases for property tests",
-        || to_outcome(test::run(workspace, &test::Options::with_fresh_seed())),
+        || to_outcome(test::run(workspace, &test::TestOptions::with_fresh_seed())),
     );
     steps.run("searches", "every interleaving of small clusters", || {
         let search = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
@@ -106,13 +106,13 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         || run_node_tests(workspace, &tools),
     );
     steps.run("providers", "real identity providers and clients", || {
-        to_outcome(providers::run(workspace, &providers::Options::default()))
+        to_outcome(providers::run(workspace, &providers::ProvidersOptions::default()))
     });
     steps.run("benchmarks", "each one runs, quickly", || {
         to_outcome(bench::run(workspace, &bench::Options::quick()))
     });
     steps.run("kubernetes", "the chart on a real control plane", || {
-        to_outcome(kubernetes::run(workspace, &kubernetes::Options::default()))
+        to_outcome(kubernetes::run(workspace, &kubernetes::KubernetesOptions::default()))
     });
     steps.run("chaos", "every scenario", || to_outcome(chaos::run_all(workspace)));
     println!("\n{}", steps.summary("soak"));

@@ -1,4 +1,4 @@
-//! Runs steps with headings and times, and summarizes them.
+//! Runs the steps of a command such as `lint`, prints and times each one, and summarizes them in a table.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use crate::table::{Align, Table};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Passed,
-    /// Could not be checked, for a reason outside this repository. The reason is shown and the command can still pass.
+    /// The step could not run, for a reason outside this repository. The reason is shown, and the command can pass.
     Warned(String),
     Failed(String),
     Skipped(String),

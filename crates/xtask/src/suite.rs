@@ -22,7 +22,7 @@ use crate::{Error, Exit, Result};
 
 /// Arguments that `test` and `peers` share.
 #[derive(Debug, Args)]
-pub(crate) struct Selection {
+pub(crate) struct TestSelection {
     /// Run only tests whose name contains EXPR.
     #[arg(long, value_name = "EXPR")]
     pub(crate) filter: Option<String>,
@@ -37,9 +37,9 @@ pub(crate) struct RunOptions<'a> {
     pub(crate) parallel_programs: usize,
     /// How many tests of one program run in parallel.
     pub(crate) threads: usize,
-    /// Path of `authmesh`, for tests that start it.
+    /// Path of the `authmesh` binary, for tests that start it.
     pub(crate) server: Option<&'a Path>,
-    /// Path of `authmesh` in the last release, for tests of upgrades.
+    /// Path of the last release's `authmesh` binary, for tests of upgrades.
     pub(crate) previous: Option<&'a Path>,
     /// A program is killed if none of its tests has finished for this long.
     pub(crate) hang_timeout: Duration,
@@ -85,7 +85,7 @@ pub(crate) fn run(
             match results.recv_timeout(PROGRESS_INTERVAL) {
                 Ok((program, Ok(counts), duration)) => {
                     if counts.passed > 0 || !counts.failed.is_empty() || !counts.skipped.is_empty() {
-                        print_line(&summary(&program, &counts, &format_duration(duration)));
+                        print_line(&summary_line(&program, &counts, &format_duration(duration)));
                     }
                     totals.add(counts);
                 }
@@ -115,7 +115,7 @@ fn print_line(line: &str) {
     println!("{erase}    {line}");
 }
 
-fn summary(program: &Program, counts: &Counts, duration: &str) -> String {
+fn summary_line(program: &Program, counts: &Counts, duration: &str) -> String {
     let mut line = format!("{:<36} {:>4} passed", program.name, counts.passed);
     if !counts.failed.is_empty() {
         line.push_str(&format!(", {} FAILED", counts.failed.len()));
@@ -132,9 +132,8 @@ fn run_one(
     run_options: RunOptions<'_>,
     on_progress: impl Fn(Progress),
 ) -> Result<Counts> {
-    let mut test = tools.program_in_current_dir(&program.path);
-    test.current_dir(&program.folder)
-        .args(run_options.filter)
+    let mut test = tools.program_in(&program.folder, &program.path);
+    test.args(run_options.filter)
         .arg(format!("--test-threads={}", run_options.threads));
     for (name, program) in [
         ("AUTHMESH_BIN", run_options.server),
@@ -156,7 +155,7 @@ fn run_one(
     })
 }
 
-/// Prints the summary of a run, and returns its exit status.
+/// Prints the totals of a run, and returns its exit status. Unless `may_skip`, a missing program is a failure.
 pub(crate) fn conclude(command: &str, counts: &Counts, may_skip: bool) -> Exit {
     for skipped in &counts.skipped {
         println!("skipped {}: {}", skipped.test, skipped.text);

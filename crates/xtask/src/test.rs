@@ -7,16 +7,16 @@ use std::thread;
 use clap::Args;
 
 use crate::artifacts::{BuildArtifacts, Program};
-use crate::suite::{self, RunOptions, Selection};
+use crate::suite::{self, RunOptions, TestSelection};
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result};
 
 /// Arguments of `cargo xtask test`.
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct TestOptions {
     #[command(flatten)]
-    selection: Selection,
+    selection: TestSelection,
     /// Has no effect: all tests always run.
     #[arg(long, hide = true)]
     all: bool,
@@ -28,12 +28,13 @@ pub(crate) struct Options {
     fast: bool,
 }
 
-impl Options {
+impl TestOptions {
+    /// Options for all tests, with a random seed for the property tests. Prints the seed.
     pub(crate) fn with_fresh_seed() -> Self {
         let seed = RandomState::new().hash_one(());
         println!("    to repeat it: cargo xtask test --seed {seed}");
         Self {
-            selection: Selection {
+            selection: TestSelection {
                 filter: None,
                 no_skip: true,
             },
@@ -44,7 +45,7 @@ impl Options {
     }
 }
 
-/// The excluded packages have their own commands. No test here starts the program `authmesh`.
+/// Cargo's arguments. The excluded packages have their own commands. No selected test starts the `authmesh` binary.
 const TARGETS: [&str; 7] = [
     "--workspace",
     "--exclude",
@@ -55,7 +56,7 @@ const TARGETS: [&str; 7] = [
     "--keep-going",
 ];
 
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
+pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Need::Test)?;
     let run_options = RunOptions {
         filter: options.selection.filter.as_deref(),

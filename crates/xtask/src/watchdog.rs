@@ -46,10 +46,10 @@ pub(crate) fn capture(
         if progress.finished > finished_count {
             (finished_count, deadline) = (progress.finished, Instant::now() + timeout);
         } else if Instant::now() >= deadline {
-            // Killing fails if it has just exited. Either way `wait` reaps it.
+            // `kill` fails if the child has just exited. Either way, `wait` reaps it.
             let _ = child.kill();
             let _ = child.wait();
-            let culprit = match libtest::unfinished(&output) {
+            let culprit = match libtest::unfinished_tests(&output) {
                 tests if tests.is_empty() => "the program hangs outside of a test".to_owned(),
                 tests => format!("these tests hang: {}", tests.join(", ")),
             };
@@ -72,7 +72,7 @@ enum Stream {
     Err,
 }
 
-/// Reads a pipe in a thread that no one joins, since the pipe may never close.
+/// Sends what a pipe yields to `sender`. The thread is never joined, because the pipe may never close.
 fn forward(pipe: Option<impl Read + Send + 'static>, stream: Stream, sender: Sender<(Stream, Vec<u8>)>) {
     let Some(mut pipe) = pipe else { return };
     thread::spawn(move || {
@@ -89,20 +89,20 @@ fn forward(pipe: Option<impl Read + Send + 'static>, stream: Stream, sender: Sen
 mod tests {
     use super::*;
 
-    const HANG: &str = "XTASK_TEST_HANGS";
+    const HANG_VARIABLE: &str = "XTASK_TEST_HANGS";
 
     /// Runs itself in a second process, where it hangs.
     #[test]
     fn a_test_that_hangs_is_killed_and_named() {
-        if std::env::var_os(HANG).is_some() {
+        if std::env::var_os(HANG_VARIABLE).is_some() {
             loop {
                 thread::park();
             }
         }
         let name = "watchdog::tests::a_test_that_hangs_is_killed_and_named";
-        let mut own = Command::new(std::env::current_exe().unwrap());
-        own.args([name, "--test-threads=1"]).env(HANG, "1");
-        let error = capture(&mut own, Duration::from_secs(3), |_| {}).unwrap_err();
+        let mut this_program = Command::new(std::env::current_exe().unwrap());
+        this_program.args([name, "--test-threads=1"]).env(HANG_VARIABLE, "1");
+        let error = capture(&mut this_program, Duration::from_secs(3), |_| {}).unwrap_err();
         assert!(
             error.to_string().ends_with(&format!("these tests hang: {name}")),
             "{error}"

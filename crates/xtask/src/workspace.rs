@@ -33,7 +33,7 @@ struct Target {
 pub(crate) struct Bench {
     pub(crate) package: String,
     pub(crate) name: String,
-    /// Features that it needs beside the default ones.
+    /// The benchmark's `required-features`.
     pub(crate) features: Vec<String>,
 }
 
