@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 
 use crate::certificates::Authority;
 use crate::gateway::Gateway;
@@ -28,7 +27,7 @@ OIDCCABundlePath ${SCRATCH}/authority.pem
 </VirtualHost>
 ";
 
-/// Apache, and the TLS proxy in front of authmesh that the module requires.
+/// Apache, and the TLS proxy in front of authmesh that `mod_auth_openidc` requires.
 #[derive(Debug)]
 pub struct Apache {
     /// Apache itself.
@@ -38,7 +37,7 @@ pub struct Apache {
 }
 
 impl Apache {
-    /// Starts Apache in front of `upstream`, which introspects tokens at `authmesh` as this client.
+    /// Starts Apache in front of `upstream`. Apache introspects tokens at `authmesh`, as the OAuth client `client`.
     pub async fn start(authmesh: SocketAddr, upstream: SocketAddr, client: &str, secret: &str) -> Self {
         tools::require("apache2");
         if !fs::exists(format!("{MODULES_DIR}/mod_auth_openidc.so")).unwrap_or(false) {
@@ -64,7 +63,7 @@ impl Apache {
             ];
             let load = modules.map(|name| format!("LoadModule {name}_module {MODULES_DIR}/mod_{name}.so\n"));
             fs::write(folder.join("apache.conf"), load.concat() + BASE_CONFIG).expect("apache.conf");
-            let mut apache: Command = command("apache2");
+            let mut apache = command("apache2");
             apache
                 .arg("-f")
                 .arg(folder.join("apache.conf"))

@@ -1,4 +1,4 @@
-//! Runs the binary under test with a configuration file.
+//! Runs the binary under test as one node, with a configuration file.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The admin credential of all nodes.
 pub const ADMIN_TOKEN: &str = "end-to-end-admin-credential";
 
-/// The basic configuration: one issuer, a route that requires a scope, and one that does so for a method.
+/// The basic configuration: one issuer, a route that requires a scope, and a route that requires it only for DELETE.
 ///
 /// The leeway is zero, so that tokens expire exactly at `exp`.
-const CONFIG: &str = r#"
+const BASE_CONFIG: &str = r#"
 [server]
 listen = "{listen}"
 explain = true
@@ -97,7 +97,7 @@ impl Seat {
 
     /// Returns the basic configuration with this issuer and log level.
     pub fn basics(&self, issuer: &str, level: &str) -> String {
-        CONFIG
+        BASE_CONFIG
             .replace("{listen}", &self.listen.to_string())
             .replace("{admin}", &self.admin.to_string())
             .replace("{token_file}", &self.folder().join("admin-token").to_string_lossy())
@@ -135,7 +135,7 @@ pub struct NodeSettings<'a> {
     pub issuer: &'a str,
     /// Further sections of the configuration.
     pub more: &'a str,
-    /// Only wait for the listener, because the node cannot become ready yet.
+    /// Whether to wait only until the node listens, for a node that cannot become ready yet.
     pub unready: bool,
     /// A line of Bash that prepares the process, in which `exec "$@"` runs the program. Empty for none.
     pub shell: &'a str,
@@ -151,7 +151,7 @@ impl NodeSettings<'_> {
         run
     }
 
-    fn config(&self) -> String {
+    fn extra_sections(&self) -> String {
         let mut text = String::new();
         if !self.key_ring.is_empty() {
             text.push_str(&format!(
@@ -172,16 +172,16 @@ impl Authmesh {
         Self::start_shared(issuer, NodeSettings::default()).await
     }
 
-    /// Starts a node of a cluster.
+    /// Like [`start`](Self::start), with further settings, for example to join a cluster.
     pub async fn start_shared(issuer: &str, settings: NodeSettings<'_>) -> Self {
         let binary = tools::authmesh_binary();
         started(async || {
             let seat = Seat::on_loopback(0);
             let basics = seat.basics(issuer, "trace");
-            let last = "leeway = \"0s\"\n";
+            let leeway = "leeway = \"0s\"\n";
             let explain = "explain = true\n";
             let basics = basics.replace(explain, &format!("{explain}{}", settings.server));
-            let config = basics.replace(last, &format!("{last}{}", settings.issuer)) + &settings.config();
+            let config = basics.replace(leeway, &format!("{leeway}{}", settings.issuer)) + &settings.extra_sections();
             let mut node = Self::launch(seat, "authmesh", &config, settings.command(&binary));
             let path = if settings.unready { "/livez" } else { "/readyz" };
             node.answering(path, READY_TIMEOUT).await?;

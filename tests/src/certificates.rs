@@ -18,7 +18,7 @@ pub struct CertifiedKey {
 #[derive(Debug)]
 pub struct Authority {
     folder: TempDir,
-    own: CertifiedKey,
+    root: CertifiedKey,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -31,17 +31,17 @@ impl Authority {
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let key = KeyPair::generate().expect("a key");
         let certificate = parameters.self_signed(&key).expect("a self-signed certificate");
-        let own = write(folder.path(), "authority", &certificate.pem(), &key);
+        let root = write(folder.path(), "authority", &certificate.pem(), &key);
         Self {
             folder,
-            own,
+            root,
             issuer: Issuer::new(parameters, key),
         }
     }
 
     /// The certificate of the authority.
     pub fn certificate(&self) -> &Path {
-        &self.own.certificate
+        &self.root.certificate
     }
 
     /// Signs a certificate for 127.0.0.1 and `localhost`, for servers and clients.

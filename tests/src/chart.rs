@@ -19,23 +19,23 @@ pub const KUBERNETES: [&str; 3] = ["1.30", "1.33", "1.36"];
 /// The results of `tests/chart/render.py`.
 #[derive(Debug, Deserialize)]
 pub struct RenderResults {
-    /// The chart with each of `ci/*-values.yaml`, by name.
+    /// The rendered chart for each `ci/NAME-values.yaml`, by NAME.
     pub shapes: BTreeMap<String, Shape>,
-    /// Errors in manifests.
+    /// Schema errors in the rendered manifests and in the further ones.
     pub invalid: Vec<String>,
-    /// Kinds without a schema.
+    /// Kinds of Kubernetes objects that have no schema, and so were not validated.
     pub unknown: Vec<String>,
     /// Number of validated manifests.
     pub judged: usize,
-    /// Number of errors in each of the invalid manifests.
+    /// Number of schema errors in each of [`RenderInputs::broken`].
     pub found: Vec<usize>,
-    /// Errors of Helm 3 and Helm 4 for each of the values that must be refused.
+    /// For each of [`RenderInputs::refused`]: the error, if any, by the name of the Helm version.
     pub refusals: Vec<BTreeMap<String, Option<String>>>,
-    /// Error of Helm 4 and configuration of the node, for each of the settings.
+    /// For each of [`RenderInputs::settings`]: Helm 4's error, if any, and the node's configuration file.
     pub settings_refused: Vec<(Option<String>, String)>,
-    /// Manifests or error of Helm 3 for each of the existing workloads.
+    /// For each of [`RenderInputs::running`]: the manifests that Helm 3 installed, or its error.
     pub beside: Vec<(Option<Vec<Value>>, Option<String>)>,
-    /// Errors of `helm lint` for each shape.
+    /// The error of `helm lint`, if any, by the name of the shape and of the Helm version.
     pub lint: BTreeMap<String, BTreeMap<String, Option<String>>>,
     /// Expected content of `values.schema.json`.
     pub schema: String,
@@ -43,11 +43,11 @@ pub struct RenderResults {
     pub settings: String,
     /// `values.yaml`.
     pub values: Value,
-    /// Further manifests by file name.
+    /// The manifests in `docs/snippets` and in the chart's examples, by file name.
     pub manifests: BTreeMap<String, Vec<Value>>,
 }
 
-/// The chart with one set of values.
+/// The chart, rendered with one set of values.
 #[derive(Debug, Deserialize)]
 pub struct Shape {
     /// Manifests of Helm 3 for an empty Kubernetes cluster, including hooks.
@@ -166,7 +166,7 @@ pub struct RenderInputs {
 }
 
 /// Renders the chart with all values. Does this only once, unless the chart changes.
-pub fn rendered(more: &RenderInputs) -> &'static RenderResults {
+pub fn rendered(inputs: &RenderInputs) -> &'static RenderResults {
     static RENDERED: OnceLock<RenderResults> = OnceLock::new();
     RENDERED.get_or_init(|| {
         let python = tools::python();
@@ -176,25 +176,25 @@ pub fn rendered(more: &RenderInputs) -> &'static RenderResults {
             .filter(|path| path.extension().is_some_and(|extension| extension == "yaml"))
             // These are configurations of Envoy, not manifests.
             .filter(|path| !["envoy.yaml", "envoy-grpc.yaml"].iter().any(|name| path.ends_with(name)));
-        let order = json!({
+        let input_json = json!({
             "helm3": tools::helm3(),
             "helm4": tools::conda("helm4"),
             "chart": directory(),
             "authmesh": tools::authmesh_binary(),
             "versions": KUBERNETES,
-            "bad": more.refused,
-            "settings": more.settings,
-            "running": more.running,
-            "broken": more.broken,
+            "bad": inputs.refused,
+            "settings": inputs.settings,
+            "running": inputs.running,
+            "broken": inputs.broken,
             "manifests": manifests.collect::<Vec<_>>(),
         })
         .to_string();
-        let text = cached(&order, || render(&python, &order));
+        let text = cached(&input_json, || render(&python, &input_json));
         serde_json::from_str(&text).expect("the output of render.py is valid")
     })
 }
 
-fn render(python: &Path, order: &str) -> String {
+fn render(python: &Path, input_json: &str) -> String {
     let mut run = Command::new(python)
         .arg(root().join("tests/chart/render.py"))
         // Do not write files into the source folders.
@@ -207,7 +207,7 @@ fn render(python: &Path, order: &str) -> String {
     run.stdin
         .take()
         .expect("stdin is piped")
-        .write_all(order.as_bytes())
+        .write_all(input_json.as_bytes())
         .expect("render.py reads its order");
     let output = run.wait_with_output().expect("render.py can be waited for");
     assert!(
@@ -221,21 +221,21 @@ fn render(python: &Path, order: &str) -> String {
 /// Shares the results between test processes, because some test runners start one for each test. The file name contains
 /// a hash of all inputs, so outdated results are never used. With a lock, one process does the work while the others
 /// wait.
-fn cached(order: &str, work: impl FnOnce() -> String) -> String {
-    let mut all = Context::new(&SHA256);
-    all.update(order.as_bytes());
+fn cached(input_json: &str, work: impl FnOnce() -> String) -> String {
+    let mut hasher = Context::new(&SHA256);
+    hasher.update(input_json.as_bytes());
     for folder in ["helm/authmesh", "tests/chart", "docs/snippets"] {
         for file in files(&root().join(folder)) {
-            all.update(file.to_string_lossy().as_bytes());
-            all.update(&fs::read(&file).expect("a file of the repository"));
+            hasher.update(file.to_string_lossy().as_bytes());
+            hasher.update(&fs::read(&file).expect("a file of the repository"));
         }
     }
     let settings = Command::new(tools::authmesh_binary())
         .args(["config", "settings"])
         .output()
         .expect("authmesh runs");
-    all.update(&settings.stdout);
-    let name = hex::encode(&all.finish().as_ref()[..12]);
+    hasher.update(&settings.stdout);
+    let name = hex::encode(&hasher.finish().as_ref()[..12]);
     let folder = tools::target_dir().join("tmp/chart");
     fs::create_dir_all(&folder).expect("target/tmp/chart");
     let lock = File::create(folder.join("lock")).expect("a lock file");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use reqwest::StatusCode;
 pub use reqwest::{Client, Method, RequestBuilder};
 use serde_json::Value;
 
@@ -59,15 +58,14 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("not JSON ({error}): {self:?}"))
     }
 
-    /// Returns the request that the upstream service received.
+    /// Returns the request that [`Upstream`](crate::upstream::Upstream) received, which it echoes in the body.
     pub fn seen_upstream(&self) -> UpstreamRequest {
         assert_eq!(
             self.status, 200,
             "the request did not reach the upstream service: {self:?}"
         );
-        let answer: UpstreamRequest = serde_json::from_str(&self.body)
-            .unwrap_or_else(|error| panic!("not a response of the upstream service ({error}): {self:?}"));
-        answer
+        serde_json::from_str(&self.body)
+            .unwrap_or_else(|error| panic!("not a response of the upstream service ({error}): {self:?}"))
     }
 
     /// Asserts the status, with `why` in the message.
@@ -112,7 +110,7 @@ pub async fn send(request: RequestBuilder) -> Answer {
 /// Like [`send`], for requests that may fail.
 pub async fn try_send(request: RequestBuilder) -> reqwest::Result<Answer> {
     let answer = request.send().await?;
-    let status: StatusCode = answer.status();
+    let status = answer.status().as_u16();
     let headers = answer
         .headers()
         .iter()
@@ -124,7 +122,7 @@ pub async fn try_send(request: RequestBuilder) -> reqwest::Result<Answer> {
         })
         .collect();
     Ok(Answer {
-        status: status.as_u16(),
+        status,
         headers,
         body: answer.text().await?,
     })

@@ -46,7 +46,7 @@ pub struct CommandResult {
 }
 
 /// Whether a command stores a token in a variable for later commands.
-fn is_setup(line: &str) -> bool {
+fn stores_token(line: &str) -> bool {
     ["T=$(", "K=$(", "R=$("].iter().any(|setup| line.starts_with(setup))
 }
 
@@ -72,14 +72,14 @@ impl DevOutput {
                     });
                 }
                 ["Try", "it", ..] => in_commands = true,
-                [first, ..] if in_commands && (first == "curl" || is_setup(first)) => {
+                [first, ..] if in_commands && (first == "curl" || stores_token(first)) => {
                     printed.commands.push(line.to_owned());
                 }
                 _ => {}
             }
         }
-        let complete = printed.nodes.len() == nodes && !printed.issuer.is_empty() && printed.commands.len() >= 5;
-        complete.then_some(printed)
+        let is_complete = printed.nodes.len() == nodes && !printed.issuer.is_empty() && printed.commands.len() >= 5;
+        is_complete.then_some(printed)
     }
 
     /// Extracts the credential of the admin API from the printed revocation command.
@@ -94,7 +94,7 @@ impl DevOutput {
     /// Runs the unchanged commands in one shell, as if a user had pasted them.
     pub async fn try_it(&self) -> Vec<CommandResult> {
         tools::require("curl");
-        let (setup, requests): (Vec<_>, Vec<_>) = self.commands.iter().partition(|line| is_setup(line));
+        let (setup, requests): (Vec<_>, Vec<_>) = self.commands.iter().partition(|line| stores_token(line));
         let mut script = String::from("set -eu\n");
         for line in setup {
             script.push_str(&format!("{line}\n"));

@@ -5,7 +5,7 @@
 pub struct Dice(u64);
 
 impl Dice {
-    /// Creates a generator from a seed. Different `parts` give independent generators of the same seed.
+    /// Creates a generator from a seed. For one seed, different `parts` give independent generators.
     pub fn new(seed: u64, parts: &[u64]) -> Self {
         let mut dice = Self(seed);
         for part in parts {
@@ -15,7 +15,7 @@ impl Dice {
         dice
     }
 
-    /// Returns any number.
+    /// Returns a random `u64`.
     pub fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -24,7 +24,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// Returns a number from 0 to below 1.
+    /// Returns a random number in `0.0..1.0`.
     pub fn throw(&mut self) -> f64 {
         // An f64 can represent 53 bits exactly.
         #[allow(clippy::cast_precision_loss)]
@@ -32,7 +32,7 @@ impl Dice {
         numerator / 9_007_199_254_740_992.0
     }
 
-    /// Returns a number from 0 to below `count`, which must not be 0.
+    /// Returns a random number in `0..count`. `count` must not be 0.
     pub fn below(&mut self, count: usize) -> usize {
         let count = u64::try_from(count).expect("a count of things in memory");
         usize::try_from(self.number() % count).expect("less than the count")

@@ -1,6 +1,6 @@
 //! Configures Envoy like the gateways for Kubernetes that are built on it, for [`gateway`](crate::gateway).
 //!
-//! Their settings come from `internal/envoy/v3/listener.go` (Contour 1.33), `internal/xds/translator/extauth.go` and
+//! The settings come from `internal/envoy/v3/listener.go` (Contour 1.33), `internal/xds/translator/extauth.go` and
 //! `listener.go` (Envoy Gateway 1.9), `pilot/pkg/security/authz/builder/extauthz.go` and
 //! `pilot/pkg/networking/core/listener_builder.go` (Istio 1.32).
 
@@ -15,7 +15,7 @@ const TYPE_URL_PREFIX: &str = "type.googleapis.com/envoy.extensions";
 /// The settings in which gateways differ.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// Settings of the connection manager.
+    /// Settings of Envoy's HTTP connection manager.
     pub manager: Value,
     /// Filters before the router.
     pub filters: Vec<Value>,
@@ -23,13 +23,13 @@ pub struct Setup {
     pub tls: Option<Value>,
 }
 
-/// A filter with its configuration, whose type is `filters.http.NAME.v3.TYPE`.
+/// An HTTP filter with its configuration, whose type URL ends in `filters.http.NAME.v3.KIND`.
 fn filter(name: &str, kind: &str, mut config: Value) -> Value {
     config["@type"] = json!(format!("{TYPE_URL_PREFIX}.filters.http.{name}.v3.{kind}"));
     json!({"name": format!("envoy.filters.http.{name}"), "typed_config": config})
 }
 
-fn grpc(authority: &str, timeout: &Value) -> Value {
+fn grpc_service(authority: &str, timeout: &Value) -> Value {
     json!({"envoy_grpc": {"cluster_name": "authmesh", "authority": authority}, "timeout": timeout})
 }
 
@@ -54,7 +54,7 @@ impl Setup {
                     "failure_mode_allow": authorization["failOpen"],
                     "status_on_error": {"code": "Forbidden"},
                     "include_peer_certificate": true,
-                    "grpc_service": grpc("extension.auth.authmesh", &authorization["responseTimeout"]),
+                    "grpc_service": grpc_service("extension.auth.authmesh", &authorization["responseTimeout"]),
                 }),
             )],
             tls: None,
@@ -63,23 +63,23 @@ impl Setup {
 
     /// Envoy Gateway with this `SecurityPolicy`.
     pub fn envoy_gateway(policy: &Value) -> Self {
-        let own = &policy["spec"]["extAuth"];
+        let ext_auth = &policy["spec"]["extAuth"];
         let mut config = json!({
             "transport_api_version": "V3",
-            "failure_mode_allow": own["failOpen"],
+            "failure_mode_allow": ext_auth["failOpen"],
         });
-        if let Some(service) = own["http"].as_object() {
+        if let Some(service) = ext_auth["http"].as_object() {
             let exact = |name: &Value| json!({"exact": name, "ignore_case": true});
             let headers =
                 |list: &Value| json!({"patterns": list.as_array().unwrap().iter().map(exact).collect::<Vec<_>>()});
-            config["allowed_headers"] = headers(&own["headersToExtAuth"]);
+            config["allowed_headers"] = headers(&ext_auth["headersToExtAuth"]);
             config["http_service"] = json!({
                 "path_prefix": service["path"],
                 "server_uri": {"uri": "http://authmesh.auth:8400/verify", "cluster": "authmesh", "timeout": "10s"},
                 "authorization_response": {"allowed_upstream_headers": headers(&service["headersToBackend"])},
             });
         } else {
-            config["grpc_service"] = grpc("authmesh.auth:8400", &json!("10s"));
+            config["grpc_service"] = grpc_service("authmesh.auth:8400", &json!("10s"));
         }
         Self {
             manager: json!({
@@ -101,7 +101,7 @@ impl Setup {
             "transport_api_version": "V3",
             "failure_mode_allow": provider["failOpen"],
             "status_on_error": {"code": status},
-            "grpc_service": grpc("outbound_.8400_._.authmesh.auth.svc.cluster.local", &provider["timeout"]),
+            "grpc_service": grpc_service("outbound_.8400_._.authmesh.auth.svc.cluster.local", &provider["timeout"]),
             "filter_enabled_metadata": {
                 "filter": "envoy.filters.http.rbac",
                 "path": [{"key": "istio_ext_authz_shadow_effective_policy_id"}],
@@ -115,7 +115,7 @@ impl Setup {
             });
         }
         let all = json!({"permissions": [{"any": true}], "principals": [{"any": true}]});
-        let marks = filter(
+        let rbac_selector = filter(
             "rbac",
             "RBAC",
             json!({
@@ -125,7 +125,7 @@ impl Setup {
         );
         Self {
             manager: json!({"use_remote_address": true, "normalize_path": true}),
-            filters: vec![marks, filter("ext_authz", "ExtAuthz", config)],
+            filters: vec![rbac_selector, filter("ext_authz", "ExtAuthz", config)],
             tls: None,
         }
     }

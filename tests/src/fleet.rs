@@ -1,4 +1,4 @@
-//! Runs several authmesh processes, which tests can kill, suspend and restart separately.
+//! Runs a fleet: several authmesh processes, which tests can kill, suspend and restart separately.
 
 use std::fmt;
 use std::fs::File;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::authmesh::{Authmesh, Seat};
 use crate::client::Answer;
 use crate::netns::Namespaces;
-use crate::process::command;
+use crate::process::{self, command};
 use crate::tools;
 
 /// Time for a process to listen. On two cores, sixteen debug builds start slowly.
@@ -87,38 +87,38 @@ impl Fleet {
         Self::start_programs(place, |_| Program::authmesh(), config).await
     }
 
-    /// Like [`Fleet::start`], with a compatible program for each node.
+    /// Like [`Fleet::start`]. `program` returns the program for the node with a given number.
     pub async fn start_programs(
         place: impl Into<Place>,
         program: impl Fn(usize) -> Program,
         config: impl Fn(&Seat) -> String,
     ) -> Self {
-        let (seats, spaces): (Vec<Seat>, _) = match place.into() {
+        let (sites, spaces): (Vec<Seat>, _) = match place.into() {
             Place::Loopback(count) => ((0..count).map(Seat::on_loopback).collect(), None),
             Place::Namespaces(spaces, count) => {
-                let seats = (0..count).map(|index| Seat::on_ip(index, spaces.address(index).into()));
-                (seats.collect(), Some(spaces))
+                let sites = (0..count).map(|index| Seat::on_ip(index, spaces.address(index).into()));
+                (sites.collect(), Some(spaces))
             }
         };
         let mut fleet = Self {
             nodes: Vec::new(),
-            programs: seats.iter().map(|seat| program(seat.index)).collect(),
+            programs: sites.iter().map(|seat| program(seat.index)).collect(),
             spaces,
         };
-        for seat in seats {
-            let (name, run) = (name(seat.index), fleet.run(seat.index));
+        for seat in sites {
+            let (name, run) = (node_name(seat.index), fleet.node_command(seat.index));
             let text = config(&seat);
             fleet
                 .nodes
                 .push((Authmesh::launch(seat, &name, &text, run), NodeState::Running));
         }
-        fleet.answering("/livez", START_TIMEOUT).await;
+        fleet.wait_for_all("/livez", START_TIMEOUT).await;
         fleet
     }
 
     /// Waits until all running nodes are ready.
     pub async fn ready(&mut self, deadline: Duration) {
-        self.answering("/readyz", deadline).await;
+        self.wait_for_all("/readyz", deadline).await;
     }
 
     /// Number of nodes in any state.
@@ -142,14 +142,14 @@ impl Fleet {
         (0..self.count()).filter(running).collect()
     }
 
-    /// Kills a node (SIGKILL), which does not leave the cluster.
+    /// Kills a node (SIGKILL), so it cannot announce that it leaves the cluster.
     pub fn kill(&mut self, index: usize) {
         let (node, state) = &mut self.nodes[index];
         node.process().kill();
         *state = NodeState::Killed;
     }
 
-    /// Stops a node (SIGTERM), which leaves the cluster, and waits for its end.
+    /// Stops a node gracefully (SIGTERM), so that it leaves the cluster, and waits until it has exited.
     pub async fn leave(&mut self, index: usize, deadline: Duration) {
         let (node, state) = &mut self.nodes[index];
         node.process().signal("TERM");
@@ -179,9 +179,9 @@ impl Fleet {
     /// Replaces the process of a node, with the same addresses and configuration, and waits until it listens. A running
     /// process is killed first.
     pub async fn restart(&mut self, index: usize) {
-        let run = self.run(index);
+        let run = self.node_command(index);
         let (node, state) = &mut self.nodes[index];
-        node.relaunch(&name(index), run);
+        node.relaunch(&node_name(index), run);
         *state = NodeState::Running;
         let started = node.answering("/livez", START_TIMEOUT).await;
         started.unwrap_or_else(|error| panic!("{error}"));
@@ -230,13 +230,14 @@ impl Fleet {
             .join(format!("fleet-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("target/tmp");
         for (index, (node, _)) in self.nodes.iter_mut().enumerate() {
-            let file = folder.join(format!("{}.log", name(index)));
+            let file = folder.join(format!("{}.log", node_name(index)));
             std::fs::write(file, node.process().log()).expect("a log file");
         }
         folder
     }
 
-    async fn answering(&mut self, path: &str, deadline: Duration) {
+    /// Waits until a GET of `path` succeeds on every running node.
+    async fn wait_for_all(&mut self, path: &str, deadline: Duration) {
         let started = Instant::now();
         for (node, _) in self.nodes.iter_mut().filter(|(_, state)| *state == NodeState::Running) {
             // The nodes start in parallel, so they share the deadline.
@@ -246,7 +247,7 @@ impl Fleet {
         }
     }
 
-    fn run(&self, index: usize) -> std::process::Command {
+    fn node_command(&self, index: usize) -> std::process::Command {
         let Program { path, environment } = &self.programs[index];
         let mut run = match &self.spaces {
             Some(spaces) => spaces.command(index, path),
@@ -272,7 +273,7 @@ impl fmt::Debug for Fleet {
     }
 }
 
-fn name(index: usize) -> String {
+fn node_name(index: usize) -> String {
     format!("node-{index}")
 }
 
@@ -292,11 +293,7 @@ pub async fn turn() -> File {
 /// Creates a key ring file in this folder with `authmesh keyring generate`.
 pub fn key_ring(folder: &Path) -> PathBuf {
     let ring = folder.join("keyring");
-    let output = command(tools::authmesh_binary())
-        .args(["keyring", "generate"])
-        .arg(&ring)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut authmesh = command(tools::authmesh_binary());
+    process::run(authmesh.args(["keyring", "generate"]).arg(&ring));
     ring
 }

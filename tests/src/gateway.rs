@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 use crate::envoy::Setup;
 use crate::ports::Port;
-use crate::process::{Process, command, started};
-use crate::{chart, nginx, release, tools};
+use crate::process::{self, Process, command, started};
+use crate::{chart, nginx, tools};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -35,7 +35,7 @@ func main() {
 }
 "#;
 
-/// The Lua action for HAProxy.
+/// Path of the Lua action for HAProxy in the repository.
 pub const LUA: &str = "docs/snippets/authmesh.lua";
 
 /// The proxy program.
@@ -64,7 +64,8 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Starts a proxy in front of `upstream` that checks every request with `authmesh`.
+    /// Starts a proxy in front of the service at `upstream`. The proxy checks every request with the node at
+    /// `authmesh`.
     pub async fn start(kind: Kind, authmesh: SocketAddr, upstream: SocketAddr) -> Self {
         Self::start_edited(kind, authmesh, upstream, None).await
     }
@@ -76,7 +77,7 @@ impl Gateway {
         upstream: SocketAddr,
         edit: Option<(&str, &str)>,
     ) -> Self {
-        let configured: fn(&TempDir, &Port, SocketAddr, SocketAddr) -> Command = match kind {
+        let make_command: fn(&TempDir, &Port, SocketAddr, SocketAddr) -> Command = match kind {
             Kind::Nginx => {
                 |scratch, port, authmesh, upstream| nginx::with_auth(scratch, port, &[authmesh], upstream, "")
             }
@@ -91,7 +92,7 @@ impl Gateway {
             Kind::Go => go,
         };
         Self::run(&format!("{kind:?}"), |scratch, port| {
-            let command = configured(scratch, port, authmesh, upstream);
+            let command = make_command(scratch, port, authmesh, upstream);
             for file in fs::read_dir(scratch.path()).expect("the scratch folder").flatten() {
                 if let (Some((old, new)), Ok(text)) = (edit, fs::read_to_string(file.path())) {
                     fs::write(file.path(), text.replace(old, new)).expect("the edited file");
@@ -105,7 +106,7 @@ impl Gateway {
     /// Starts Envoy with another gateway's settings in front of `upstream`. It checks every request with `authmesh`.
     pub async fn like(setup: &Setup, authmesh: SocketAddr, upstream: SocketAddr) -> Self {
         Self::run("Envoy", |scratch, port| {
-            run_envoy(scratch, &setup.config(port.address(), authmesh, upstream).to_string())
+            envoy_command(scratch, &setup.config(port.address(), authmesh, upstream).to_string())
         })
         .await
     }
@@ -118,8 +119,8 @@ impl Gateway {
         .await
     }
 
-    /// Starts nginx in front of `upstream`, checking requests with these two nodes. `servers` replaces the `server` of
-    /// the snippet, if it is not empty.
+    /// Starts nginx in front of `upstream`, checking requests with these two nodes. Unless `servers` is empty, it
+    /// replaces the snippet's `server` block.
     pub async fn nginx(nodes: [SocketAddr; 2], upstream: SocketAddr, servers: &str) -> Self {
         Self::run("Nginx", |scratch, port| {
             nginx::with_auth(scratch, port, &nodes, upstream, servers)
@@ -137,11 +138,12 @@ impl Gateway {
         Self::run("Nginx", nginx::bare).await
     }
 
-    pub(crate) async fn run(name: &str, configured: impl Fn(&TempDir, &Port) -> Command) -> Self {
+    /// Starts the proxy that `make_command` configures for a scratch folder and a port, and waits until it listens.
+    pub(crate) async fn run(name: &str, make_command: impl Fn(&TempDir, &Port) -> Command) -> Self {
         started(async || {
             let scratch = tempfile::tempdir().expect("a scratch folder");
             let port = Port::reserve();
-            let mut process = Process::spawn(name, configured(&scratch, &port));
+            let mut process = Process::spawn(name, make_command(&scratch, &port));
             process.accepting(port.address(), READY_TIMEOUT).await?;
             Ok(Self {
                 process,
@@ -221,7 +223,7 @@ fn go(scratch: &TempDir, port: &Port, authmesh: SocketAddr, upstream: SocketAddr
         .current_dir(folder)
         .env("GOCACHE", tools::target_dir().join("tools/go-cache"))
         .env("GOPROXY", "off");
-    release::run(&mut build);
+    process::run(&mut build);
     let mut service = command(folder.join("service"));
     service
         .env("LISTEN", port.address().to_string())
@@ -241,11 +243,11 @@ fn envoy(snippet: &str, scratch: &TempDir, port: &Port, authmesh: SocketAddr, up
             .replace(&format!("${{{name}_HOST}}"), &address.ip().to_string())
             .replace(&format!("${{{name}_PORT}}"), &address.port().to_string());
     }
-    run_envoy(scratch, &config)
+    envoy_command(scratch, &config)
 }
 
-/// JSON is valid YAML, too.
-fn run_envoy(scratch: &TempDir, config: &str) -> Command {
+/// `config` is YAML or JSON, which is valid YAML too.
+fn envoy_command(scratch: &TempDir, config: &str) -> Command {
     let folder = scratch.path();
     fs::write(folder.join("envoy.yaml"), config).expect("envoy.yaml");
     let mut envoy = command(tools::envoy());

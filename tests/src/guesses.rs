@@ -1,7 +1,8 @@
-//! Requests with ambiguous credentials, and the responses that all frameworks must send.
+//! Requests whose credentials are ambiguous, and the responses that the middleware of every framework must send instead
+//! of guessing.
 //!
-//! The application under test responds with `in` to requests to `/` with a valid token. It accepts tokens in the
-//! header, the cookie `session`, the WebSocket sub-protocols and the query parameter `access_token`.
+//! The application under test responds to `/` with the body `in` if the token is valid. It accepts tokens in the
+//! `Authorization` header, the cookie `session`, the WebSocket sub-protocols and the query parameter `access_token`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,8 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::raw;
 
-/// Timeout, long enough for busy machines.
-const DEADLINE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request and the expected response.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct Case {
     pub headers: Vec<(String, String)>,
     /// Expected status.
     pub status: u16,
-    /// Expected problem name. `None` if the request is accepted.
+    /// The expected last segment of the problem's `type` (RFC 9457). `None` if the request is accepted.
     pub problem: Option<&'static str>,
 }
 
@@ -47,7 +47,7 @@ pub fn cases(token: &str) -> Vec<Case> {
     let in_query = format!("GET /?access_token={token}");
     let authorization = ("authorization", &*bearer);
     let in_cookie = ("cookie", &*cookie);
-    let another = ("cookie", "session=another");
+    let foreign_cookie = ("cookie", "session=another");
     let in_protocol = ("sec-websocket-protocol", &*protocol);
     for (line, headers) in [
         ("GET /", &[authorization, authorization][..]),
@@ -86,20 +86,20 @@ pub fn cases(token: &str) -> Vec<Case> {
         &[in_protocol, in_cookie],
         &[in_cookie, in_cookie],
         // A cookie of another application does not matter either.
-        &[authorization, another],
-        &[another, in_protocol],
-        &[in_cookie, another],
-        &[another, in_cookie],
+        &[authorization, foreign_cookie],
+        &[foreign_cookie, in_protocol],
+        &[in_cookie, foreign_cookie],
+        &[foreign_cookie, in_cookie],
         &[("authorization", "Bearer"), in_cookie],
     ] {
         add("GET /", headers, 200, None);
     }
     add(&in_query, &[], 200, None);
-    add(&in_query, &[another], 200, None);
+    add(&in_query, &[foreign_cookie], 200, None);
     all
 }
 
-/// Sends the requests of all cases to a server.
+/// Sends the requests of all cases to a server, and asserts its responses.
 pub async fn check(server: SocketAddr, token: &str) {
     for case in cases(token) {
         let headers = case.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -133,7 +133,7 @@ pub struct Reply {
 impl Reply {
     /// Returns the value of a header, which must not occur twice.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut values = self.headers.iter().filter(|(own, _)| own.eq_ignore_ascii_case(name));
+        let mut values = self.headers.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
         let value = values.next();
         assert!(values.next().is_none(), "{name} occurs twice: {self:?}");
         value.map(|(_, value)| value.as_str())
@@ -168,7 +168,7 @@ pub async fn send(server: SocketAddr, line: &str, headers: &[(&str, &str)]) -> T
 /// Sends a request and reads the complete response.
 pub async fn ask(server: SocketAddr, line: &str, headers: &[(&str, &str)]) -> Reply {
     let request = request(line, &[headers, &[("connection", "close")]].concat());
-    let answer = raw::exchange(server, request.as_bytes(), DEADLINE).await;
+    let answer = raw::exchange(server, request.as_bytes(), RESPONSE_TIMEOUT).await;
     let answer = answer.expect("the server responds");
     Reply {
         status: answer.status,

@@ -1,4 +1,4 @@
-//! Runs `oidc-provider`, a real identity provider, with Node.js.
+//! Runs `oidc-provider`, a real identity provider (IdP), with Node.js.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ use tempfile::TempDir;
 
 use crate::client::{self, http};
 use crate::ports::Port;
-use crate::process::{NotReady, Process, command, started};
+use crate::process::{self, NotReady, Process, command, started};
 use crate::tools;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Enough for the start and several rotations.
+/// Number of generations of signing keys to create: one for the start, and one for each rotation.
 const KEY_GENERATIONS: &str = "4";
 
 /// The identity provider. It keeps its keys and port after a [`stop`](Idp::stop).
@@ -25,7 +25,9 @@ const KEY_GENERATIONS: &str = "4";
 pub struct Idp {
     process: Option<Process>,
     port: Port,
+    /// The port of the API through which tests rotate keys, inject faults and read counters.
     control: Port,
+    /// The folder with the provider's scripts and keys.
     project: PathBuf,
     http: Client,
     _keys: KeyFile,
@@ -46,16 +48,8 @@ impl KeyFile {
             std::fs::write(&file, &keys).expect("keys.json");
             return Self(keys);
         }
-        let made = Command::new("node")
-            .args(["keys.mjs", "keys.json", KEY_GENERATIONS])
-            .current_dir(project)
-            .output()
-            .expect("node runs");
-        assert!(
-            made.status.success(),
-            "keys.mjs: {}",
-            String::from_utf8_lossy(&made.stderr)
-        );
+        let arguments = ["keys.mjs", "keys.json", KEY_GENERATIONS];
+        process::run(Command::new("node").args(arguments).current_dir(project));
         Self(std::fs::read(&file).expect("keys.json"))
     }
 }
@@ -83,7 +77,7 @@ pub enum Failure {
 /// Numbers of requests since the identity provider started.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct Counters {
-    /// Fetches of the key set.
+    /// Fetches of the JWKS.
     pub jwks: u64,
     /// Fetches of the discovery document.
     pub discovery: u64,
@@ -91,7 +85,7 @@ pub struct Counters {
     pub introspection: u64,
 }
 
-/// The logout request of the identity provider, and its response.
+/// A back-channel logout: the provider's logout token, and the receiver's response to it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct LogoutResult {
     /// The logout token.
@@ -235,12 +229,12 @@ impl Idp {
 
     /// Gets a token with the client credentials grant.
     pub async fn token(&self, order: Order<'_>) -> String {
-        self.token_as(order, "jwt").await
+        self.token_in_format(order, "jwt").await
     }
 
     /// Gets an opaque token, which requires introspection. [`Idp::revoke`] revokes it.
     pub async fn opaque_token(&self, order: Order<'_>) -> String {
-        let token = self.token_as(order, "opaque").await;
+        let token = self.token_in_format(order, "opaque").await;
         assert!(!token.contains('.'), "the token is not opaque: {token}");
         token
     }
@@ -256,7 +250,7 @@ impl Idp {
         .expect(200, "the revocation of a token at its provider");
     }
 
-    async fn token_as(&self, order: Order<'_>, format: &str) -> String {
+    async fn token_in_format(&self, order: Order<'_>, format: &str) -> String {
         let Order {
             client,
             audience,
@@ -285,7 +279,7 @@ impl Idp {
         }
     }
 
-    /// Gets the published key set.
+    /// Gets the published JWKS.
     pub async fn jwks(&self) -> String {
         client::send(self.http.get(self.port.url("/jwks")))
             .await
@@ -304,14 +298,14 @@ impl Idp {
             .to_owned()
     }
 
-    /// Rotates to the next generation of keys. The old keys either stay in the key set or leave it immediately.
+    /// Rotates to the next generation of keys. With `keep_old`, the old keys stay in the JWKS.
     pub async fn rotate(&self, keep_old: bool) {
-        self.control("/rotate", json!({ "keep_old": keep_old })).await;
+        self.post_control("/rotate", json!({ "keep_old": keep_old })).await;
     }
 
-    /// Removes the old keys from the key set.
+    /// Removes the old keys from the JWKS.
     pub async fn retire(&self) {
-        self.control("/retire", json!({})).await;
+        self.post_control("/retire", json!({})).await;
     }
 
     /// Starts or ends a fault.
@@ -322,23 +316,23 @@ impl Idp {
             Failure::Hang => "hang",
             Failure::Reset => "reset",
         };
-        self.control("/fail", json!({ "mode": mode })).await;
+        self.post_control("/fail", json!({ "mode": mode })).await;
     }
 
-    /// Ends a session of a client, or all sessions of a subject without `sid`. The provider posts a logout token to
-    /// `uri`.
+    /// Ends the session `sid` of the subject `client`, or all its sessions if `sid` is `None`. The provider posts a
+    /// logout token to `uri`.
     pub async fn log_out(&self, client: &str, sid: Option<&str>, uri: &str) -> LogoutResult {
-        self.logout(json!({ "client": client, "sub": client, "sid": sid, "uri": uri }))
+        self.request_logout(json!({ "client": client, "sub": client, "sid": sid, "uri": uri }))
             .await
     }
 
     /// Gets a logout token as for [`Idp::log_out`], without posting it.
     pub async fn logout_token(&self, client: &str, sid: Option<&str>) -> String {
         let order = json!({ "client": client, "sub": client, "sid": sid, "keep": true });
-        self.logout(order).await.token
+        self.request_logout(order).await.token
     }
 
-    async fn logout(&self, mut order: Value) -> LogoutResult {
+    async fn request_logout(&self, mut order: Value) -> LogoutResult {
         if let Some(order) = order.as_object_mut() {
             order.retain(|_, value| !value.is_null());
         }
@@ -352,7 +346,7 @@ impl Idp {
         serde_json::from_value(answer.expect(200, "counters").json()).expect("counters")
     }
 
-    async fn control(&self, path: &str, body: Value) {
+    async fn post_control(&self, path: &str, body: Value) {
         client::send(self.http.post(self.control.url(path)).json(&body))
             .await
             .expect(200, path);

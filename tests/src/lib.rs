@@ -23,20 +23,20 @@
 //! | [`redis_cluster`] | a Redis Cluster with six nodes and faults |
 //! | [`release`] | the results of `cargo xtask dist`, and a Debian system to install them on |
 //! | [`postgres`] | a PostgreSQL server with faults |
-//! | [`pgbouncer`] | a pooler in front of it |
+//! | [`pgbouncer`] | a connection pooler in front of PostgreSQL |
 //! | [`certificates`] | a certificate authority |
 //! | [`redis_server`] | a Redis server with faults |
 //! | [`stack`] | nginx, authmesh, an identity provider and a service together |
 //! | [`client`] | an HTTP client |
 //! | [`raw`] | raw HTTP connections for invalid requests |
 //! | [`forge`] | forged tokens |
-//! | [`spellings`] | forged identity headers |
+//! | [`spellings`] | forged identity headers in all spellings |
 //! | [`guesses`] | requests with ambiguous credentials, for all frameworks |
-//! | [`conformance`] | test suites for all adapters of a port |
+//! | [`conformance`] | test suites that every implementation of a trait in `authmesh::ports` must pass |
 //! | [`rivals`] | builds of other crates and of authmesh for benchmarks |
 //! | [`mod@bench`] | common parts of benchmarks |
 //!
-//! Everything here panics on failure with an explanation, so single functions do not mention it. Failed tests also print
+//! Everything here panics on failure with an explanation, so the functions do not document it. Failed tests also print
 //! the logs of their processes.
 
 #![forbid(unsafe_code)]

@@ -15,41 +15,42 @@
 //! spaces.heal();
 //! ```
 //!
-//! A bridge in a separate namespace connects the namespaces, so the machine only has one additional interface, which
-//! reaches all of them. Dropping the value removes everything, even after a panic. The next run removes the remains of
-//! a killed one, whose process ID is part of the names.
+//! A bridge in a separate namespace, the hub, connects the namespaces. The machine gets one additional interface, which
+//! reaches all of them. Dropping the value removes everything, even after a panic. If a test process is killed, the
+//! next one removes its namespaces, whose names contain the owner's process ID.
 
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::process;
+use crate::tools::system_program;
 
-/// Maximum number of namespaces in a set.
+/// Maximum number of namespaces in one [`Namespaces`].
 pub const MAX_NAMESPACES: usize = 64;
 
-const PREFIX: &str = "amesh";
-const CHAIN: &str = "AMESH";
-/// The last byte of the machine's address in the network of a set.
+const NAME_PREFIX: &str = "amesh";
+const FAULT_CHAIN: &str = "AMESH";
+/// The last byte of the machine's address in the namespaces' network.
 const HOST_OCTET: u8 = 254;
-const MAX_ATTEMPTS: u32 = 500;
+const MAX_CLAIM_ATTEMPTS: u32 = 500;
 
 /// Namespaces, numbered from 0, that can reach each other and the machine.
 #[derive(Debug)]
 pub struct Namespaces {
-    base: String,
+    name_prefix: String,
+    /// The bytes X and Y of the network 10.X.Y.0/24.
     network: [u8; 2],
     count: usize,
 }
 
 impl Namespaces {
-    /// Tries once whether this machine supports everything. The error says why it does not.
+    /// Checks once whether this machine supports namespaces and their faults. The error says what is missing.
     pub fn available() -> Result<(), String> {
-        static TRIED: OnceLock<Result<(), String>> = OnceLock::new();
-        TRIED.get_or_init(try_all).clone()
+        static SUPPORT: OnceLock<Result<(), String>> = OnceLock::new();
+        SUPPORT.get_or_init(check_support).clone()
     }
 
     /// Creates namespaces. Check [`Namespaces::available`] first.
@@ -61,13 +62,13 @@ impl Namespaces {
         assert!(count <= MAX_NAMESPACES, "at most {MAX_NAMESPACES} namespaces");
         remove_leftovers();
         // From here on, dropping removes everything that exists.
-        let spaces = Self::claim(count)?;
+        let spaces = Self::claim_network(count)?;
         for index in 0..count {
             let (name, port) = (spaces.name(index), format!("p{index}"));
             let address = format!("{}/24", spaces.address(index));
             let hub = spaces.hub();
             ip(&["netns", "add", &name])?;
-            // Create both ends in their final namespace, so that none can remain in that of the machine.
+            // Create both ends in their final namespace, so that neither can be left behind in the machine's.
             ip(&[
                 "-n", &hub, "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name,
             ])?;
@@ -75,45 +76,45 @@ impl Namespaces {
             ip(&["-n", &name, "addr", "add", &address, "dev", "eth0"])?;
             ip(&["-n", &name, "link", "set", "lo", "up"])?;
             ip(&["-n", &name, "link", "set", "eth0", "up"])?;
-            spaces.iptables(index, &format!("-N {CHAIN}"))?;
-            spaces.iptables(index, &format!("-A INPUT -j {CHAIN}"))?;
+            spaces.iptables(index, &format!("-N {FAULT_CHAIN}"))?;
+            spaces.iptables(index, &format!("-A INPUT -j {FAULT_CHAIN}"))?;
         }
         Ok(spaces)
     }
 
     /// Finds an unused network, and creates its bridge and the interface of the machine.
-    fn claim(count: usize) -> Result<Self, String> {
-        static CLAIMED: AtomicU32 = AtomicU32::new(0);
+    fn claim_network(count: usize) -> Result<Self, String> {
+        static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
         let owner = std::process::id();
         let start = process_start_time(owner).ok_or("/proc does not show this process")?;
         let routes = ip(&["-4", "route", "show"])?;
-        let mut last = "all networks from 10.200.0.0 to 10.249.255.0 are in use".to_owned();
-        for _ in 0..MAX_ATTEMPTS {
+        let mut last_error = "all networks from 10.200.0.0 to 10.249.255.0 are in use".to_owned();
+        for _ in 0..MAX_CLAIM_ATTEMPTS {
             let number = owner
                 .wrapping_mul(61)
-                .wrapping_add(CLAIMED.fetch_add(1, Ordering::Relaxed));
+                .wrapping_add(ATTEMPTS.fetch_add(1, Ordering::Relaxed));
             let network = [
                 200 + u8::try_from(number % 50).expect("below 50"),
                 u8::try_from(number / 50 % 256).expect("below 256"),
             ];
             let [high, low] = network;
             let host = Ipv4Addr::new(10, high, low, HOST_OCTET);
-            if routes.lines().any(|route| covers(route, host)) {
+            if routes.lines().any(|route| route_covers(route, host)) {
                 continue;
             }
             let spaces = Self {
-                base: format!("{PREFIX}-{owner}-{start}-{high}-{low}"),
+                name_prefix: format!("{NAME_PREFIX}-{owner}-{start}-{high}-{low}"),
                 network,
                 count,
             };
-            let (hub, interface) = (spaces.hub(), format!("{PREFIX}-{high}-{low}"));
+            let (hub, interface) = (spaces.hub(), format!("{NAME_PREFIX}-{high}-{low}"));
             ip(&["netns", "add", &hub])?;
             // The name of this interface reserves the network, because it must be unique.
             let claimed = ip(&[
                 "link", "add", &interface, "type", "veth", "peer", "name", "host", "netns", &hub,
             ]);
             if let Err(why) = claimed {
-                last = why;
+                last_error = why;
                 continue;
             }
             ip(&["-n", &hub, "link", "add", "bridge", "type", "bridge"])?;
@@ -123,7 +124,7 @@ impl Namespaces {
             ip(&["link", "set", &interface, "up"])?;
             return Ok(spaces);
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Number of namespaces.
@@ -133,7 +134,7 @@ impl Namespaces {
 
     /// Returns the name of a namespace for `ip netns`.
     pub fn name(&self, index: usize) -> String {
-        format!("{}-{index}", self.base)
+        format!("{}-{index}", self.name_prefix)
     }
 
     /// Returns the address of a namespace, which the others and the machine can reach.
@@ -155,7 +156,7 @@ impl Namespaces {
 
     /// Creates a command that runs in a namespace, and ends with this process like [`process::command`].
     pub fn command(&self, index: usize, program: impl AsRef<OsStr>) -> Command {
-        let mut command = process::command(program_path("ip").unwrap_or_else(|| "ip".into()));
+        let mut command = process::command(system_program("ip").unwrap_or_else(|| "ip".into()));
         command.args(["netns", "exec", &self.name(index)]).arg(program);
         command
     }
@@ -163,7 +164,7 @@ impl Namespaces {
     /// Drops everything that `from` sends to `to`.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         // Insert this first, so that it also counts packets that a random rule would drop.
-        self.rule(to, &format!("-I {CHAIN} 1 -s {} -j DROP", self.address(from)));
+        self.iptables_or_panic(to, &format!("-I {FAULT_CHAIN} 1 -s {} -j DROP", self.address(from)));
     }
 
     /// Drops everything between two namespaces.
@@ -185,53 +186,54 @@ impl Namespaces {
     pub fn lose(&self, from: usize, to: usize, probability: f64) {
         let source = self.address(from);
         let random = format!("-m statistic --mode random --probability {probability:.6}");
-        self.rule(to, &format!("-A {CHAIN} -s {source} {random} -j DROP"));
+        self.iptables_or_panic(to, &format!("-A {FAULT_CHAIN} -s {source} {random} -j DROP"));
     }
 
     /// Resets TCP connections from `from` to `to`.
     pub fn reset(&self, from: usize, to: usize) {
         let source = self.address(from);
         let reset = "-j REJECT --reject-with tcp-reset";
-        self.rule(to, &format!("-A {CHAIN} -p tcp -s {source} {reset}"));
+        self.iptables_or_panic(to, &format!("-A {FAULT_CHAIN} -p tcp -s {source} {reset}"));
     }
 
-    /// Redirects new connections of `from` from one address to another.
+    /// Redirects new TCP connections that the namespace `from` opens to `to`, so that they reach `instead`.
     pub fn redirect(&self, from: usize, to: SocketAddr, instead: SocketAddr) {
         let destination = format!("-d {} --dport {}", to.ip(), to.port());
         let rule = format!("-t nat -A OUTPUT -p tcp {destination} -j DNAT --to-destination {instead}");
-        self.rule(from, &rule);
+        self.iptables_or_panic(from, &rule);
     }
 
     /// Ends all faults and resets their counters. Redirected connections stay redirected until they end.
     pub fn heal(&self) {
         for index in 0..self.count {
-            self.rule(index, &format!("-F {CHAIN}"));
-            self.rule(index, "-t nat -F OUTPUT");
+            self.iptables_or_panic(index, &format!("-F {FAULT_CHAIN}"));
+            self.iptables_or_panic(index, "-t nat -F OUTPUT");
         }
     }
 
     /// Returns the number of packets from `from` to `to` that faults affected since the last [`Namespaces::heal`].
     /// Tests can verify with it that a fault had an effect.
     pub fn struck(&self, from: usize, to: usize) -> u64 {
-        let listing = self.rule(to, &format!("-n -v -x -L {CHAIN}"));
+        let listing = self.iptables_or_panic(to, &format!("-n -v -x -L {FAULT_CHAIN}"));
         count_packets(&listing, self.address(from))
     }
 
-    fn rule(&self, index: usize, rule: &str) -> String {
+    fn iptables_or_panic(&self, index: usize, rule: &str) -> String {
         self.iptables(index, rule).unwrap_or_else(|why| panic!("{why}"))
     }
 
     fn iptables(&self, index: usize, arguments: &str) -> Result<String, String> {
         let name = self.name(index);
-        let iptables = program_path("iptables").ok_or_else(|| missing("iptables"))?;
+        let iptables = system_program("iptables").ok_or_else(|| not_installed_message("iptables"))?;
         // `-w` waits for other iptables processes.
         let mut command = vec!["netns", "exec", &name, iptables.to_str().ok_or("a strange path")?, "-w"];
         command.extend(arguments.split(' '));
         ip(&command)
     }
 
+    /// The name of the namespace that contains the bridge.
     fn hub(&self) -> String {
-        format!("{}-hub", self.base)
+        format!("{}-hub", self.name_prefix)
     }
 }
 
@@ -245,7 +247,7 @@ impl Drop for Namespaces {
     }
 }
 
-fn try_all() -> Result<(), String> {
+fn check_support() -> Result<(), String> {
     if !cfg!(target_os = "linux") {
         return Err("network namespaces require Linux".to_owned());
     }
@@ -257,14 +259,14 @@ fn try_all() -> Result<(), String> {
         return Err("only root can create network namespaces".to_owned());
     }
     for program in ["ip", "iptables"] {
-        program_path(program).ok_or_else(|| missing(program))?;
+        system_program(program).ok_or_else(|| not_installed_message(program))?;
     }
     let spaces = Namespaces::try_create(1)?;
     for rule in [
         "-m statistic --mode random --probability 0.5 -j DROP",
         "-p tcp -j REJECT --reject-with tcp-reset",
     ] {
-        spaces.iptables(0, &format!("-A {CHAIN} -s {} {rule}", spaces.host()))?;
+        spaces.iptables(0, &format!("-A {FAULT_CHAIN} -s {} {rule}", spaces.host()))?;
     }
     Ok(())
 }
@@ -282,7 +284,7 @@ fn remove_leftovers() {
 /// Whether the name belongs to a test process that has ended. Recognizes reused process IDs by their start time.
 fn owner_has_ended(name: &str) -> bool {
     let mut parts = name.split('-');
-    let (Some(PREFIX), Some(owner), Some(start)) = (parts.next(), parts.next(), parts.next()) else {
+    let (Some(NAME_PREFIX), Some(owner), Some(start)) = (parts.next(), parts.next(), parts.next()) else {
         return false;
     };
     owner
@@ -298,7 +300,7 @@ fn process_start_time(id: u32) -> Option<String> {
 }
 
 /// Whether a line of `ip route` is a route to this address, except for the default route.
-fn covers(route: &str, address: Ipv4Addr) -> bool {
+fn route_covers(route: &str, address: Ipv4Addr) -> bool {
     // Routes can start with words such as `unreachable`. The default route has no prefix, only a gateway.
     let mut words = route.split_whitespace().take_while(|word| *word != "default");
     let Some(prefix) = words.find(|word| word.starts_with(|first: char| first.is_ascii_digit())) else {
@@ -322,7 +324,7 @@ fn count_packets(listing: &str, source: Ipv4Addr) -> u64 {
 }
 
 fn ip(arguments: &[&str]) -> Result<String, String> {
-    let ip = program_path("ip").ok_or_else(|| missing("ip"))?;
+    let ip = system_program("ip").ok_or_else(|| not_installed_message("ip"))?;
     let output = Command::new(ip)
         .args(arguments)
         .output()
@@ -334,17 +336,8 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
     Err(format!("`ip {}` failed: {}", arguments.join(" "), error.trim()))
 }
 
-fn missing(program: &str) -> String {
+fn not_installed_message(program: &str) -> String {
     format!("`{program}` is not installed (on Debian: apt-get install iproute2 iptables, or run `cargo xtask soak`)")
-}
-
-/// Finds a system program, also in the folders that some users do not have in their PATH.
-fn program_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .chain(["/usr/sbin".into(), "/sbin".into()])
-        .map(|folder| folder.join(name))
-        .find(|path| path.is_file())
 }
 
 #[cfg(test)]
@@ -354,15 +347,15 @@ mod tests {
     #[test]
     fn routes_cover_their_prefix() {
         let address = Ipv4Addr::new(10, 201, 7, 254);
-        assert!(covers("10.0.0.0/8 via 192.0.2.1 dev eth0", address));
-        assert!(covers("10.201.7.254 dev tun0 scope link", address));
-        assert!(covers("unreachable 10.201.0.0/16", address));
-        assert!(!covers(
+        assert!(route_covers("10.0.0.0/8 via 192.0.2.1 dev eth0", address));
+        assert!(route_covers("10.201.7.254 dev tun0 scope link", address));
+        assert!(route_covers("unreachable 10.201.0.0/16", address));
+        assert!(!route_covers(
             "10.201.6.0/24 dev br0 proto kernel scope link src 10.201.6.1",
             address
         ));
-        assert!(!covers("default via 10.201.7.254 dev eth0", address));
-        assert!(!covers("", address));
+        assert!(!route_covers("default via 10.201.7.254 dev eth0", address));
+        assert!(!route_covers("", address));
     }
 
     #[test]

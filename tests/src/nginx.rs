@@ -14,7 +14,7 @@ use crate::tools;
 
 const SNIPPET: &str = include_str!("../../docs/snippets/nginx.conf");
 const INCLUDES: [&str; 2] = ["authmesh-server.conf", "authmesh-location.conf"];
-/// A second node in the snippet, as a comment.
+/// The commented-out line for a second node in the snippet.
 const SECOND_NODE: &str = "# server 10.0.0.12:8400";
 
 /// The rest of the configuration.
@@ -43,8 +43,8 @@ http {
 }
 ";
 
-/// The same service without authmesh, to measure nginx alone.
-const PLAIN: &str = "\
+/// Like the snippet, but without authmesh, to measure nginx alone.
+const NO_AUTH: &str = "\
 upstream service { server ${UPSTREAM}; keepalive 32; keepalive_timeout 1s; }
 server {
     listen ${LISTEN};
@@ -60,7 +60,7 @@ server {
 ";
 
 /// Returns 200 to every request, with keep-alive connections as in authmesh.
-const BARE: &str = "\
+const ALWAYS_200: &str = "\
 server {
     listen ${LISTEN};
     large_client_header_buffers 4 16k;
@@ -68,8 +68,8 @@ server {
 }
 ";
 
-/// Runs nginx in front of `upstream`, checking every request with one or two nodes. `servers` replaces the `server` of
-/// the snippet, if it is not empty.
+/// Configures nginx in front of `upstream`, checking every request with one or two nodes. Unless `servers` is empty, it
+/// replaces the snippet's `server` block.
 pub(crate) fn with_auth(
     scratch: &TempDir,
     port: &Port,
@@ -97,18 +97,18 @@ pub(crate) fn with_auth(
 }
 
 pub(crate) fn plain(scratch: &TempDir, port: &Port, upstream: SocketAddr) -> Command {
-    nginx_command(PLAIN, scratch, port, upstream)
+    nginx_command(NO_AUTH, scratch, port, upstream)
 }
 
-/// Runs nginx as a no-op auth server: the cheapest possible target of `auth_request`.
+/// Configures nginx as a no-op auth server: the cheapest possible target of `auth_request`.
 pub(crate) fn bare(scratch: &TempDir, port: &Port) -> Command {
-    nginx_command(BARE, scratch, port, port.address())
+    nginx_command(ALWAYS_200, scratch, port, port.address())
 }
 
 pub(crate) fn tls(scratch: &TempDir, port: &Port, signed: &CertifiedKey, upstream: SocketAddr) -> Command {
     let (certificate, key) = (signed.certificate.display(), signed.key.display());
     let listen = format!("listen ${{LISTEN}} ssl;\n    ssl_certificate {certificate};\n    ssl_certificate_key {key};");
-    nginx_command(&PLAIN.replace("listen ${LISTEN};", &listen), scratch, port, upstream)
+    nginx_command(&NO_AUTH.replace("listen ${LISTEN};", &listen), scratch, port, upstream)
 }
 
 fn nginx_command(snippet: &str, scratch: &TempDir, port: &Port, upstream: SocketAddr) -> Command {

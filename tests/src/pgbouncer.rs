@@ -9,11 +9,11 @@ use tempfile::TempDir;
 
 use crate::ports::Port;
 use crate::postgres::{Postgres, chown_to_nobody, unprivileged};
-use crate::process::{Process, started};
+use crate::process::{self, Process, started};
 use crate::tools;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-const MIN_VERSION_FOR_PREPARED: (u32, u32) = (1, 21);
+const MIN_VERSION_FOR_PREPARED_STATEMENTS: (u32, u32) = (1, 21);
 
 /// A running `pgbouncer` on a loopback port.
 #[derive(Debug)]
@@ -24,14 +24,14 @@ pub struct PgBouncer {
 }
 
 impl PgBouncer {
-    /// Starts it in front of a server. `settings` has lines such as `pool_mode = transaction`.
+    /// Starts PgBouncer in front of a server. `settings` has lines such as `pool_mode = transaction`.
     pub async fn start(server: &Postgres, settings: &[&str]) -> Self {
-        let program = program();
+        let path = pgbouncer_path();
         started(async || {
             let port = Port::reserve();
             let folder = TempDir::new().expect("could not create a folder");
-            let file = configure(folder.path(), server, &port, settings);
-            let mut pgbouncer = unprivileged(program.clone());
+            let file = write_config(folder.path(), server, &port, settings);
+            let mut pgbouncer = unprivileged(path.clone());
             pgbouncer.arg(file).current_dir("/");
             let mut process = Process::spawn("pgbouncer", pgbouncer);
             process.accepting(port.address(), READY_TIMEOUT).await?;
@@ -46,16 +46,12 @@ impl PgBouncer {
 
     /// Whether the installed version has the setting `max_prepared_statements`.
     pub fn can_prepare() -> bool {
-        let output = Command::new(program())
-            .arg("--version")
-            .output()
-            .expect("`pgbouncer` starts");
-        let text = String::from_utf8_lossy(&output.stdout);
+        let text = process::run(Command::new(pgbouncer_path()).arg("--version"));
         let version = text.split_whitespace().nth(1).and_then(|version| {
             let mut numbers = version.split('.').map(str::parse);
             Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
         });
-        version.unwrap_or_else(|| panic!("no version in {text:?}")) >= MIN_VERSION_FOR_PREPARED
+        version.unwrap_or_else(|| panic!("no version in {text:?}")) >= MIN_VERSION_FOR_PREPARED_STATEMENTS
     }
 
     /// `postgres://postgres@127.0.0.1:PORT/postgres`.
@@ -64,14 +60,12 @@ impl PgBouncer {
     }
 }
 
-fn program() -> PathBuf {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    let found = folders.find_map(|folder| Some(folder.join("pgbouncer")).filter(|program| program.is_file()));
+fn pgbouncer_path() -> PathBuf {
+    let found = tools::system_program("pgbouncer");
     found.unwrap_or_else(|| tools::missing("`pgbouncer` is not installed (on Debian, `cargo xtask test` installs it)"))
 }
 
-fn configure(folder: &Path, server: &Postgres, port: &Port, settings: &[&str]) -> PathBuf {
+fn write_config(folder: &Path, server: &Postgres, port: &Port, settings: &[&str]) -> PathBuf {
     let users = folder.join("users");
     std::fs::write(&users, "\"postgres\" \"\"\n").expect("the folder is ours");
     let mut text = format!(

@@ -58,9 +58,7 @@ impl Postgres {
         for statement in statements.split(';') {
             psql.args(["-c", statement]);
         }
-        let output = psql.output().expect("`psql` starts");
-        assert!(output.status.success(), "{statements}: {output:?}");
-        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+        crate::process::run(&mut psql).trim().to_owned()
     }
 
     /// Offers TLS with this certificate. Restarts the server.
@@ -105,7 +103,7 @@ impl Postgres {
         self.process.signal("HUP");
     }
 
-    /// Starts the server again as a standby, which only reads, after [`Postgres::stop`].
+    /// Starts the server again as a read-only standby, after [`Postgres::stop`].
     pub async fn restart_as_standby(&mut self) {
         let signal = self.folder.path().join("data/standby.signal");
         std::fs::write(signal, "").expect("the folder is ours");
@@ -113,7 +111,7 @@ impl Postgres {
     }
 }
 
-/// The folder with the programs of the newest version.
+/// The folder with the server's programs: the first on `PATH`, or else that of the newest Debian package.
 fn programs() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let versions = std::fs::read_dir(DEBIAN_INSTALL_DIR).into_iter().flatten().flatten();
@@ -144,10 +142,10 @@ pub(crate) fn unprivileged(program: PathBuf) -> Command {
 }
 
 fn is_root() -> bool {
-    id(&["-u"]) == 0
+    run_id(&["-u"]) == 0
 }
 
-fn id(arguments: &[&str]) -> u32 {
+fn run_id(arguments: &[&str]) -> u32 {
     let output = Command::new("id").args(arguments).output().expect("`id` runs");
     let text = String::from_utf8_lossy(&output.stdout);
     text.trim().parse().expect("`id` prints a number")
@@ -156,7 +154,7 @@ fn id(arguments: &[&str]) -> u32 {
 /// Lets [`unprivileged`] programs use a folder.
 pub(crate) fn chown_to_nobody(folder: &Path) {
     if is_root() {
-        let owner = (id(&["-u", "nobody"]), id(&["-g", "nobody"]));
+        let owner = (run_id(&["-u", "nobody"]), run_id(&["-g", "nobody"]));
         std::os::unix::fs::chown(folder, Some(owner.0), Some(owner.1)).expect("root can give a folder away");
     }
 }
@@ -197,7 +195,7 @@ async fn launch(programs: &Path, port: &Port, folder: &Path) -> Result<Process, 
         .current_dir("/");
     let mut process = Process::spawn("postgres", postgres);
     process.accepting(port.address(), READY_TIMEOUT).await?;
-    // After a crash it recovers first.
+    // After a crash, the server accepts connections before it has recovered.
     let number = port.number().to_string();
     crate::eventually("PostgreSQL answers", async || {
         let mut probe = Command::new(programs.join("pg_isready"));

@@ -1,4 +1,4 @@
-//! Supervised child processes.
+//! Child processes whose output is recorded, and which cannot outlive the test.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,8 +18,7 @@ use tokio::net::TcpStream;
 pub const LOG_LINES: usize = 2_000;
 /// Maximum length of a log line in bytes. The rest becomes the next line.
 pub const LOG_LINE_BYTES: u64 = 16 * 1024;
-/// Number of lines that failed tests print for each process.
-const PRINTED_LINES: usize = 200;
+const LINES_PRINTED_ON_FAILURE: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of attempts to start a program if another one uses the port.
 const START_ATTEMPTS: usize = 3;
@@ -28,9 +27,9 @@ const START_ATTEMPTS: usize = 3;
 pub struct Process {
     name: String,
     child: Child,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
     log: Log,
-    readers: Vec<JoinHandle<()>>,
+    log_readers: Vec<JoinHandle<()>>,
 }
 
 /// Why a program did not become ready: it ended first, or the deadline passed.
@@ -55,9 +54,9 @@ impl fmt::Display for NotReady {
 
 /// Creates a command whose process ends with the one that spawns it.
 ///
-/// `setpriv` requests a signal from the kernel at the end of the parent. Then a shell checks that the parent has not
-/// ended before, and replaces itself by the program, so that the process ID remains the same. Variables of authmesh and
-/// of HTTP proxies are removed, so that tests do not depend on the environment.
+/// `setpriv` asks the kernel to kill the process when its parent ends. A shell then checks that the parent has not
+/// ended already, and execs the program, which keeps the process ID. The environment variables of authmesh and of HTTP
+/// proxies are removed, so that tests do not depend on the caller's settings.
 pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args([
@@ -80,6 +79,21 @@ pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
+/// Runs a command to its end, asserts that it succeeded, and returns its standard output.
+#[track_caller]
+pub fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    assert!(
+        output.status.success(),
+        "{command:?}: {}\n{}{}",
+        output.status,
+        text(&output.stdout),
+        text(&output.stderr)
+    );
+    text(&output.stdout)
+}
+
 impl Process {
     /// Starts a [`command`] and records its output. `name` labels it in logs and messages.
     pub fn spawn(name: &str, mut command: Command) -> Self {
@@ -94,16 +108,16 @@ impl Process {
             )
         });
         let log = Log::default();
-        let readers = vec![
-            log.follow("out", child.stdout.take().expect("stdout is piped")),
-            log.follow("err", child.stderr.take().expect("stderr is piped")),
+        let log_readers = vec![
+            log.record("out", child.stdout.take().expect("stdout is piped")),
+            log.record("err", child.stderr.take().expect("stderr is piped")),
         ];
         Self {
             name: name.to_owned(),
             child,
-            ended: None,
+            exit_status: None,
             log,
-            readers,
+            log_readers,
         }
     }
 
@@ -114,7 +128,7 @@ impl Process {
 
     /// Returns at most the last [`LOG_LINES`] lines of output, each labelled `out` or `err`.
     pub fn log(&self) -> String {
-        self.log.last(LOG_LINES)
+        self.log.tail(LOG_LINES)
     }
 
     /// Whether the process is running.
@@ -128,20 +142,13 @@ impl Process {
         let status = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         status
             .lines()
-            .find_map(|line| {
-                line.strip_prefix("VmRSS:")?
-                    .trim()
-                    .strip_suffix("kB")?
-                    .trim()
-                    .parse()
-                    .ok()
-            })
+            .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok())
             .unwrap_or_else(|| panic!("{} has ended: {path} shows no VmRSS", self.name))
     }
 
     /// Waits until the process accepts connections on `address`.
     pub async fn accepting(&mut self, address: SocketAddr, deadline: Duration) -> Result<(), NotReady> {
-        self.until(&format!("accept connections on {address}"), deadline, async |_| {
+        self.wait_until(&format!("accept connections on {address}"), deadline, async |_| {
             TcpStream::connect(address).await.ok().map(drop)
         })
         .await
@@ -150,7 +157,7 @@ impl Process {
     /// Waits until a GET of `url` returns a 2xx status.
     pub async fn answering(&mut self, url: &str, deadline: Duration) -> Result<(), NotReady> {
         let client = crate::client::http();
-        self.until(&format!("respond successfully to {url}"), deadline, async |_| {
+        self.wait_until(&format!("respond successfully to {url}"), deadline, async |_| {
             client
                 .get(url)
                 .send()
@@ -169,11 +176,11 @@ impl Process {
         deadline: Duration,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, NotReady> {
-        self.until(&format!("print {what}"), deadline, async |log| parse(&log.stdout()))
+        self.wait_until(&format!("print {what}"), deadline, async |log| parse(&log.stdout()))
             .await
     }
 
-    async fn until<T>(
+    async fn wait_until<T>(
         &mut self,
         what: &str,
         deadline: Duration,
@@ -201,13 +208,13 @@ impl Process {
             };
             if ended.is_some() {
                 // The last lines of the log contain the reason.
-                self.join_readers();
+                self.join_log_readers();
             }
-            let log = self.log.last(PRINTED_LINES);
+            let log = self.log.tail(LINES_PRINTED_ON_FAILURE);
             let port_conflict = ended.is_some()
                 && ["EADDRINUSE", "ddress already in use"]
                     .iter()
-                    .any(|sign| log.contains(sign));
+                    .any(|message| log.contains(message));
             return Err(NotReady {
                 text: format!("{problem}. Its log:\n{log}"),
                 port_conflict,
@@ -226,7 +233,7 @@ impl Process {
             "could not send SIG{name} to {}, which has ended",
             self.name
         );
-        // One thread receives the signal and stops the others. On a busy machine, they run until it has its turn.
+        // One thread receives the signal and stops the others. They keep running until that thread is scheduled.
         while name == "STOP" && !self.has_stopped() {
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -247,7 +254,7 @@ impl Process {
         let started = Instant::now();
         loop {
             if let Some(status) = self.status() {
-                self.join_readers();
+                self.join_log_readers();
                 return status;
             }
             assert!(
@@ -265,23 +272,23 @@ impl Process {
         if self.status().is_none() {
             // An error means that the process has just ended. `wait` works in both cases.
             let _ = self.child.kill();
-            self.ended = self.child.wait().ok();
+            self.exit_status = self.child.wait().ok();
         }
-        self.join_readers();
+        self.join_log_readers();
     }
 
     fn status(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none() {
-            self.ended = self
+        if self.exit_status.is_none() {
+            self.exit_status = self
                 .child
                 .try_wait()
                 .expect("could not read the state of a child process");
         }
-        self.ended
+        self.exit_status
     }
 
-    fn join_readers(&mut self) {
-        for reader in self.readers.drain(..) {
+    fn join_log_readers(&mut self) {
+        for reader in self.log_readers.drain(..) {
             // Readers end with the process, because no tested program leaves child processes behind.
             let _ = reader.join();
         }
@@ -298,7 +305,7 @@ impl Drop for Process {
                 "---- last lines of {} (ID {}, {state} when the test failed)\n{}----",
                 self.name,
                 self.id(),
-                self.log.last(PRINTED_LINES)
+                self.log.tail(LINES_PRINTED_ON_FAILURE)
             );
         }
     }
@@ -310,7 +317,7 @@ impl fmt::Debug for Process {
     }
 }
 
-/// Runs `start`, and repeats it with new ports if another program used one.
+/// Calls `start` and returns its result. Retries after a port conflict, so `start` must reserve new ports each time.
 pub async fn started<T>(start: impl AsyncFn() -> Result<T, NotReady>) -> T {
     for _ in 1..START_ATTEMPTS {
         match start().await {
@@ -321,8 +328,8 @@ pub async fn started<T>(start: impl AsyncFn() -> Result<T, NotReady>) -> T {
     start().await.unwrap_or_else(|problem| panic!("{problem}"))
 }
 
-/// Returns the fields of a `stat` file in `/proc` from the state on (proc(5)). Before it is the program's name, which can
-/// contain spaces and parentheses.
+/// Returns the fields of a `stat` file in `/proc`, starting with the state (proc(5)). Skips the program's name, which
+/// can contain spaces and parentheses.
 pub(crate) fn stat_fields(file: impl AsRef<Path>) -> Option<String> {
     let stat = std::fs::read_to_string(file).ok()?;
     stat.rsplit_once(") ").map(|(_, fields)| fields.to_owned())
@@ -356,11 +363,12 @@ fn spawn_from_permanent_thread(command: Command) -> std::io::Result<Child> {
     child.recv().expect("the spawner thread did not reply")
 }
 
+/// The latest lines of output, each with the label of its stream: `out` or `err`.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<VecDeque<(&'static str, String)>>>);
 
 impl Log {
-    fn follow(&self, label: &'static str, pipe: impl Read + Send + 'static) -> JoinHandle<()> {
+    fn record(&self, label: &'static str, pipe: impl Read + Send + 'static) -> JoinHandle<()> {
         let log = self.clone();
         std::thread::spawn(move || {
             let mut pipe = BufReader::new(pipe);
@@ -378,7 +386,7 @@ impl Log {
         })
     }
 
-    fn last(&self, count: usize) -> String {
+    fn tail(&self, count: usize) -> String {
         let lines = self.0.lock();
         let skipped = lines.len().saturating_sub(count);
         lines

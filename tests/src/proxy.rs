@@ -7,10 +7,10 @@
 //! proxy forwards data *from the advertised address of the sender*, so responses also pass through the proxy:
 //!
 //! ```text
-//!   a binds Pa ──▶ Ab (the proxy) ┄┄ fault? ┄┄ Aa (the proxy) ──▶ b binds Pb, and sees Aa
+//!   a.bind ──▶ b.advertise (the proxy) ┄┄ fault? ┄┄ a.advertise (the proxy) ──▶ b.bind
 //! ```
 //!
-//! Datagrams of other programs are dropped, because responses could not reach them. Streams have no faults.
+//! Datagrams of other programs are dropped, because responses could not reach them. TCP streams have no faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -33,7 +33,7 @@ const CLAIM_OCTET: u8 = 254;
 /// Difference between the last bytes of the bound and the advertised address of a node.
 const ADVERTISED_OFFSET: u8 = 100;
 /// Ports below the ephemeral range of Linux, which are not assigned automatically.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
+const PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
 /// The addresses of a node of a [`Mesh`].
@@ -51,7 +51,7 @@ pub struct Node {
 pub struct Mesh {
     network: [u8; 2],
     state: SharedState,
-    /// Separate threads, so that tests may block.
+    /// The proxy has its own thread, so that tests may block. `None` only while the mesh is dropped.
     runtime: Option<Runtime>,
     // Reserves the network.
     _claim: TcpListener,
@@ -61,8 +61,8 @@ pub struct Mesh {
 #[derive(Clone, Debug)]
 pub struct Links {
     state: SharedState,
-    /// `None` for all.
-    only: Option<Pair>,
+    /// The one selected link. `None` selects all.
+    only: Option<LinkId>,
 }
 
 /// Counters of links. Tests can verify with them that faults had an effect.
@@ -78,28 +78,29 @@ pub struct Tally {
 
 type SharedState = Arc<Mutex<MeshState>>;
 
-/// The indexes of the sender and the receiver.
-type Pair = (usize, usize);
+/// A link is one direction between two nodes: the indexes of its sender and its receiver.
+type LinkId = (usize, usize);
 
 #[derive(Debug)]
 struct MeshState {
     seed: u64,
     /// The nodes, with sockets that send from their advertised addresses.
     nodes: Vec<(Node, UdpSocket)>,
-    lanes: BTreeMap<Pair, Lane>,
+    links: BTreeMap<LinkId, LinkState>,
 }
 
 #[derive(Debug)]
-struct Lane {
+struct LinkState {
     faults: Faults,
     tally: Tally,
-    /// A datagram that waits until after the next one.
-    held: Option<Vec<u8>>,
+    /// A reordered datagram, which is sent after the next one.
+    held_back: Option<Vec<u8>>,
     /// Recorded datagrams, if enabled.
     captured: Option<VecDeque<Vec<u8>>>,
-    dice: Dice,
+    rng: Dice,
 }
 
+/// Probabilities per datagram, and the maximum random delay.
 #[derive(Clone, Copy, Debug, Default)]
 struct Faults {
     duplication: f64,
@@ -122,7 +123,7 @@ impl Mesh {
             state: Arc::new(Mutex::new(MeshState {
                 seed,
                 nodes: Vec::new(),
-                lanes: BTreeMap::new(),
+                links: BTreeMap::new(),
             })),
             runtime: Some(runtime.expect("a runtime for the proxy")),
             _claim: claim,
@@ -134,12 +135,12 @@ impl Mesh {
         let mut state = self.state.lock();
         let index = state.nodes.len();
         assert!(index < MAX_NODES, "a mesh has at most {MAX_NODES} nodes");
-        let place = u8::try_from(index).expect("MAX_NODES fits") + 1;
-        let [bind, advertise] = [place, place + ADVERTISED_OFFSET].map(|last| self.free_address(last));
+        let last_octet = u8::try_from(index).expect("MAX_NODES fits") + 1;
+        let [bind, advertise] = [last_octet, last_octet + ADVERTISED_OFFSET].map(|last| self.free_address(last));
         let node = Node { index, bind, advertise };
 
         let runtime = self.runtime.as_ref().expect("the mesh is not dropped");
-        let _inside = runtime.enter();
+        let _runtime_context = runtime.enter();
         let (udp, tcp) = (UdpSocket::bind(advertise), TcpListener::bind(advertise));
         let (udp, tcp) = (udp.expect("a free address"), tcp.expect("a free address"));
         udp.set_nonblocking(true).expect("a non-blocking socket");
@@ -152,7 +153,7 @@ impl Mesh {
         node
     }
 
-    /// All links between the present nodes.
+    /// All links between the nodes that have joined so far.
     pub fn everywhere(&self) -> Links {
         self.links(None)
     }
@@ -162,7 +163,7 @@ impl Mesh {
         self.links(Some((from.index, to.index)))
     }
 
-    fn links(&self, only: Option<Pair>) -> Links {
+    fn links(&self, only: Option<LinkId>) -> Links {
         Links {
             state: Arc::clone(&self.state),
             only,
@@ -174,7 +175,7 @@ impl Mesh {
         let [high, low] = self.network;
         let ip = IpAddr::V4(Ipv4Addr::new(127, high, low, last));
         let is_free = |port: &u16| UdpSocket::bind((ip, *port)).is_ok() && TcpListener::bind((ip, *port)).is_ok();
-        let port = PORTS.clone().find(is_free);
+        let port = PORT_RANGE.clone().find(is_free);
         (ip, port.unwrap_or_else(|| panic!("no free port on {ip}"))).into()
     }
 }
@@ -191,43 +192,43 @@ impl Drop for Mesh {
 impl Links {
     /// Duplicates datagrams with this probability.
     pub fn duplicate(&self, probability: f64) -> &Self {
-        self.each(|lane| lane.faults.duplication = probability)
+        self.for_each_link(|link| link.faults.duplication = probability)
     }
 
     /// Delays datagrams with this probability until after the next one of the link.
     pub fn reorder(&self, probability: f64) -> &Self {
-        self.each(|lane| lane.faults.reordering = probability)
+        self.for_each_link(|link| link.faults.reordering = probability)
     }
 
     /// Delays each datagram by a random time up to this one, which can also reorder them.
     pub fn jitter(&self, jitter: Duration) -> &Self {
-        self.each(|lane| lane.faults.jitter = jitter)
+        self.for_each_link(|link| link.faults.jitter = jitter)
     }
 
     /// Ends all faults of these links, but keeps the counters.
     pub fn heal(&self) -> &Self {
-        self.each(|lane| lane.faults = Faults::default())
+        self.for_each_link(|link| link.faults = Faults::default())
     }
 
     /// Starts to record datagrams, up to [`MAX_CAPTURED`] per link. Deletes earlier ones.
     pub fn capture(&self) -> &Self {
-        self.each(|lane| lane.captured = Some(VecDeque::new()))
+        self.for_each_link(|link| link.captured = Some(VecDeque::new()))
     }
 
     /// Returns the datagrams that [`Links::capture`] recorded, by link.
     pub fn captured(&self) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
-        self.each(|lane| all.extend(lane.captured.iter().flatten().cloned()));
+        self.for_each_link(|link| all.extend(link.captured.iter().flatten().cloned()));
         all
     }
 
     /// Sends a datagram on each of these links, with the address of their sender, as an attacker on the network could
     /// do.
     pub fn inject(&self, datagram: &[u8]) -> &Self {
-        self.each(|lane| lane.tally.injected += 1);
+        self.for_each_link(|link| link.tally.injected += 1);
         let state = self.state.lock();
-        for pair in state.lanes.keys().filter(|pair| self.has(**pair)) {
-            state.send(*pair, datagram);
+        for link_id in state.links.keys().filter(|link_id| self.includes(**link_id)) {
+            state.send(*link_id, datagram);
         }
         self
     }
@@ -235,22 +236,22 @@ impl Links {
     /// Returns the sum of the counters of these links.
     pub fn tally(&self) -> Tally {
         let mut sum = Tally::default();
-        self.each(|lane| {
-            sum.duplicated += lane.tally.duplicated;
-            sum.reordered += lane.tally.reordered;
-            sum.injected += lane.tally.injected;
+        self.for_each_link(|link| {
+            sum.duplicated += link.tally.duplicated;
+            sum.reordered += link.tally.reordered;
+            sum.injected += link.tally.injected;
         });
         sum
     }
 
-    fn has(&self, pair: Pair) -> bool {
-        self.only.is_none_or(|only| only == pair)
+    fn includes(&self, link_id: LinkId) -> bool {
+        self.only.is_none_or(|only| only == link_id)
     }
 
-    fn each(&self, act: impl FnMut(&mut Lane)) -> &Self {
+    fn for_each_link(&self, act: impl FnMut(&mut LinkState)) -> &Self {
         let mut state = self.state.lock();
-        let lanes = state.lanes.iter_mut().filter(|(pair, _)| self.has(**pair));
-        lanes.map(|(_, lane)| lane).for_each(act);
+        let links = state.links.iter_mut().filter(|(link_id, _)| self.includes(**link_id));
+        links.map(|(_, link)| link).for_each(act);
         self
     }
 }
@@ -258,69 +259,69 @@ impl Links {
 impl MeshState {
     fn add(&mut self, node: Node, sender: UdpSocket) {
         for other in 0..=node.index {
-            for pair in [(node.index, other), (other, node.index)] {
-                let lane = Lane {
+            for link_id in [(node.index, other), (other, node.index)] {
+                let link = LinkState {
                     faults: Faults::default(),
                     tally: Tally::default(),
-                    held: None,
+                    held_back: None,
                     captured: None,
-                    dice: Dice::new(self.seed, &[pair.0 as u64, pair.1 as u64]),
+                    rng: Dice::new(self.seed, &[link_id.0 as u64, link_id.1 as u64]),
                 };
-                self.lanes.insert(pair, lane);
+                self.links.insert(link_id, link);
             }
         }
         self.nodes.push((node, sender));
     }
 
     /// Sends a datagram from the advertised address of the sender.
-    fn send(&self, (from, to): Pair, datagram: &[u8]) {
+    fn send(&self, (from, to): LinkId, datagram: &[u8]) {
         // An error means that the buffer is full or that the node is down, as in a real network.
         let _ = self.nodes[from].1.send_to(datagram, self.nodes[to].0.bind);
     }
 }
 
-impl Lane {
+impl LinkState {
     /// Returns the datagrams to send after this one has arrived, with their delays.
-    fn pass(&mut self, datagram: &[u8]) -> Vec<(Vec<u8>, Duration)> {
+    fn apply_faults(&mut self, datagram: &[u8]) -> Vec<(Vec<u8>, Duration)> {
         if let Some(captured) = &mut self.captured {
             if captured.len() == MAX_CAPTURED {
                 captured.pop_front();
             }
             captured.push_back(datagram.to_vec());
         }
-        // Always use the same number of random numbers, so that faults do not affect each other.
-        let twice = self.dice.throw() < self.faults.duplication;
-        let held = self.dice.throw() < self.faults.reordering;
-        let delays = [(); 3].map(|()| self.faults.jitter.mul_f64(self.dice.throw()));
-        if held && self.held.is_none() {
+        // Always draw the same number of random values, so that faults do not affect each other.
+        let is_duplicated = self.rng.throw() < self.faults.duplication;
+        let is_reordered = self.rng.throw() < self.faults.reordering;
+        let delays = [(); 3].map(|()| self.faults.jitter.mul_f64(self.rng.throw()));
+        if is_reordered && self.held_back.is_none() {
             self.tally.reordered += 1;
-            self.held = Some(datagram.to_vec());
+            self.held_back = Some(datagram.to_vec());
             return Vec::new();
         }
         let mut datagrams = vec![datagram.to_vec()];
-        if twice {
+        if is_duplicated {
             self.tally.duplicated += 1;
             datagrams.push(datagram.to_vec());
         }
-        datagrams.extend(self.held.take());
+        datagrams.extend(self.held_back.take());
         datagrams.into_iter().zip(delays).collect()
     }
 }
 
 /// Reserves a /24 network for a mesh, by listening on its last address.
 fn claim_network() -> ([u8; 2], TcpListener) {
-    static CLAIMED: AtomicU32 = AtomicU32::new(0);
+    static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
     for _ in 0..10_000 {
         // Different processes start at different numbers to avoid conflicts.
         let number = std::process::id()
             .wrapping_mul(97)
-            .wrapping_add(CLAIMED.fetch_add(1, Ordering::Relaxed));
+            .wrapping_add(ATTEMPTS.fetch_add(1, Ordering::Relaxed));
         let network = [
             1 + u8::try_from(number % 250).expect("below 250"),
             u8::try_from(number / 250 % 256).expect("below 256"),
         ];
         let address = Ipv4Addr::new(127, network[0], network[1], CLAIM_OCTET);
-        if let Ok(claim) = TcpListener::bind((address, PORTS.start)) {
+        if let Ok(claim) = TcpListener::bind((address, PORT_RANGE.start)) {
             return (network, claim);
         }
     }
@@ -334,19 +335,22 @@ async fn forward_datagrams(shared: SharedState, to: usize, socket: tokio::net::U
         let (length, source) = received.expect("could not receive on loopback");
         let mut state = shared.lock();
         let from = state.nodes.iter().position(|(node, _)| node.bind == source);
-        let Some(pair) = from.map(|from| (from, to)) else {
+        let Some(link_id) = from.map(|from| (from, to)) else {
             continue;
         };
-        let passed = state.lanes.get_mut(&pair).map(|lane| lane.pass(&buffer[..length]));
-        for (datagram, delay) in passed.unwrap_or_default() {
+        let outgoing = state
+            .links
+            .get_mut(&link_id)
+            .map(|link| link.apply_faults(&buffer[..length]));
+        for (datagram, delay) in outgoing.unwrap_or_default() {
             if delay.is_zero() {
-                state.send(pair, &datagram);
+                state.send(link_id, &datagram);
                 continue;
             }
             let shared = Arc::clone(&shared);
             tokio::spawn(async move {
                 tokio::time::sleep(delay).await;
-                shared.lock().send(pair, &datagram);
+                shared.lock().send(link_id, &datagram);
             });
         }
     }

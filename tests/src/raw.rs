@@ -57,7 +57,7 @@ async fn send_and_read(address: SocketAddr, request: &[u8]) -> Result<Vec<u8>> {
     // Read and write concurrently, because servers may respond to an invalid request before they have read all of it.
     let (_, read) = tokio::join!(writer.write_all(request), reader.read_to_end(&mut answer));
     match read {
-        // Closing the connection early causes a reset. Data from before it is valid.
+        // Closing the connection early causes a reset. The data received before the reset is still valid.
         Err(error) if error.kind() != ErrorKind::ConnectionReset => Err(error),
         _ if answer.len() as u64 == MAX_RESPONSE_BYTES => Err(Error::other("the response is longer than 1 MiB")),
         _ => Ok(answer),

@@ -36,7 +36,7 @@ pub struct RedisCluster {
 
 #[derive(Debug)]
 struct RedisNode {
-    site: NodeAddresses,
+    addresses: NodeAddresses,
     folder: PathBuf,
     state: Mutex<ProcessState>,
 }
@@ -45,10 +45,11 @@ struct RedisNode {
 struct NodeAddresses {
     address: SocketAddr,
     /// The port for connections between the nodes.
-    bus: u16,
+    bus_port: u16,
     reservation: Reservation,
 }
 
+/// What keeps a node's addresses free: reserved loopback ports, or a network namespace with its index.
 #[derive(Debug)]
 enum Reservation {
     Ports { _both: [Port; 2] },
@@ -60,18 +61,18 @@ impl NodeAddresses {
         let both = [Port::reserve(), Port::reserve()];
         Self {
             address: both[0].address(),
-            bus: both[1].number(),
+            bus_port: both[1].number(),
             reservation: Reservation::Ports { _both: both },
         }
     }
 
-    /// Uses fixed ports, because nothing else listens in the namespace. They are different, because they identify the
-    /// nodes.
-    fn within(spaces: &Arc<Namespaces>, index: usize, n: usize) -> Self {
+    /// The addresses of node `n` in the namespace `index`. The ports are fixed, because nothing else listens there.
+    /// Each node has another port, because the port identifies the node.
+    fn in_namespace(spaces: &Arc<Namespaces>, index: usize, n: usize) -> Self {
         let port = 6_379 + u16::try_from(n).expect("a few nodes");
         Self {
             address: SocketAddr::from((spaces.address(index), port)),
-            bus: port + 10_000,
+            bus_port: port + 10_000,
             reservation: Reservation::Namespace(Arc::clone(spaces), index),
         }
     }
@@ -96,25 +97,28 @@ struct Tls {
     signed: CertifiedKey,
 }
 
+/// What one node knows about a node of the cluster: a line of the output of `CLUSTER NODES`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct ClusterNodesLine {
     port: u16,
     id: String,
     primary: bool,
     failed: bool,
+    /// The ID of a replica's primary, or `-`.
     primary_id: String,
+    /// Ranges of hash slots, each with its first and last slot.
     slots: Vec<(u16, u16)>,
 }
 
 impl RedisCluster {
     /// Starts a cluster, and waits until all nodes are ready and all replicas are synchronized.
     pub async fn start() -> Self {
-        Self::with(None, |_| NodeAddresses::on_loopback()).await
+        Self::start_with(None, |_| NodeAddresses::on_loopback()).await
     }
 
-    /// Like [`start`](Self::start), with each node in a separate namespace, starting at `first`.
+    /// Like [`start`](Self::start), with node `n` in the network namespace `first + n`.
     pub async fn start_in(spaces: &Arc<Namespaces>, first: usize) -> Self {
-        Self::with(None, |n| NodeAddresses::within(spaces, first + n, n)).await
+        Self::start_with(None, |n| NodeAddresses::in_namespace(spaces, first + n, n)).await
     }
 
     /// Like [`start`](Self::start), with mandatory TLS, also between the nodes. Clients need a certificate of the same
@@ -124,10 +128,10 @@ impl RedisCluster {
             authority: authority.certificate().to_owned(),
             signed: authority.sign("node"),
         };
-        Self::with(Some(tls), |_| NodeAddresses::on_loopback()).await
+        Self::start_with(Some(tls), |_| NodeAddresses::on_loopback()).await
     }
 
-    async fn with(tls: Option<Tls>, site: impl Fn(usize) -> NodeAddresses) -> Self {
+    async fn start_with(tls: Option<Tls>, make_addresses: impl Fn(usize) -> NodeAddresses) -> Self {
         tools::require("redis-server");
         tools::require("redis-cli");
         let cluster = started(async || {
@@ -136,11 +140,11 @@ impl RedisCluster {
             for n in 0..NODES {
                 let node_folder = folder.path().join(n.to_string());
                 std::fs::create_dir(&node_folder).expect("a fresh folder for a node");
-                let site = site(n);
-                let process = run(&site, &node_folder, tls.as_ref()).await?;
+                let addresses = make_addresses(n);
+                let process = launch(&addresses, &node_folder, tls.as_ref()).await?;
                 let state = Mutex::new(ProcessState { process, paused: false });
                 nodes.push(RedisNode {
-                    site,
+                    addresses,
                     folder: node_folder,
                     state,
                 });
@@ -152,11 +156,11 @@ impl RedisCluster {
             })
         })
         .await;
-        cluster.form().await;
+        cluster.form_cluster().await;
         cluster
     }
 
-    async fn form(&self) {
+    async fn form_cluster(&self) {
         for n in 0..NODES {
             self.cli_or_panic(n, &["CLUSTER", "SET-CONFIG-EPOCH", &(n + 1).to_string()])
                 .await;
@@ -168,9 +172,9 @@ impl RedisCluster {
             }
             self.meet(n).await;
         }
-        self.until("know each other", async || {
+        self.wait_until("know each other", async || {
             for n in 0..NODES {
-                let lines = self.lines(n).await.unwrap_or_default();
+                let lines = self.cluster_nodes(n).await.unwrap_or_default();
                 if lines.len() == 1 {
                     // On a busy machine, the handshake can exceed the node timeout. The node then ignores its peers, so
                     // repeat it.
@@ -192,22 +196,22 @@ impl RedisCluster {
 
     /// Introduces a node to the first one.
     async fn meet(&self, n: usize) {
-        let (port, bus) = (self.port(n).to_string(), self.nodes[n].site.bus.to_string());
-        self.cli_or_panic(0, &["CLUSTER", "MEET", &self.ip(n), &port, &bus])
+        let (port, bus_port) = (self.port(n).to_string(), self.nodes[n].addresses.bus_port.to_string());
+        self.cli_or_panic(0, &["CLUSTER", "MEET", &self.ip(n), &port, &bus_port])
             .await;
     }
 
     /// Resumes paused nodes and restarts killed ones, which have lost their data. Waits until the cluster is healthy.
     pub async fn revive(&self) {
         for n in 0..NODES {
-            let dead = {
+            let is_dead = {
                 let mut state = self.state(n);
                 if std::mem::take(&mut state.paused) && state.process.is_alive() {
                     state.process.signal("CONT");
                 }
                 !state.process.is_alive()
             };
-            if dead {
+            if is_dead {
                 self.restart(n).await;
             }
         }
@@ -233,7 +237,7 @@ impl RedisCluster {
 
     /// Waits until all nodes are ready and agree with each other, and all replicas are synchronized.
     pub async fn healthy(&self) {
-        self.until("agree and serve", async || {
+        self.wait_until("agree and serve", async || {
             let mut views = Vec::new();
             for n in 0..NODES {
                 let Ok(info) = self.cli(n, &["CLUSTER", "INFO"]).await else {
@@ -242,14 +246,19 @@ impl RedisCluster {
                 let Ok(replication) = self.cli(n, &["INFO", "replication"]).await else {
                     return false;
                 };
-                let follows = replication.contains("role:master") || replication.contains("master_link_status:up");
-                let Ok(mut lines) = self.lines(n).await else {
+                let is_synchronized =
+                    replication.contains("role:master") || replication.contains("master_link_status:up");
+                let Ok(mut lines) = self.cluster_nodes(n).await else {
                     return false;
                 };
                 lines.sort();
                 let primaries = lines.iter().filter(|line| line.primary).count();
-                let complete = info.contains("cluster_state:ok") && info.contains("cluster_slots_ok:16384");
-                if !complete || !follows || primaries != PRIMARIES || lines.iter().any(|line| line.failed) {
+                let serves_all_slots = info.contains("cluster_state:ok") && info.contains("cluster_slots_ok:16384");
+                if !serves_all_slots
+                    || !is_synchronized
+                    || primaries != PRIMARIES
+                    || lines.iter().any(|line| line.failed)
+                {
                     return false;
                 }
                 views.push(lines);
@@ -263,22 +272,22 @@ impl RedisCluster {
     pub fn urls(&self) -> Vec<String> {
         let scheme = if self.tls.is_some() { "rediss" } else { "redis" };
         (0..NODES)
-            .map(|n| format!("{scheme}://{}", self.nodes[n].site.address))
+            .map(|n| format!("{scheme}://{}", self.nodes[n].addresses.address))
             .collect()
     }
 
     /// Address of a node.
     pub fn address(&self, n: usize) -> SocketAddr {
-        self.nodes[n].site.address
+        self.nodes[n].addresses.address
     }
 
     /// Port of a node.
     pub fn port(&self, n: usize) -> u16 {
-        self.nodes[n].site.address.port()
+        self.nodes[n].addresses.address.port()
     }
 
     fn ip(&self, n: usize) -> String {
-        self.nodes[n].site.address.ip().to_string()
+        self.nodes[n].addresses.address.ip().to_string()
     }
 
     /// Returns the slot of a key.
@@ -291,22 +300,22 @@ impl RedisCluster {
     pub async fn primary_of(&self, slot: u16) -> usize {
         let mut votes = [0; NODES];
         for n in self.running_nodes() {
-            for line in self.lines(n).await.unwrap_or_default() {
+            for line in self.cluster_nodes(n).await.unwrap_or_default() {
                 if line.primary && line.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot)) {
-                    votes[self.by_port(line.port)] += 1;
+                    votes[self.node_at_port(line.port)] += 1;
                 }
             }
         }
-        let most = (0..NODES).max_by_key(|n| votes[*n]);
-        most.filter(|n| votes[*n] > 0).expect("the slot has a primary")
+        let winner = (0..NODES).max_by_key(|n| votes[*n]);
+        winner.filter(|n| votes[*n] > 0).expect("the slot has a primary")
     }
 
     /// Returns the replica of a primary.
     pub async fn replica_of(&self, primary: usize) -> usize {
         let id = self.id(primary).await;
-        let lines = self.lines(primary).await.expect("the primary answers");
+        let lines = self.cluster_nodes(primary).await.expect("the primary answers");
         let replica = lines.iter().find(|line| line.primary_id == id);
-        self.by_port(replica.expect("the primary has a replica").port)
+        self.node_at_port(replica.expect("the primary has a replica").port)
     }
 
     /// Whether a node is running and not paused.
@@ -325,7 +334,7 @@ impl RedisCluster {
     /// Restarts a killed node, which remembers the cluster but not its data.
     pub async fn restart(&self, n: usize) {
         let node = &self.nodes[n];
-        let process = run(&node.site, &node.folder, self.tls.as_ref()).await;
+        let process = launch(&node.addresses, &node.folder, self.tls.as_ref()).await;
         self.state(n).process = process.unwrap_or_else(|error| panic!("{error}"));
     }
 
@@ -346,20 +355,20 @@ impl RedisCluster {
     /// Promotes a replica, either in agreement with the current primary and without data loss (`takeover: false`), or
     /// on its own. Waits until the replica is the primary.
     pub async fn failover(&self, replica: usize, takeover: bool) {
-        let how: &[&str] = if takeover {
+        let arguments: &[&str] = if takeover {
             &["CLUSTER", "FAILOVER", "TAKEOVER"]
         } else {
             &["CLUSTER", "FAILOVER"]
         };
-        self.cli_or_panic(replica, how).await;
-        self.until("promote the replica", async || {
+        self.cli_or_panic(replica, arguments).await;
+        self.wait_until("promote the replica", async || {
             let role = self.cli(replica, &["INFO", "replication"]).await;
             role.is_ok_and(|role| role.contains("role:master"))
         })
         .await;
     }
 
-    /// Starts to move a slot.
+    /// Starts to migrate a hash slot from one node to another.
     pub async fn begin_move(&self, slot: u16, from: usize, to: usize) {
         let slot = slot.to_string();
         let (source, target) = (self.id(from).await, self.id(to).await);
@@ -369,7 +378,7 @@ impl RedisCluster {
             .await;
     }
 
-    /// Moves one key, or all current keys of the slot.
+    /// Migrates the key `only`, or else all current keys of the slot.
     pub async fn move_keys(&self, slot: u16, from: usize, to: usize, only: Option<&str>) {
         let keys = match only {
             Some(key) => vec![key.to_owned()],
@@ -391,7 +400,7 @@ impl RedisCluster {
 
     /// Finishes the move of a slot, including its remaining keys.
     pub async fn end_move(&self, slot: u16, from: usize, to: usize) {
-        self.until("move all keys", async || {
+        self.wait_until("move all keys", async || {
             self.move_keys(slot, from, to, None).await;
             let left = self
                 .cli_or_panic(from, &["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()])
@@ -446,14 +455,14 @@ impl RedisCluster {
             cli.arg("--key").arg(&tls.signed.key);
         }
         cli.args(arguments).kill_on_drop(true);
-        let done = tokio::time::timeout(READY_TIMEOUT, cli.output()).await;
-        let done = done.map_err(|_| format!("no response from node {n}"))?;
-        let done = done.map_err(|error| format!("could not run redis-cli: {error}"))?;
-        let text = String::from_utf8_lossy(&done.stdout).into_owned();
-        if done.status.success() && !text.starts_with("ERR ") {
+        let output = tokio::time::timeout(READY_TIMEOUT, cli.output()).await;
+        let output = output.map_err(|_| format!("no response from node {n}"))?;
+        let output = output.map_err(|error| format!("could not run redis-cli: {error}"))?;
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() && !text.starts_with("ERR ") {
             Ok(text)
         } else {
-            Err(format!("node {n}: {text}{}", String::from_utf8_lossy(&done.stderr)))
+            Err(format!("node {n}: {text}{}", String::from_utf8_lossy(&output.stderr)))
         }
     }
 
@@ -466,16 +475,16 @@ impl RedisCluster {
         self.cli_or_panic(n, &["CLUSTER", "MYID"]).await.trim().to_owned()
     }
 
-    async fn lines(&self, n: usize) -> Result<Vec<ClusterNodesLine>, String> {
+    async fn cluster_nodes(&self, n: usize) -> Result<Vec<ClusterNodesLine>, String> {
         let text = self.cli(n, &["CLUSTER", "NODES"]).await?;
-        Ok(text.lines().filter_map(parse).collect())
+        Ok(text.lines().filter_map(parse_nodes_line).collect())
     }
 
     fn running_nodes(&self) -> Vec<usize> {
         (0..NODES).filter(|n| self.runs(*n)).collect()
     }
 
-    fn by_port(&self, port: u16) -> usize {
+    fn node_at_port(&self, port: u16) -> usize {
         (0..NODES)
             .find(|n| self.port(*n) == port)
             .expect("the port belongs to a node")
@@ -485,9 +494,9 @@ impl RedisCluster {
         self.nodes[n].state.lock()
     }
 
-    async fn until(&self, what: impl Display, mut holds: impl AsyncFnMut() -> bool) {
+    async fn wait_until(&self, what: impl Display, mut condition: impl AsyncFnMut() -> bool) {
         let began = Instant::now();
-        while !holds().await {
+        while !condition().await {
             if began.elapsed() > AGREEMENT_TIMEOUT {
                 let mut views = String::new();
                 for n in self.running_nodes() {
@@ -502,7 +511,7 @@ impl RedisCluster {
 }
 
 /// `ID IP:PORT@BUS FLAGS PRIMARY PING PONG EPOCH LINK SLOT...`
-fn parse(line: &str) -> Option<ClusterNodesLine> {
+fn parse_nodes_line(line: &str) -> Option<ClusterNodesLine> {
     let mut words = line.split(' ');
     let id = words.next()?.to_owned();
     let address = words.next()?.split('@').next()?;
@@ -526,21 +535,17 @@ fn parse(line: &str) -> Option<ClusterNodesLine> {
     })
 }
 
-async fn run(site: &NodeAddresses, folder: &PathBuf, tls: Option<&Tls>) -> Result<Process, NotReady> {
-    let mut redis = site.command("redis-server");
-    let port = site.address.port().to_string();
+async fn launch(addresses: &NodeAddresses, folder: &PathBuf, tls: Option<&Tls>) -> Result<Process, NotReady> {
+    let mut redis = addresses.command("redis-server");
+    let port = addresses.address.port().to_string();
     redis
-        .args(["--bind", &site.address.ip().to_string(), "--protected-mode", "no"])
+        .args(["--bind", &addresses.address.ip().to_string(), "--protected-mode", "no"])
         .args(["--daemonize", "no", "--dir"])
         .arg(folder);
     redis.args(["--cluster-enabled", "yes", "--cluster-config-file", "nodes.conf"]);
-    redis.args([
-        "--cluster-node-timeout",
-        "1000",
-        "--cluster-require-full-coverage",
-        "no",
-    ]);
-    redis.args(["--cluster-port", &site.bus.to_string()]);
+    redis.args(["--cluster-node-timeout", "1000"]);
+    redis.args(["--cluster-require-full-coverage", "no"]);
+    redis.args(["--cluster-port", &addresses.bus_port.to_string()]);
     redis.args(["--appendonly", "no", "--save", "", "--repl-diskless-sync-delay", "0"]);
     redis.args(["--enable-debug-command", "yes"]);
     match tls {
@@ -549,20 +554,14 @@ async fn run(site: &NodeAddresses, folder: &PathBuf, tls: Option<&Tls>) -> Resul
         }
         Some(tls) => {
             redis.args(["--port", "0", "--tls-port", &port]);
-            redis.args([
-                "--tls-cluster",
-                "yes",
-                "--tls-replication",
-                "yes",
-                "--tls-auth-clients",
-                "yes",
-            ]);
+            redis.args(["--tls-cluster", "yes", "--tls-replication", "yes"]);
+            redis.args(["--tls-auth-clients", "yes"]);
             redis.arg("--tls-cert-file").arg(&tls.signed.certificate);
             redis.arg("--tls-key-file").arg(&tls.signed.key);
             redis.arg("--tls-ca-cert-file").arg(&tls.authority);
         }
     }
     let mut process = Process::spawn("redis-server", redis);
-    process.accepting(site.address, READY_TIMEOUT).await?;
+    process.accepting(addresses.address, READY_TIMEOUT).await?;
     Ok(process)
 }

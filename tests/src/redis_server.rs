@@ -7,7 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::ports::Port;
-use crate::process::{NotReady, Process, command, started};
+use crate::process::{self, NotReady, Process, command, started};
 use crate::tools;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,13 +78,9 @@ impl RedisServer {
 
     /// Runs a command with `redis-cli`, and returns the output.
     pub fn cli(&self, words: &[&str]) -> String {
-        let output = Command::new("redis-cli")
-            .args(["-p", &self.port.number().to_string()])
-            .args(words)
-            .output()
-            .expect("redis-cli runs");
-        assert!(output.status.success(), "redis-cli {words:?}: {output:?}");
-        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+        let port = self.port.number().to_string();
+        let mut cli = Command::new("redis-cli");
+        process::run(cli.args(["-p", &port]).args(words)).trim().to_owned()
     }
 }
 

@@ -1,15 +1,16 @@
-//! What `cargo xtask dist` made, and a Debian system to install it on.
+//! Finds the packages that `cargo xtask dist` has built, and provides a Debian chroot to install them in.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
 
+pub use crate::process::run;
 use crate::process::{Process, command};
 use crate::tools;
 
-/// Returns the only file of the release whose name ends like this, from `$AUTHMESH_DIST` or `target/packages`.
-pub fn file(end: &str) -> PathBuf {
+/// Returns the file of the release whose name has this suffix, from `$AUTHMESH_DIST` or `target/packages`.
+pub fn file(suffix: &str) -> PathBuf {
     let folder = std::env::var_os("AUTHMESH_DIST").map_or_else(|| tools::target_dir().join("packages"), PathBuf::from);
     let Ok(entries) = std::fs::read_dir(&folder) else {
         tools::missing(&format!(
@@ -19,26 +20,11 @@ pub fn file(end: &str) -> PathBuf {
     };
     let mut found = entries.map(|entry| entry.expect("an entry of a folder").path());
     found
-        .find(|path| path.to_string_lossy().ends_with(end))
-        .unwrap_or_else(|| panic!("{} has no file *{end}", folder.display()))
+        .find(|path| path.to_string_lossy().ends_with(suffix))
+        .unwrap_or_else(|| panic!("{} has no file *{suffix}", folder.display()))
 }
 
-/// Runs a command and returns its standard output.
-#[track_caller]
-pub fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(
-        output.status.success(),
-        "{command:?}: {}\n{}{}",
-        output.status,
-        text(&output.stdout),
-        text(&output.stderr)
-    );
-    text(&output.stdout)
-}
-
-/// The root folder of a system. Programs in it see nothing else of this machine's files, but share its network.
+/// A chroot. Programs in it see none of this machine's other files, but share its network.
 #[derive(Debug)]
 pub struct Root {
     folder: TempDir,
@@ -84,10 +70,10 @@ impl Root {
 
     /// Runs a command line as root, without the variables of this process.
     #[track_caller]
-    pub fn run(&self, line: &[&str]) -> String {
+    pub fn run(&self, command_line: &[&str]) -> String {
         run(Command::new("chroot")
             .arg(self.path())
-            .args(line)
+            .args(command_line)
             .env_clear()
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .env("DEBIAN_FRONTEND", "noninteractive")
@@ -95,14 +81,17 @@ impl Root {
     }
 
     /// Starts a program as a user, given as `USER:GROUP`.
-    pub fn start(&self, user: &str, line: &[&str]) -> Process {
+    pub fn start(&self, user: &str, command_line: &[&str]) -> Process {
         let mut chroot = command("chroot");
-        chroot.arg(format!("--userspec={user}")).arg(self.path()).args(line);
+        chroot
+            .arg(format!("--userspec={user}"))
+            .arg(self.path())
+            .args(command_line);
         Process::spawn("authmesh", chroot)
     }
 
     /// Like [`start`](Self::start), but nothing can be written, except below `writable`.
-    pub fn start_read_only(&self, user: &str, writable: &str, line: &[&str]) -> Process {
+    pub fn start_read_only(&self, user: &str, writable: &str, command_line: &[&str]) -> Process {
         // In a mount namespace of its own, which ends with the program.
         let script = r#"mount --bind "$0" "$0" && mount --bind "$0/$2" "$0/$2" \
             && mount -o remount,bind,ro "$0" && user=$1 && shift 2 && exec chroot --userspec="$user" "$0" "$@""#;
@@ -111,7 +100,7 @@ impl Root {
             .args(["--mount", "sh", "-c", script])
             .arg(self.path())
             .args([user, writable])
-            .args(line);
+            .args(command_line);
         Process::spawn("authmesh", unshare)
     }
 }

@@ -16,10 +16,10 @@ pub fn build(program: &str) -> Option<PathBuf> {
         .arg(manifest)
         .arg("--target-dir")
         .arg(&target);
-    succeeded(build).then(|| target.join("release").join(program))
+    run_succeeds(build).then(|| target.join("release").join(program))
 }
 
-/// Runs a benchmark: builds the program, and starts it with the arguments of the current one.
+/// Builds a benchmark program, and runs it with this process's arguments and these environment variables.
 pub fn run(program: &str, environment: &[(&str, PathBuf)]) -> ExitCode {
     let Some(path) = build(program) else {
         eprintln!("could not build {program} (see above)");
@@ -49,7 +49,7 @@ pub fn build_server() -> Option<PathBuf> {
         .arg("--target-dir")
         .arg(tools::target_dir());
     build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    succeeded(build).then(|| tools::target_dir().join("release/authmesh"))
+    run_succeeds(build).then(|| tools::target_dir().join("release/authmesh"))
 }
 
 fn cargo() -> Command {
@@ -65,6 +65,6 @@ fn cargo() -> Command {
     build
 }
 
-fn succeeded(mut build: Command) -> bool {
+fn run_succeeds(mut build: Command) -> bool {
     build.status().is_ok_and(|status| status.success())
 }

@@ -2,7 +2,7 @@
 
 use crate::client::UpstreamRequest;
 
-/// The identity headers of all nodes of [`authmesh`](crate::authmesh). The last one has a custom name.
+/// The identity headers that a node with the basic test configuration sets. The last one has a custom name.
 pub const IDENTITY: [&str; 10] = [
     "X-Auth-Subject",
     "X-Auth-Issuer",
@@ -19,13 +19,13 @@ pub const IDENTITY: [&str; 10] = [
 /// HAProxy and Envoy refuse requests with more than 100 headers.
 const MAX_HEADERS_PER_REQUEST: usize = 80;
 
-/// Returns the header lines for several requests, which together have these headers in all spellings. CGI and its
-/// successors treat `_` as `-`, and PHP does the same with `.`.
+/// Returns header lines, grouped into several requests, that together have each of `names` in all spellings. CGI and
+/// its successors treat `_` as `-`, and PHP does the same with `.`.
 pub fn forged(names: &[&str]) -> Vec<Vec<String>> {
     let all: Vec<String> = names.iter().flat_map(|name| spellings(name)).collect();
     let lines = all
         .chunks(MAX_HEADERS_PER_REQUEST)
-        .map(|some| some.iter().map(|name| format!("{name}: forged")).collect());
+        .map(|chunk| chunk.iter().map(|name| format!("{name}: forged")).collect());
     lines.collect()
 }
 
@@ -33,10 +33,10 @@ fn spellings(name: &str) -> Vec<String> {
     let mut all = vec![String::new()];
     for part in name.split('-') {
         let separators: &[&str] = if all[0].is_empty() { &[""] } else { &["-", "_", "."] };
-        let longer = all.iter().flat_map(|begin| {
+        let longer = all.iter().flat_map(|prefix| {
             separators
                 .iter()
-                .map(move |separator| format!("{begin}{separator}{part}"))
+                .map(move |separator| format!("{prefix}{separator}{part}"))
         });
         all = longer.collect();
     }
@@ -47,9 +47,10 @@ fn spellings(name: &str) -> Vec<String> {
 impl UpstreamRequest {
     /// Returns the headers that a server could take for identity headers and that are not genuine.
     pub fn forged(&self) -> Vec<&(String, String)> {
-        let alike = |name: &str| name.replace(['_', '.'], "-").starts_with("x-auth-");
+        let looks_like_identity = |name: &str| name.replace(['_', '.'], "-").starts_with("x-auth-");
         let forged = |(name, value): &&(String, String)| {
-            alike(name) && (value.contains("forged") || !name.starts_with("x-auth-") || name.contains(['_', '.']))
+            looks_like_identity(name)
+                && (value.contains("forged") || !name.starts_with("x-auth-") || name.contains(['_', '.']))
         };
         self.headers.iter().filter(forged).collect()
     }

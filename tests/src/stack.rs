@@ -11,7 +11,7 @@ use crate::idp::Idp;
 use crate::raw;
 use crate::upstream::Upstream;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const RAW_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The complete setup. Each test has a separate one, so they do not share tokens, keys or revocations.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl Stack {
     /// Sends a GET with exactly these header lines through the proxy.
     pub async fn raw(&self, path: &str, lines: &[impl AsRef<[u8]>]) -> Answer {
         let lines: Vec<&[u8]> = lines.iter().map(AsRef::as_ref).collect();
-        let answer = raw::exchange(self.gateway.address(), &raw::get(path, &lines), TIMEOUT).await;
+        let answer = raw::exchange(self.gateway.address(), &raw::get(path, &lines), RAW_REQUEST_TIMEOUT).await;
         answer.expect("the proxy responds")
     }
 }

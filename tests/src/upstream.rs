@@ -35,7 +35,7 @@ impl Upstream {
             let mut connections = JoinSet::new();
             while let Ok((connection, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::Relaxed);
-                connections.spawn(answer(connection));
+                connections.spawn(serve(connection));
                 while connections.try_join_next().is_some() {}
             }
         });
@@ -63,19 +63,19 @@ impl Drop for Upstream {
     }
 }
 
-/// Serves requests until the client closes the connection or asks for its end. Ignores broken connections.
-async fn answer(connection: TcpStream) -> Option<()> {
+/// Serves requests until the client closes the connection or sends `Connection: close`. `None` on an I/O error.
+async fn serve(connection: TcpStream) -> Option<()> {
     let mut connection = BufReader::new(connection);
     loop {
-        let seen = read(&mut connection).await?;
-        if let [protocol] = seen.all("upgrade")[..] {
+        let request = read_request(&mut connection).await?;
+        if let [protocol] = request.all("upgrade")[..] {
             return echo(connection, protocol).await;
         }
-        let is_last = seen.all("connection").contains(&"close");
-        let body = serde_json::to_string(&seen).ok()?;
-        let end = if is_last { "Connection: close\r\n" } else { "" };
+        let is_last = request.all("connection").contains(&"close");
+        let body = serde_json::to_string(&request).ok()?;
+        let close_header = if is_last { "Connection: close\r\n" } else { "" };
         let head = format!(
-            "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n{end}\r\n",
+            "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n{close_header}\r\n",
             body.len()
         );
         connection.write_all((head + &body).as_bytes()).await.ok()?;
@@ -85,7 +85,7 @@ async fn answer(connection: TcpStream) -> Option<()> {
     }
 }
 
-/// Accepts any other protocol, such as that of WebSockets, and returns each byte.
+/// Accepts an upgrade to any protocol, such as WebSocket, and echoes each byte.
 async fn echo(mut connection: BufReader<TcpStream>, protocol: &str) -> Option<()> {
     let head = format!("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n\r\n");
     connection.write_all(head.as_bytes()).await.ok()?;
@@ -93,11 +93,11 @@ async fn echo(mut connection: BufReader<TcpStream>, protocol: &str) -> Option<()
     tokio::io::copy(&mut reader, &mut writer).await.ok().map(drop)
 }
 
-async fn read(connection: &mut BufReader<TcpStream>) -> Option<UpstreamRequest> {
+async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<UpstreamRequest> {
     let head = read_head(connection).await?;
     let mut lines = head.trim_end().split("\r\n");
-    let mut request = lines.next()?.split(' ');
-    let (method, target) = (request.next()?.to_owned(), request.next()?.to_owned());
+    let mut request_line = lines.next()?.split(' ');
+    let (method, target) = (request_line.next()?.to_owned(), request_line.next()?.to_owned());
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))

@@ -7,7 +7,7 @@ use authmesh::memory;
 use authmesh::ports::{BoxFuture, Gossip, KeySource};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_testkit::{Faulty, Op, TestIssuer};
-use authmesh_tests::conformance::{self, Abilities, Factory, Peer, gossip, key_source};
+use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer, gossip, key_source};
 use authmesh_tests::idp_double::{IdpDouble, Manner, Page};
 
 /// In-memory clusters, without and with inactive fault injection, which must not change anything.
@@ -17,7 +17,7 @@ struct Memory {
 
 const CLUSTERS: [Memory; 2] = [Memory { faulty: false }, Memory { faulty: true }];
 
-impl Factory for Memory {
+impl ClusterFactory for Memory {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {
         let cluster = Arc::new(memory::Cluster::new());
         let peer = || match self.faulty {
@@ -75,7 +75,7 @@ struct Hubs {
     faulty: bool,
 }
 
-impl gossip::Factory for Hubs {
+impl gossip::GossipFactory for Hubs {
     fn nodes(&self, nodes: usize) -> BoxFuture<'_, Vec<Arc<dyn Gossip>>> {
         let hub = memory::Hub::new();
         let node = |_| -> Arc<dyn Gossip> {
@@ -133,7 +133,7 @@ async fn http_key_source_with_discovery_conforms() {
 /// A key set that the program provides.
 struct Fixed;
 
-impl key_source::Factory for Fixed {
+impl key_source::KeyServerFactory for Fixed {
     fn upstream(&self, document: &[u8]) -> BoxFuture<'_, Box<dyn key_source::KeyServer>> {
         let keys = memory::FixedKeys::new(document);
         Box::pin(std::future::ready(Box::new(FixedUpstream(Arc::new(keys))) as _))
@@ -177,7 +177,7 @@ const ALL: key_source::SourceAbilities = key_source::SourceAbilities {
     date: true,
 };
 
-impl key_source::Factory for Http {
+impl key_source::KeyServerFactory for Http {
     fn upstream(&self, document: &[u8]) -> BoxFuture<'_, Box<dyn key_source::KeyServer>> {
         let document = document.to_vec();
         Box::pin(async move {
@@ -229,7 +229,7 @@ impl key_source::KeyServer for HttpUpstream {
 /// The issuer of the test kit, whose source always has fault injection.
 struct Issuer;
 
-impl key_source::Factory for Issuer {
+impl key_source::KeyServerFactory for Issuer {
     fn upstream(&self, document: &[u8]) -> BoxFuture<'_, Box<dyn key_source::KeyServer>> {
         let issuer = TestIssuer::new();
         issuer.published().set(document);

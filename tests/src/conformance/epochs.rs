@@ -1,15 +1,17 @@
-//! Tests new epochs, which are a compare-and-set on the epoch of a log.
+//! Tests how a channel's log starts a new epoch (`Log::mint`), which is a compare-and-set on its current epoch.
+//!
+//! An epoch is a random ID, `incarnation` in the log's head. It is replaced after a loss of writes.
 
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce};
 use authmesh_proto::log::Payload;
 
-use super::fixture::{channel, entry, epoch, invalidation_commit, mark, nonce, revocation_commit, root};
+use super::fixture::{channel, entry_name, epoch, invalidation_commit, mark, nonce, revocation_commit, root};
 use super::log::{assert_chain, read_all, table};
-use super::{Factory, Peer, Scene, checks};
+use super::{ClusterFactory, Peer, TestEnv, checks};
 
-pub(super) async fn suite(factory: &dyn Factory) {
+pub(super) async fn suite(factory: &dyn ClusterFactory) {
     checks!(
-        Scene::new(factory).await,
+        TestEnv::new(factory).await,
         epochs_create_missing_logs,
         epochs_only_start_after_the_expected_one,
         new_epochs_keep_the_log,
@@ -17,55 +19,56 @@ pub(super) async fn suite(factory: &dyn Factory) {
     );
 }
 
+/// Tries to replace the epoch `expected`. Returns whether that succeeded, the new epoch, and the nonce of its entry.
 async fn start_epoch(peer: &Peer, channel: ChannelId, expected: Option<Epoch>) -> (bool, Epoch, Nonce) {
     let (epoch, nonce) = (epoch(), nonce());
     let started = peer.log.mint(channel, expected, epoch, nonce).await;
     (started.expect("the log answers"), epoch, nonce)
 }
 
-async fn epochs_create_missing_logs(scene: Scene) {
+async fn epochs_create_missing_logs(env: TestEnv) {
     let c = channel(20);
-    let (started, ..) = start_epoch(&scene.a, c, Some(epoch())).await;
+    let (started, ..) = start_epoch(&env.a, c, Some(epoch())).await;
     assert!(!started, "there is no log with the expected epoch");
-    assert_eq!(scene.a.heads().await[c.index()], None);
+    assert_eq!(env.a.heads().await[c.index()], None);
 
-    let (started, epoch, nonce) = start_epoch(&scene.a, c, None).await;
+    let (started, epoch, nonce) = start_epoch(&env.a, c, None).await;
     assert!(started);
-    let entries = read_all(&scene.b, c).await;
+    let entries = read_all(&env.b, c).await;
     assert_eq!(entries.len(), 1);
     let (head, payload) = (entries[0].head, &entries[0].payload);
     assert_eq!((head.incarnation, head.position.nonce), (epoch, nonce));
     assert_eq!((head.previous, head.root), (None, Digest::EMPTY));
     assert_eq!(*payload, Payload::Mint);
-    assert_eq!(scene.b.head(c).await, head);
+    assert_eq!(env.b.head(c).await, head);
 
-    let next = scene.a.commit(invalidation_commit(entry(c, 1))).await.entry.head;
+    let next = env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry.head;
     assert_eq!(next.incarnation, epoch, "commits continue the existing epoch");
     assert_eq!(next.previous, Some(head.position));
 }
 
-async fn epochs_only_start_after_the_expected_one(scene: Scene) {
+async fn epochs_only_start_after_the_expected_one(env: TestEnv) {
     let c = channel(21);
-    let before = scene.a.create_log(c).await;
+    let before = env.a.create_log(c).await;
     for expected in [None, Some(epoch()), Some(Epoch([0; 16]))] {
-        let (started, ..) = start_epoch(&scene.b, c, expected).await;
+        let (started, ..) = start_epoch(&env.b, c, expected).await;
         assert!(!started, "{expected:?}");
-        assert_eq!(scene.a.head(c).await, before);
+        assert_eq!(env.a.head(c).await, before);
     }
 }
 
-async fn new_epochs_keep_the_log(scene: Scene) {
+async fn new_epochs_keep_the_log(env: TestEnv) {
     let c = channel(22);
     let mark = mark(1, 1, 1);
     let old = [
-        scene.a.commit(revocation_commit(c, &mark)).await.entry,
-        scene.a.commit(invalidation_commit(entry(c, 1))).await.entry,
+        env.a.commit(revocation_commit(c, &mark)).await.entry,
+        env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry,
     ];
-    let (started, new, _) = start_epoch(&scene.b, c, Some(old[0].head.incarnation)).await;
+    let (started, new, _) = start_epoch(&env.b, c, Some(old[0].head.incarnation)).await;
     assert!(started);
-    let after = scene.a.commit(invalidation_commit(entry(c, 2))).await.entry;
+    let after = env.a.commit(invalidation_commit(entry_name(c, 2))).await.entry;
 
-    let entries = read_all(&scene.a, c).await;
+    let entries = read_all(&env.a, c).await;
     assert_eq!(entries.len(), 4);
     assert_eq!(entries[..2], old);
     assert_chain(&entries);
@@ -75,29 +78,29 @@ async fn new_epochs_keep_the_log(scene: Scene) {
     assert_eq!(head.root, root([&mark]), "revocations remain");
     assert_eq!(entries[3], after);
     assert_eq!((after.head.incarnation, after.head.generation), (new, head.generation));
-    assert_eq!(table(&scene.a, c).await.marks, [mark]);
+    assert_eq!(table(&env.a, c).await.marks, [mark]);
 
-    let (started, ..) = start_epoch(&scene.b, c, Some(old[0].head.incarnation)).await;
+    let (started, ..) = start_epoch(&env.b, c, Some(old[0].head.incarnation)).await;
     assert!(!started, "an outdated epoch is refused");
 }
 
-async fn only_one_of_concurrent_epochs_starts(scene: Scene) {
+async fn only_one_of_concurrent_epochs_starts(env: TestEnv) {
     let (existing, missing) = (channel(23), channel(24));
-    let expected = scene.a.create_log(existing).await.incarnation;
+    let expected = env.a.create_log(existing).await.incarnation;
     for (c, expected, length) in [(existing, Some(expected), 2), (missing, None, 1)] {
         let mut tasks = tokio::task::JoinSet::new();
         for n in 0..16 {
-            let peer = if n % 2 == 0 { scene.a.clone() } else { scene.b.clone() };
+            let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
             tasks.spawn(async move { start_epoch(&peer, c, expected).await });
         }
-        let all = scene.soon("16 new epochs", tasks.join_all()).await;
+        let all = env.before_timeout("16 new epochs", tasks.join_all()).await;
         let won: Vec<Epoch> = all
             .into_iter()
             .filter(|(won, ..)| *won)
             .map(|(_, new, _)| new)
             .collect();
         assert_eq!(won.len(), 1, "one epoch must start");
-        assert_eq!(scene.a.head(c).await.incarnation, won[0]);
-        assert_eq!(read_all(&scene.b, c).await.len(), length);
+        assert_eq!(env.a.head(c).await.incarnation, won[0]);
+        assert_eq!(read_all(&env.b, c).await.len(), length);
     }
 }

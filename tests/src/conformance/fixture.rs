@@ -1,4 +1,7 @@
 //! Names, commits and values for the suites. All nonces and digests are unique.
+//!
+//! The log has 64 channels. A channel's head describes its newest log entry, and its epoch is a random ID that changes
+//! after a loss of writes. A mark is a stored revocation, and a statement is the payload of a log entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,12 +14,11 @@ use authmesh_proto::record::{Content, Stored};
 use super::Peer;
 
 /// Does not expire during a check.
-pub(super) const LONG: Duration = Duration::from_secs(600);
+pub(super) const LONG_TTL: Duration = Duration::from_secs(600);
 /// Short enough to wait for the expiry.
-pub(super) const SHORT: Duration = Duration::from_millis(80);
+pub(super) const SHORT_TTL: Duration = Duration::from_millis(80);
 
-/// Returns bytes that are unique in this process.
-pub(super) fn unique() -> [u8; 16] {
+pub(super) fn unique_bytes() -> [u8; 16] {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let n = NEXT.fetch_add(1, Ordering::Relaxed);
     // Consecutive numbers must not share a prefix.
@@ -27,19 +29,19 @@ pub(super) fn unique() -> [u8; 16] {
 }
 
 pub(super) fn nonce() -> Nonce {
-    Nonce(unique())
+    Nonce(unique_bytes())
 }
 
 pub(super) fn epoch() -> Epoch {
-    Epoch(unique())
+    Epoch(unique_bytes())
 }
 
 pub(super) fn channel(number: u8) -> ChannelId {
     ChannelId::new(number).expect("a channel is below 64")
 }
 
-/// Returns the n-th entry of a channel.
-pub(super) fn entry(channel: ChannelId, n: u8) -> EntryName {
+/// Returns the name of the n-th L2 cache entry of a channel.
+pub(super) fn entry_name(channel: ChannelId, n: u8) -> EntryName {
     let mut name = [n; 32];
     // The first six bits of a name are the channel.
     name[0] = channel.number() << 2;
@@ -64,13 +66,13 @@ pub(super) fn invalidation_commit(name: EntryName) -> Commit {
     commit(name.slot().channel, Effect::Drop(name), *b"an encrypted drop")
 }
 
-/// Creates a revocation with a unique digest.
+/// Creates a revocation with a unique digest. Of two with the same `hour` and `field`, the higher `rank` is kept.
 pub(super) fn mark(hour: u64, field: u8, rank: u64) -> StoredMark {
     StoredMark {
         hour,
         field: [field; 33],
         rank,
-        digest: Digest(unique()),
+        digest: Digest(unique_bytes()),
         sealed: format!("mark {hour} {field} {rank}").into_bytes(),
     }
 }
@@ -79,14 +81,14 @@ pub(super) fn revocation_commit(channel: ChannelId, mark: &StoredMark) -> Commit
     commit(channel, Effect::Mark(mark.clone()), *b"an encrypted revocation")
 }
 
-/// The XOR of the digests of revocations.
+/// The digest of a channel's table: the XOR of the digests of its revocations.
 pub(super) fn root<'a>(marks: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
     marks
         .into_iter()
         .fold(Digest::EMPTY, |root, mark| root.toggled(mark.digest))
 }
 
-/// Creates a record for a channel with this head. The store only reads its unencrypted part.
+/// Encodes a cached value for a channel with this head. The store reads only its unencrypted part.
 pub(super) fn record(head: &Head, content: impl Into<Vec<u8>>) -> Vec<u8> {
     let stored = Stored {
         incarnation: head.incarnation,
@@ -104,9 +106,12 @@ impl Peer {
         self.log.commit(commit).await.expect("the commit failed")
     }
 
-    /// Creates the log of a channel, by dropping an entry that no check uses.
+    /// Creates the log of a channel, by invalidating a cache entry that no check uses.
     pub(super) async fn create_log(&self, channel: ChannelId) -> Head {
-        self.commit(invalidation_commit(entry(channel, 0xff))).await.entry.head
+        self.commit(invalidation_commit(entry_name(channel, 0xff)))
+            .await
+            .entry
+            .head
     }
 
     pub(super) async fn heads(&self) -> Vec<Option<Head>> {
@@ -129,10 +134,10 @@ impl Peer {
             .expect("could not request a lease")
     }
 
-    /// Takes a long lease, which must be free.
+    /// Takes the lease (the lock for a fill) of a cache entry, which must be free. Returns its nonce.
     pub(super) async fn take_lease(&self, name: EntryName) -> Nonce {
         let nonce = nonce();
-        let outcome = self.request_lease(name, nonce, LONG).await;
+        let outcome = self.request_lease(name, nonce, LONG_TTL).await;
         assert!(
             matches!(outcome, LeaseOutcome::Taken(..)),
             "the lease is not free: {outcome:?}"
@@ -143,7 +148,7 @@ impl Peer {
     /// Stores a value with the lease of this nonce. Returns whether it was stored.
     pub(super) async fn store_value(&self, name: EntryName, nonce: Nonce, value: Vec<u8>) -> bool {
         self.store
-            .store(name, nonce, value, LONG)
+            .store(name, nonce, value, LONG_TTL)
             .await
             .expect("the store answers")
     }

@@ -1,4 +1,5 @@
-//! Tests the contract of [`Gossip`].
+//! Tests the contract of [`Gossip`]: membership, broadcasts of items, and requests to one node (`ask` for short ones,
+//! `pull` for long ones).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,13 +23,13 @@ use super::checks;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates adapters for the suite.
-pub trait Factory: Sync {
+pub trait GossipFactory: Sync {
     /// Creates unopened adapters for `nodes` nodes that can reach each other.
     fn nodes(&self, nodes: usize) -> BoxFuture<'_, Vec<Arc<dyn Gossip>>>;
 }
 
 /// Runs all checks of the port.
-pub async fn suite(factory: &dyn Factory) {
+pub async fn suite(factory: &dyn GossipFactory) {
     checks!(
         factory,
         all_nodes_find_each_other,
@@ -78,12 +79,12 @@ impl DatagramSeal for Seal {
 pub struct GossipMember {
     /// The adapter.
     pub gossip: Arc<dyn Gossip>,
-    /// The ID of this run of the node.
+    /// The ID of this node, which changes each time the adapter is opened.
     pub origin: Origin,
     events: GossipStream,
     /// Whether to respond to requests with their reversed bytes.
-    answers: bool,
-    seen: BTreeSet<GossipPeer>,
+    responds: bool,
+    known_peers: BTreeSet<GossipPeer>,
 }
 
 impl fmt::Debug for GossipMember {
@@ -100,19 +101,19 @@ impl GossipMember {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let mut origin = Origin([0xab; 16]);
         origin.0[..8].copy_from_slice(&NEXT.fetch_add(1, Ordering::Relaxed).to_be_bytes());
-        let me = GossipNode {
+        let node = GossipNode {
             origin,
             name: name.into(),
             started: SystemClock.now().wall,
             seal: Seal::of(cluster),
         };
-        let events = gossip.open(me).await.expect("could not open the adapter");
+        let events = gossip.open(node).await.expect("could not open the adapter");
         Self {
             gossip,
             origin,
             events,
-            answers: true,
-            seen: BTreeSet::new(),
+            responds: true,
+            known_peers: BTreeSet::new(),
         }
     }
 
@@ -122,16 +123,16 @@ impl GossipMember {
             let event = self.events.next().await.expect("the stream does not end");
             match &event {
                 GossipEvent::Up(peer) => {
-                    self.seen.retain(|known| known.origin != peer.origin);
-                    self.seen.insert(peer.clone());
+                    self.known_peers.retain(|known| known.origin != peer.origin);
+                    self.known_peers.insert(peer.clone());
                 }
                 GossipEvent::Down(origin) | GossipEvent::Left(origin) => {
-                    self.seen.retain(|known| known.origin != *origin);
+                    self.known_peers.retain(|known| known.origin != *origin);
                 }
                 _ => {}
             }
             match event {
-                GossipEvent::Asked(mut asked) if self.answers => {
+                GossipEvent::Asked(mut asked) if self.responds => {
                     asked.request.reverse();
                     // The request may have timed out.
                     let _ = asked.answer.send(asked.request);
@@ -160,14 +161,14 @@ impl GossipMember {
     /// Waits until this node knows exactly this number of others.
     pub async fn company(&mut self, others: usize) -> BTreeSet<GossipPeer> {
         let waiting = async {
-            while self.seen.len() != others {
+            while self.known_peers.len() != others {
                 self.event().await;
             }
         };
         if timeout(TIMEOUT, waiting).await.is_err() {
-            panic!("{others} others: {:?}", self.seen);
+            panic!("{others} others: {:?}", self.known_peers);
         }
-        self.seen.clone()
+        self.known_peers.clone()
     }
 
     /// Processes events while a future runs.
@@ -183,7 +184,7 @@ impl GossipMember {
 }
 
 /// Opens nodes of one cluster, and waits until they know each other.
-pub async fn open(factory: &dyn Factory, nodes: usize) -> Vec<GossipMember> {
+pub async fn open(factory: &dyn GossipFactory, nodes: usize) -> Vec<GossipMember> {
     let mut peers = Vec::new();
     for (n, gossip) in factory.nodes(nodes).await.into_iter().enumerate() {
         peers.push(GossipMember::open(gossip, &format!("node-{n}"), "conformance").await);
@@ -194,16 +195,17 @@ pub async fn open(factory: &dyn Factory, nodes: usize) -> Vec<GossipMember> {
     peers
 }
 
-fn known(peer: &GossipMember, other: &GossipMember) -> GossipPeer {
-    let seen = peer.seen.iter().find(|seen| seen.origin == other.origin);
+/// Returns what `peer` knows about `other`.
+fn view_of_peer(peer: &GossipMember, other: &GossipMember) -> GossipPeer {
+    let seen = peer.known_peers.iter().find(|seen| seen.origin == other.origin);
     seen.cloned().expect("the nodes know each other")
 }
 
-async fn all_nodes_find_each_other(factory: &dyn Factory) {
+async fn all_nodes_find_each_other(factory: &dyn GossipFactory) {
     let peers = open(factory, 3).await;
     for (n, peer) in peers.iter().enumerate() {
         for (other, there) in peers.iter().enumerate().filter(|(other, _)| *other != n) {
-            let known = known(peer, there);
+            let known = view_of_peer(peer, there);
             assert_eq!(known.name, format!("node-{other}"));
             assert_eq!(Some(known.address), there.gossip.address());
         }
@@ -211,7 +213,7 @@ async fn all_nodes_find_each_other(factory: &dyn Factory) {
     }
 }
 
-async fn items_reach_all_other_nodes(factory: &dyn Factory) {
+async fn items_reach_all_other_nodes(factory: &dyn GossipFactory) {
     let mut peers = open(factory, 3).await;
     for length in [1, 100, MAX_SMALL] {
         let item = vec![length as u8; length];
@@ -223,9 +225,9 @@ async fn items_reach_all_other_nodes(factory: &dyn Factory) {
     }
 }
 
-async fn long_items_and_requests_are_refused(factory: &dyn Factory) {
+async fn long_items_and_requests_are_refused(factory: &dyn GossipFactory) {
     let mut peers = open(factory, 2).await;
-    let to = known(&peers[0], &peers[1]);
+    let to = view_of_peer(&peers[0], &peers[1]);
     peers[0].gossip.broadcast(vec![1; MAX_SMALL + 1]);
     peers[0].gossip.broadcast(b"after it".to_vec());
     let item = peers[1]
@@ -241,9 +243,9 @@ async fn long_items_and_requests_are_refused(factory: &dyn Factory) {
     assert!(matches!(pulled, Err(PortError::Refused(_))), "{pulled:?}");
 }
 
-async fn requests_get_responses(factory: &dyn Factory) {
+async fn requests_get_responses(factory: &dyn GossipFactory) {
     let mut peers = open(factory, 2).await;
-    let to = known(&peers[0], &peers[1]);
+    let to = view_of_peer(&peers[0], &peers[1]);
     let client = Arc::clone(&peers[0].gossip);
     for length in [0, 1, MAX_SMALL] {
         let request: Vec<u8> = (0..length).map(|n| n as u8).collect();
@@ -261,7 +263,7 @@ async fn requests_get_responses(factory: &dyn Factory) {
             .expect("an answer");
         assert!(answer.iter().rev().eq(&request), "{length}");
     }
-    peers[1].answers = false;
+    peers[1].responds = false;
     let request = client.ask(&to, b"who am I".to_vec());
     let response = async {
         let event = peers[1]
@@ -283,15 +285,15 @@ async fn requests_get_responses(factory: &dyn Factory) {
     assert_eq!((answer.as_deref(), from), (Ok(&b"node-0"[..]), peers[0].origin));
 }
 
-async fn requests_without_a_response_fail(factory: &dyn Factory) {
+async fn requests_without_a_response_fail(factory: &dyn GossipFactory) {
     let mut peers = open(factory, 2).await;
-    let to = known(&peers[0], &peers[1]);
+    let to = view_of_peer(&peers[0], &peers[1]);
     let client = Arc::clone(&peers[0].gossip);
-    peers[1].answers = false;
-    let drops = peers[1].during(client.ask(&to, b"?".to_vec())).await;
-    assert!(matches!(drops, Err(PortError::Unknown(_))), "{drops:?}");
-    let drops = peers[1].during(client.pull(&to, b"?".to_vec())).await;
-    assert!(matches!(drops, Err(PortError::Unknown(_))), "{drops:?}");
+    peers[1].responds = false;
+    let unanswered = peers[1].during(client.ask(&to, b"?".to_vec())).await;
+    assert!(matches!(unanswered, Err(PortError::Unknown(_))), "{unanswered:?}");
+    let unanswered = peers[1].during(client.pull(&to, b"?".to_vec())).await;
+    assert!(matches!(unanswered, Err(PortError::Unknown(_))), "{unanswered:?}");
     drop(peers.pop());
     let gone = timeout(TIMEOUT, client.pull(&to, b"?".to_vec()))
         .await
@@ -299,7 +301,7 @@ async fn requests_without_a_response_fail(factory: &dyn Factory) {
     assert!(gone.is_err(), "{gone:?}");
 }
 
-async fn nodes_can_leave_and_rejoin(factory: &dyn Factory) {
+async fn nodes_can_leave_and_rejoin(factory: &dyn GossipFactory) {
     let mut peers = open(factory, 3).await;
     let gone = peers[2].origin;
     peers[2].gossip.leave().await;
@@ -309,21 +311,21 @@ async fn nodes_can_leave_and_rejoin(factory: &dyn Factory) {
         assert_eq!(peer.company(1).await.len(), 1);
     }
     let gossip = Arc::clone(&peers[2].gossip);
-    let mut again = GossipMember::open(gossip, "node-2", "conformance").await;
-    again.company(2).await;
+    let mut restarted = GossipMember::open(gossip, "node-2", "conformance").await;
+    restarted.company(2).await;
     for peer in &mut peers[..2] {
         let there = peer.company(2).await;
-        assert!(there.iter().any(|peer| peer.origin == again.origin), "{there:?}");
+        assert!(there.iter().any(|peer| peer.origin == restarted.origin), "{there:?}");
     }
     // A new run also replaces a node that did not leave.
-    let gossip = Arc::clone(&again.gossip);
-    let before = again.origin;
-    let mut again = GossipMember::open(gossip, "node-2", "conformance").await;
-    again.company(2).await;
+    let gossip = Arc::clone(&restarted.gossip);
+    let before = restarted.origin;
+    let mut restarted = GossipMember::open(gossip, "node-2", "conformance").await;
+    restarted.company(2).await;
     for peer in &mut peers[..2] {
         peer.until(
             "the new start",
-            |event| matches!(event, GossipEvent::Up(peer) if peer.origin == again.origin),
+            |event| matches!(event, GossipEvent::Up(peer) if peer.origin == restarted.origin),
         )
         .await;
         let there = peer.company(2).await;
@@ -331,22 +333,22 @@ async fn nodes_can_leave_and_rejoin(factory: &dyn Factory) {
     }
 }
 
-async fn other_clusters_are_ignored(factory: &dyn Factory) {
+async fn other_clusters_are_ignored(factory: &dyn GossipFactory) {
     let adapters = factory.nodes(3).await;
     let mut peers = Vec::new();
     for (gossip, cluster) in adapters.into_iter().zip(["one", "one", "another"]) {
         peers.push(GossipMember::open(gossip, "node", cluster).await);
     }
-    let mut stranger = peers.pop().expect("three were opened");
+    let mut foreign_node = peers.pop().expect("three were opened");
     for peer in &mut peers {
         peer.company(1).await;
     }
-    stranger.gossip.broadcast(b"other cluster".to_vec());
+    foreign_node.gossip.broadcast(b"other cluster".to_vec());
     peers[0].gossip.broadcast(b"same cluster".to_vec());
     let item = peers[1]
         .until("an item", |event| matches!(event, GossipEvent::Item(_)))
         .await;
     assert!(matches!(item, GossipEvent::Item(item) if item == b"same cluster"));
-    let event = timeout(Duration::from_millis(300), stranger.event()).await;
+    let event = timeout(Duration::from_millis(300), foreign_node.event()).await;
     assert!(event.is_err(), "other clusters must not receive anything: {event:?}");
 }

@@ -1,11 +1,11 @@
-//! Tests the contract of [`KeySource`].
+//! Tests the contract of [`KeySource`], which fetches a JWKS (the document) from an identity provider (the upstream).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
 
-/// An upstream that publishes a key set, with the source under test.
+/// An upstream that publishes a JWKS, with the source under test.
 pub trait KeyServer: Send + Sync {
     /// The source under test.
     fn source(&self) -> Arc<dyn KeySource>;
@@ -26,7 +26,7 @@ pub trait KeyServer: Send + Sync {
 }
 
 /// Creates upstreams for the suite.
-pub trait Factory: Sync {
+pub trait KeyServerFactory: Sync {
     /// Creates an upstream that publishes `document`.
     fn upstream(&self, document: &[u8]) -> BoxFuture<'_, Box<dyn KeyServer>>;
 
@@ -47,19 +47,19 @@ pub struct SourceAbilities {
     pub date: bool,
 }
 
-const FIRST: &[u8] =
+const FIRST_JWKS: &[u8] =
     br#"{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"one","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
-const SECOND: &[u8] = br#"{"keys":[ ]}  "#;
+const SECOND_JWKS: &[u8] = br#"{"keys":[ ]}  "#;
 
 /// Runs all checks of the port.
-pub async fn suite(factory: &dyn Factory) {
+pub async fn suite(factory: &dyn KeyServerFactory) {
     macro_rules! checks {
         ($($check:ident),* $(,)?) => {
             $(
                 eprintln!("key_source: {}", stringify!($check));
-                let upstream = factory.upstream(FIRST).await;
-                let ended = tokio::time::timeout(TIMEOUT, $check(&*upstream, factory.abilities())).await;
-                assert!(ended.is_ok(), "did not end within {TIMEOUT:?}");
+                let upstream = factory.upstream(FIRST_JWKS).await;
+                let ended = tokio::time::timeout(CHECK_TIMEOUT, $check(&*upstream, factory.abilities())).await;
+                assert!(ended.is_ok(), "did not end within {CHECK_TIMEOUT:?}");
             )*
         };
     }
@@ -77,13 +77,13 @@ pub async fn suite(factory: &dyn Factory) {
     );
 }
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn fetch(upstream: &dyn KeyServer) -> Result<Fetched, UpstreamError> {
     upstream.source().fetch(KeyFetch::default()).await
 }
 
-async fn document(upstream: &dyn KeyServer) -> Vec<u8> {
+async fn fetch_document(upstream: &dyn KeyServer) -> Vec<u8> {
     match fetch(upstream).await.expect("the upstream is up").body {
         FetchedBody::Document(document) => document,
         FetchedBody::NotModified => panic!("the request was not conditional"),
@@ -91,19 +91,23 @@ async fn document(upstream: &dyn KeyServer) -> Vec<u8> {
 }
 
 async fn documents_are_returned_unchanged(upstream: &dyn KeyServer, _: SourceAbilities) {
-    assert_eq!(document(upstream).await, FIRST);
-    assert_eq!(document(upstream).await, FIRST, "the source must not cache documents");
+    assert_eq!(fetch_document(upstream).await, FIRST_JWKS);
+    assert_eq!(
+        fetch_document(upstream).await,
+        FIRST_JWKS,
+        "the source must not cache documents"
+    );
 }
 
 async fn fetches_return_the_current_document(upstream: &dyn KeyServer, _: SourceAbilities) {
-    document(upstream).await;
-    upstream.publish(SECOND);
-    assert_eq!(document(upstream).await, SECOND);
+    fetch_document(upstream).await;
+    upstream.publish(SECOND_JWKS);
+    assert_eq!(fetch_document(upstream).await, SECOND_JWKS);
 }
 
 async fn each_fetch_sends_one_request(upstream: &dyn KeyServer, _: SourceAbilities) {
     for expected in 1..=3 {
-        document(upstream).await;
+        fetch_document(upstream).await;
         assert_eq!(upstream.requests(), expected);
     }
     upstream.take_down();
@@ -122,8 +126,8 @@ async fn outages_are_temporary_errors(upstream: &dyn KeyServer, _: SourceAbiliti
         "an outage is not a configuration error: {error}"
     );
     assert!(!error.what.is_empty() && error.to_string() == error.what);
-    upstream.publish(SECOND);
-    assert_eq!(document(upstream).await, SECOND);
+    upstream.publish(SECOND_JWKS);
+    assert_eq!(fetch_document(upstream).await, SECOND_JWKS);
 }
 
 async fn concurrent_fetches_succeed(upstream: &dyn KeyServer, _: SourceAbilities) {
@@ -135,7 +139,7 @@ async fn concurrent_fetches_succeed(upstream: &dyn KeyServer, _: SourceAbilities
     for fetched in tasks.join_all().await {
         assert_eq!(
             fetched.expect("the upstream is up").body,
-            FetchedBody::Document(FIRST.to_vec())
+            FetchedBody::Document(FIRST_JWKS.to_vec())
         );
     }
 }
@@ -151,7 +155,7 @@ async fn cancelled_fetches_have_no_effect(upstream: &dyn KeyServer, _: SourceAbi
             () = std::future::ready(()) => {}
         }
     }
-    assert_eq!(document(upstream).await, FIRST);
+    assert_eq!(fetch_document(upstream).await, FIRST_JWKS);
 }
 
 async fn entity_tags_identify_unchanged_documents(upstream: &dyn KeyServer, abilities: SourceAbilities) {
@@ -172,12 +176,12 @@ async fn entity_tags_identify_unchanged_documents(upstream: &dyn KeyServer, abil
     assert_eq!(again.etag, first.etag, "the tag remains the same");
     assert_eq!(
         fetch_with(&None).await.body,
-        FetchedBody::Document(FIRST.to_vec()),
+        FetchedBody::Document(FIRST_JWKS.to_vec()),
         "requests without a tag return the document"
     );
-    upstream.publish(SECOND);
+    upstream.publish(SECOND_JWKS);
     let changed = fetch_with(&first.etag).await;
-    assert_eq!(changed.body, FetchedBody::Document(SECOND.to_vec()));
+    assert_eq!(changed.body, FetchedBody::Document(SECOND_JWKS.to_vec()));
     assert_ne!(changed.etag, first.etag);
 }
 

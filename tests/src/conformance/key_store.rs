@@ -19,7 +19,7 @@ pub async fn suite(store: &dyn KeyStore) {
         put(kid, "{\"new\":\"é\"}", DAY).await;
         assert_eq!(get(ISSUER, kid).await.as_deref(), Some("{\"new\":\"é\"}"), "{kid}");
     }
-    // Names must not run into each other.
+    // Different pairs of issuer and key ID must stay separate, even if joining them gives the same string.
     for (issuer, kid) in [("https://login.example.com", "k1"), (&*format!("{ISSUER}:a"), "b")] {
         assert_eq!(get(issuer, kid).await, None, "{issuer} {kid}");
     }

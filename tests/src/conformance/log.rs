@@ -1,17 +1,21 @@
-//! Tests the contract of [`Log`](authmesh::ports::Log).
+//! Tests the contract of [`Log`](authmesh::ports::Log), the revocation log.
+//!
+//! Each channel has a log and a table of revocations (marks), whose digest is the root. The table is split into buckets
+//! by the hour in which a revocation expires. A statement is the payload of a log entry, and a drop invalidates a cache
+//! entry.
 
 use authmesh::ports::{Commit, Committed, Effect, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Nonce, Position, StreamId};
 use authmesh_proto::log::{LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::marks::{BUCKETS, Digests};
 
-use super::fixture::{channel, commit, entry, invalidation_commit, mark, nonce, revocation_commit, root};
-use super::{Factory, Peer, Scene, checks, epochs};
+use super::fixture::{channel, commit, entry_name, invalidation_commit, mark, nonce, revocation_commit, root};
+use super::{ClusterFactory, Peer, TestEnv, checks, epochs};
 
 /// Runs all checks of the port.
-pub async fn suite(factory: &dyn Factory) {
+pub async fn suite(factory: &dyn ClusterFactory) {
     checks!(
-        Scene::new(factory).await,
+        TestEnv::new(factory).await,
         channels_without_a_log_are_empty,
         the_first_commit_creates_the_log,
         later_commits_continue_the_log,
@@ -83,19 +87,19 @@ pub(super) fn assert_chain(entries: &[LogEntry]) {
     }
 }
 
-async fn channels_without_a_log_are_empty(scene: Scene) {
-    assert_eq!(scene.a.heads().await, vec![None; CHANNELS]);
+async fn channels_without_a_log_are_empty(env: TestEnv) {
+    assert_eq!(env.a.heads().await, vec![None; CHANNELS]);
     for id in [channel(0), channel(63)] {
-        let slice = read(&scene.a, id, BEGINNING, 10).await;
+        let slice = read(&env.a, id, BEGINNING, 10).await;
         assert_eq!((slice.head, slice.first, slice.entries), (None, None, Vec::new()));
-        let table = table(&scene.a, id).await;
+        let table = table(&env.a, id).await;
         assert_eq!((table.head, table.marks), (None, Vec::new()));
     }
 }
 
-async fn the_first_commit_creates_the_log(scene: Scene) {
-    let first = invalidation_commit(entry(channel(7), 1));
-    let Committed { entry, replicas } = scene.a.commit(first.clone()).await;
+async fn the_first_commit_creates_the_log(env: TestEnv) {
+    let first = invalidation_commit(entry_name(channel(7), 1));
+    let Committed { entry, replicas } = env.a.commit(first.clone()).await;
     assert_eq!(entry.channel, channel(7));
     assert_eq!(
         entry.head.incarnation, first.birth,
@@ -108,23 +112,20 @@ async fn the_first_commit_creates_the_log(scene: Scene) {
         "the nonce is part of the position"
     );
     assert_eq!(entry.payload, Payload::Statement(first.statement));
-    assert!(
-        replicas <= scene.abilities.replicas,
-        "there are not {replicas} replicas"
-    );
+    assert!(replicas <= env.abilities.replicas, "there are not {replicas} replicas");
 
-    let slice = read(&scene.b, channel(7), BEGINNING, 10).await;
+    let slice = read(&env.b, channel(7), BEGINNING, 10).await;
     assert_eq!(slice.head, Some(entry.head));
     assert_eq!(slice.first, Some(entry.head.position));
     assert_eq!(slice.entries, [entry]);
 }
 
-async fn later_commits_continue_the_log(scene: Scene) {
+async fn later_commits_continue_the_log(env: TestEnv) {
     let c = channel(1);
     let mut entries = Vec::new();
     for n in 0..5 {
-        let peer = if n % 2 == 0 { &scene.a } else { &scene.b };
-        let request = invalidation_commit(entry(c, n));
+        let peer = if n % 2 == 0 { &env.a } else { &env.b };
+        let request = invalidation_commit(entry_name(c, n));
         let done = peer.commit(request.clone()).await.entry;
         assert_eq!(done.head.position.nonce, request.nonce);
         entries.push(done);
@@ -135,17 +136,17 @@ async fn later_commits_continue_the_log(scene: Scene) {
             .iter()
             .all(|entry| entry.head.incarnation == entries[0].head.incarnation)
     );
-    assert_eq!(read_all(&scene.a, c).await, entries);
+    assert_eq!(read_all(&env.a, c).await, entries);
     let last = entries.last().map(|entry| entry.head);
     assert_eq!(
-        scene.b.heads().await[c.index()],
+        env.b.heads().await[c.index()],
         last,
         "the head must be that of the last entry"
     );
-    assert_eq!(table(&scene.b, c).await.head, last);
+    assert_eq!(table(&env.b, c).await.head, last);
 }
 
-async fn heads_are_sorted_by_channel(scene: Scene) {
+async fn heads_are_sorted_by_channel(env: TestEnv) {
     let mut expected = vec![None; CHANNELS];
     // Create some logs in reverse order, so that neither order nor number match by accident.
     for id in ChannelId::all()
@@ -154,29 +155,29 @@ async fn heads_are_sorted_by_channel(scene: Scene) {
         .rev()
         .filter(|id| id.number() % 3 != 1)
     {
-        expected[id.index()] = Some(scene.a.create_log(id).await);
+        expected[id.index()] = Some(env.a.create_log(id).await);
         assert_eq!(
-            scene.b.heads().await,
+            env.b.heads().await,
             expected,
             "only the head of this channel may change"
         );
     }
 }
 
-async fn statements_are_returned_unchanged(scene: Scene) {
+async fn statements_are_returned_unchanged(env: TestEnv) {
     let c = channel(2);
     let every_byte: Vec<u8> = (0..=255).collect();
     let longest: Vec<u8> = every_byte.iter().copied().cycle().take(MAX_PAYLOAD).collect();
     let mut expected = Vec::new();
     for statement in [vec![0], every_byte, b"\r\n*1\r\n$-1".to_vec(), longest] {
-        let done = scene
+        let done = env
             .a
-            .commit(commit(c, Effect::Drop(entry(c, 1)), statement.clone()))
+            .commit(commit(c, Effect::Drop(entry_name(c, 1)), statement.clone()))
             .await;
         assert_eq!(done.entry.payload, Payload::Statement(statement.clone()));
         expected.push(Payload::Statement(statement));
     }
-    let read: Vec<Payload> = read_all(&scene.b, c)
+    let read: Vec<Payload> = read_all(&env.b, c)
         .await
         .into_iter()
         .map(|entry| entry.payload)
@@ -184,12 +185,12 @@ async fn statements_are_returned_unchanged(scene: Scene) {
     assert_eq!(read, expected);
 }
 
-async fn empty_and_long_statements_are_refused(scene: Scene) {
+async fn empty_and_long_statements_are_refused(env: TestEnv) {
     let (existing, missing) = (channel(3), channel(4));
-    scene.a.create_log(existing).await;
-    let name = entry(existing, 1);
-    let value = scene.a.fill(name, "remains").await;
-    let before = scene.a.heads().await;
+    env.a.create_log(existing).await;
+    let name = entry_name(existing, 1);
+    let value = env.a.fill(name, "remains").await;
+    let before = env.a.heads().await;
     for statement in [vec![], vec![1; MAX_PAYLOAD + 1]] {
         let refused = [
             commit(existing, Effect::Drop(name), statement.clone()),
@@ -197,38 +198,38 @@ async fn empty_and_long_statements_are_refused(scene: Scene) {
             commit(missing, Effect::Mark(mark(1, 1, 1)), statement),
         ];
         for commit in refused {
-            let answer = scene.a.log.commit(commit).await;
+            let answer = env.a.log.commit(commit).await;
             assert!(matches!(answer, Err(PortError::Refused(_))), "{answer:?}");
         }
     }
-    assert_eq!(scene.a.heads().await, before);
+    assert_eq!(env.a.heads().await, before);
     assert_eq!(
-        scene.a.value(name).await,
+        env.a.value(name).await,
         Some(value),
         "refused drops must not delete the value"
     );
-    assert_eq!(table(&scene.a, existing).await.marks, []);
-    assert_eq!(table(&scene.a, missing).await.marks, []);
+    assert_eq!(table(&env.a, existing).await.marks, []);
+    assert_eq!(table(&env.a, missing).await.marks, []);
 }
 
-async fn reads_include_their_start(scene: Scene) {
+async fn reads_include_their_start(env: TestEnv) {
     let c = channel(5);
     let mut entries = Vec::new();
     for n in 0..6 {
-        entries.push(scene.a.commit(invalidation_commit(entry(c, n))).await.entry);
+        entries.push(env.a.commit(invalidation_commit(entry_name(c, n))).await.entry);
     }
     let at = |n: usize| entries[n].head.position;
     for from in 0..6 {
-        let slice = read(&scene.b, c, at(from), 100).await;
+        let slice = read(&env.b, c, at(from), 100).await;
         assert_eq!(slice.entries, entries[from..], "reads include their start");
         assert_eq!(slice.first, Some(at(0)), "`first` is the oldest entry of the log");
         assert_eq!(slice.head, Some(entries[5].head));
     }
-    let twin = Position {
+    let same_stream_id = Position {
         id: at(3).id,
         nonce: nonce(),
     };
-    let slice = read(&scene.b, c, twin, 100).await;
+    let slice = read(&env.b, c, same_stream_id, 100).await;
     assert_eq!(slice.entries, entries[3..], "the start only depends on the stream ID");
     let beyond = Position {
         id: StreamId {
@@ -237,7 +238,7 @@ async fn reads_include_their_start(scene: Scene) {
         },
         nonce: at(5).nonce,
     };
-    let slice = read(&scene.b, c, beyond, 100).await;
+    let slice = read(&env.b, c, beyond, 100).await;
     assert_eq!(
         (slice.entries, slice.head),
         (Vec::new(), Some(entries[5].head)),
@@ -245,14 +246,14 @@ async fn reads_include_their_start(scene: Scene) {
     );
 }
 
-async fn reads_return_at_most_their_limit(scene: Scene) {
+async fn reads_return_at_most_their_limit(env: TestEnv) {
     let c = channel(6);
     let mut entries = Vec::new();
     for n in 0..5 {
-        entries.push(scene.a.commit(invalidation_commit(entry(c, n))).await.entry);
+        entries.push(env.a.commit(invalidation_commit(entry_name(c, n))).await.entry);
     }
     for limit in [1, 2, 4, 5, 1_000] {
-        let slice = read(&scene.a, c, entries[0].head.position, limit).await;
+        let slice = read(&env.a, c, entries[0].head.position, limit).await;
         assert_eq!(
             slice.entries,
             entries[..limit.min(5)],
@@ -262,38 +263,38 @@ async fn reads_return_at_most_their_limit(scene: Scene) {
     }
 }
 
-async fn drops_only_delete_their_entry(scene: Scene) {
+async fn drops_only_delete_their_entry(env: TestEnv) {
     let c = channel(8);
-    scene.a.create_log(c).await;
-    let (dropped, kept) = (entry(c, 1), entry(c, 2));
-    scene.a.fill(dropped, "old").await;
-    let value = scene.a.fill(kept, "kept").await;
-    scene.b.commit(invalidation_commit(dropped)).await;
-    assert_eq!(scene.a.value(dropped).await, None);
-    assert_eq!(scene.a.value(kept).await, Some(value));
-    scene.b.commit(revocation_commit(c, &mark(1, 1, 1))).await;
-    assert!(scene.a.value(kept).await.is_some(), "revocations do not delete values");
-    let refilled = scene.a.fill(dropped, "new").await;
+    env.a.create_log(c).await;
+    let (dropped, kept) = (entry_name(c, 1), entry_name(c, 2));
+    env.a.fill(dropped, "old").await;
+    let value = env.a.fill(kept, "kept").await;
+    env.b.commit(invalidation_commit(dropped)).await;
+    assert_eq!(env.a.value(dropped).await, None);
+    assert_eq!(env.a.value(kept).await, Some(value));
+    env.b.commit(revocation_commit(c, &mark(1, 1, 1))).await;
+    assert!(env.a.value(kept).await.is_some(), "revocations do not delete values");
+    let refilled = env.a.fill(dropped, "new").await;
     assert_eq!(
-        scene.b.value(dropped).await,
+        env.b.value(dropped).await,
         Some(refilled),
         "dropped entries can be filled again"
     );
 }
 
-async fn drops_do_not_affect_counters(scene: Scene) {
-    let name = entry(channel(9), 1);
-    let count = async |by| scene.a.store.increment(name, by, super::fixture::LONG).await;
+async fn drops_do_not_affect_counters(env: TestEnv) {
+    let name = entry_name(channel(9), 1);
+    let count = async |by| env.a.store.increment(name, by, super::fixture::LONG_TTL).await;
     assert_eq!(count(3).await, Ok(3));
-    scene.a.commit(invalidation_commit(name)).await;
+    env.a.commit(invalidation_commit(name)).await;
     assert_eq!(count(1).await, Ok(4));
 }
 
-/// Commits revocations and expects these in the table afterwards.
-async fn assert_merged(scene: &Scene, c: ChannelId, request: &[StoredMark], expected: &[&StoredMark]) {
+/// Commits the revocations in `request`, and asserts that the table then contains exactly `expected`.
+async fn assert_merged(env: &TestEnv, c: ChannelId, request: &[StoredMark], expected: &[&StoredMark]) {
     for mark in request {
-        let done = scene.a.commit(revocation_commit(c, mark)).await;
-        let table = table(&scene.b, c).await;
+        let done = env.a.commit(revocation_commit(c, mark)).await;
+        let table = table(&env.b, c).await;
         assert_eq!(
             table.head,
             Some(done.entry.head),
@@ -305,105 +306,101 @@ async fn assert_merged(scene: &Scene, c: ChannelId, request: &[StoredMark], expe
             "the root must include the commit"
         );
     }
-    let table = table(&scene.b, c).await;
+    let table = table(&env.b, c).await;
     assert_eq!(table.marks.iter().collect::<Vec<_>>(), expected);
 }
 
-async fn revocations_merge_by_rank_within_hour_and_field(scene: Scene) {
+async fn revocations_merge_by_rank_within_hour_and_field(env: TestEnv) {
     let [low, high, equal, lower] = [mark(10, 1, 5), mark(10, 1, 9), mark(10, 1, 9), mark(10, 1, 8)];
-    assert_merged(&scene, channel(10), std::slice::from_ref(&low), &[&low]).await;
-    assert_merged(&scene, channel(10), std::slice::from_ref(&high), &[&high]).await;
+    assert_merged(&env, channel(10), std::slice::from_ref(&low), &[&low]).await;
+    assert_merged(&env, channel(10), std::slice::from_ref(&high), &[&high]).await;
     // With equal ranks, the existing one remains, so repeated commits have no effect.
-    assert_merged(&scene, channel(10), &[equal, lower, low], &[&high]).await;
+    assert_merged(&env, channel(10), &[equal, lower, low], &[&high]).await;
     let greatest = mark(10, 1, u64::MAX);
-    let beyond_floats = mark(10, 1, (1 << 53) + 1);
+    let not_exact_as_f64 = mark(10, 1, (1 << 53) + 1);
     assert_merged(
-        &scene,
+        &env,
         channel(10),
-        &[mark(10, 1, 1 << 53), beyond_floats.clone()],
-        &[&beyond_floats],
+        &[mark(10, 1, 1 << 53), not_exact_as_f64.clone()],
+        &[&not_exact_as_f64],
     )
     .await;
-    assert_merged(&scene, channel(10), std::slice::from_ref(&greatest), &[&greatest]).await;
+    assert_merged(&env, channel(10), std::slice::from_ref(&greatest), &[&greatest]).await;
     let zero = mark(11, 1, 0);
-    assert_merged(&scene, channel(10), std::slice::from_ref(&zero), &[&greatest, &zero]).await;
+    assert_merged(&env, channel(10), std::slice::from_ref(&zero), &[&greatest, &zero]).await;
 }
 
-async fn hours_in_the_same_bucket_are_separate(scene: Scene) {
+async fn hours_in_the_same_bucket_are_separate(env: TestEnv) {
     let (first, later, field) = (mark(40, 1, 5), mark(40 + 32, 1, 3), mark(40, 2, 1));
     let request = [later.clone(), first.clone(), field.clone()];
-    assert_merged(&scene, channel(11), &request, &[&first, &field, &later]).await;
+    assert_merged(&env, channel(11), &request, &[&first, &field, &later]).await;
     assert_eq!(
-        table(&scene.a, channel(12)).await.marks,
+        table(&env.a, channel(12)).await.marks,
         [],
         "channels have separate revocations"
     );
     let fields: Vec<StoredMark> = (0..=255).map(|n| mark(41, n, 1)).collect();
-    assert_merged(&scene, channel(12), &fields, &fields.iter().collect::<Vec<_>>()).await;
+    assert_merged(&env, channel(12), &fields, &fields.iter().collect::<Vec<_>>()).await;
 }
 
-async fn the_root_is_the_digest_of_the_table(scene: Scene) {
+async fn the_root_is_the_digest_of_the_table(env: TestEnv) {
     let c = channel(13);
     let marks = [mark(1, 1, 1), mark(2, 1, 1), mark(2, 2, 1)];
     for (n, mark) in marks.iter().enumerate() {
-        let done = scene.a.commit(revocation_commit(c, mark)).await;
+        let done = env.a.commit(revocation_commit(c, mark)).await;
         assert_eq!(done.entry.head.root, root(&marks[..=n]));
     }
-    let dropped = scene.a.commit(invalidation_commit(entry(c, 1))).await;
+    let dropped = env.a.commit(invalidation_commit(entry_name(c, 1))).await;
     assert_eq!(dropped.entry.head.root, root(&marks), "drops do not change the root");
-    assert_eq!(scene.b.head(c).await.root, root(&marks));
+    assert_eq!(env.b.head(c).await.root, root(&marks));
 }
 
-async fn repeated_revocations_have_no_effect(scene: Scene) {
+async fn repeated_revocations_have_no_effect(env: TestEnv) {
     let c = channel(14);
     let mark = mark(3, 3, 3);
-    let first = scene.a.commit(revocation_commit(c, &mark)).await.entry;
-    let again = scene.b.commit(revocation_commit(c, &mark)).await.entry;
+    let first = env.a.commit(revocation_commit(c, &mark)).await.entry;
+    let again = env.b.commit(revocation_commit(c, &mark)).await.entry;
     assert_ne!(first.head.position, again.head.position, "each commit adds an entry");
     assert_eq!(first.head.root, again.head.root);
-    assert_eq!(table(&scene.a, c).await.marks, [mark]);
-    assert_eq!(read_all(&scene.a, c).await, [first, again]);
+    assert_eq!(table(&env.a, c).await.marks, [mark]);
+    assert_eq!(read_all(&env.a, c).await, [first, again]);
 }
 
-async fn concurrent_commits_form_one_chain(scene: Scene) {
+async fn concurrent_commits_form_one_chain(env: TestEnv) {
     let c = channel(15);
     let marks: Vec<StoredMark> = (0..40).map(|n| mark(5, n, 1)).collect();
     let mut tasks = tokio::task::JoinSet::new();
     for (n, mark) in marks.iter().enumerate() {
-        let peer = if n % 2 == 0 { scene.a.clone() } else { scene.b.clone() };
+        let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
         let commit = revocation_commit(c, mark);
         tasks.spawn(async move { peer.commit(commit).await.entry });
     }
-    let mut done = scene.soon("40 commits", tasks.join_all()).await;
+    let mut done = env.before_timeout("40 commits", tasks.join_all()).await;
     done.sort_by_key(|entry| entry.head.position.id);
-    assert_eq!(
-        read_all(&scene.a, c).await,
-        done,
-        "the log must contain each commit once"
-    );
+    assert_eq!(read_all(&env.a, c).await, done, "the log must contain each commit once");
     assert_chain(&done);
     assert_eq!(done[0].head.previous, None, "only one commit may create the log");
     assert!(
         done.iter()
             .all(|entry| entry.head.incarnation == done[0].head.incarnation)
     );
-    assert_eq!(scene.b.head(c).await.root, root(&marks));
+    assert_eq!(env.b.head(c).await.root, root(&marks));
 }
 
-async fn full_logs_only_lose_their_oldest_entries(scene: Scene) {
-    let Some(cap) = scene.abilities.log_cap else { return };
+async fn full_logs_only_lose_their_oldest_entries(env: TestEnv) {
+    let Some(cap) = env.abilities.log_cap else { return };
     let c = channel(16);
     let mark = mark(1, 1, 1);
-    let first = scene.a.commit(revocation_commit(c, &mark)).await.entry;
+    let first = env.a.commit(revocation_commit(c, &mark)).await.entry;
     let mut last = first.clone();
     for _ in 0..cap {
-        last = scene.a.commit(invalidation_commit(entry(c, 1))).await.entry;
+        last = env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry;
     }
-    let entries = read_all(&scene.a, c).await;
+    let entries = read_all(&env.a, c).await;
     assert!(!entries.is_empty() && entries.len() <= cap);
     assert_chain(&entries);
     assert_eq!(entries.last(), Some(&last));
-    let slice = read(&scene.b, c, first.head.position, 1).await;
+    let slice = read(&env.b, c, first.head.position, 1).await;
     assert_eq!(
         slice.first,
         Some(entries[0].head.position),
@@ -414,7 +411,7 @@ async fn full_logs_only_lose_their_oldest_entries(scene: Scene) {
         entries[..1],
         "reads start at the oldest remaining entry"
     );
-    let table = table(&scene.b, c).await;
+    let table = table(&env.b, c).await;
     assert_eq!(table.marks, [mark], "revocations must outlive their log entry");
     assert_eq!(last.head.root, root(&table.marks));
 }
@@ -442,18 +439,18 @@ async fn load(peer: &Peer, channel: ChannelId, known: Option<Digests>) -> MarkTa
     table
 }
 
-async fn loads_omit_known_revocations(scene: Scene) {
+async fn loads_omit_known_revocations(env: TestEnv) {
     let c = channel(18);
     let marks = [mark(1, 1, 1), mark(2, 1, 1), mark(2, 2, 1), mark(34, 1, 1)];
     let mut head = None;
     for mark in &marks {
-        head = Some(scene.a.commit(revocation_commit(c, mark)).await.entry.head);
+        head = Some(env.a.commit(revocation_commit(c, mark)).await.entry.head);
     }
-    let everything = load(&scene.b, c, Some([Digest([0xee; 16]); BUCKETS])).await;
+    let everything = load(&env.b, c, Some([Digest([0xee; 16]); BUCKETS])).await;
     assert_eq!((everything.head, &everything.marks[..]), (head, &marks[..]));
     assert!((0..BUCKETS).all(|bucket| !everything.same.contains(bucket)));
 
-    let nothing = load(&scene.b, c, Some(digests(&marks))).await;
+    let nothing = load(&env.b, c, Some(digests(&marks))).await;
     assert_eq!((nothing.head, nothing.marks), (head, Vec::new()));
     assert!(
         (0..BUCKETS).all(|bucket| nothing.same.contains(bucket)),
@@ -461,14 +458,14 @@ async fn loads_omit_known_revocations(scene: Scene) {
     );
 
     // If a revocation of bucket 2 is missing, the response contains the complete bucket.
-    let part = load(&scene.b, c, Some(digests(&marks[..3]))).await;
+    let part = load(&env.b, c, Some(digests(&marks[..3]))).await;
     assert_eq!(part.marks, marks[1..]);
     assert!((0..BUCKETS).all(|bucket| part.same.contains(bucket) == (bucket != 2)));
 
     // A higher rank changes the digest.
     let greater = mark(1, 1, 9);
-    scene.a.commit(revocation_commit(c, &greater)).await;
-    let part = load(&scene.b, c, Some(digests(&marks))).await;
+    env.a.commit(revocation_commit(c, &greater)).await;
+    let part = load(&env.b, c, Some(digests(&marks))).await;
     assert_eq!(part.marks, [greater]);
 }
 
@@ -484,15 +481,15 @@ fn revocation_commit_at(channel: ChannelId, mark: &StoredMark, hour: u64) -> Com
     }
 }
 
-/// Resealing must not change the table for nodes that are a step behind in a key rotation.
-async fn another_seal_changes_nothing_else(scene: Scene) {
+/// Encrypting revocations with a new key must not change their digests, for nodes that still use the previous key.
+async fn another_seal_changes_nothing_else(env: TestEnv) {
     let c = channel(27);
-    // Two of one bucket, and one of another.
+    // The first two revocations are in one bucket, and the third is in another.
     let [first, second, third] = [mark(500_000, 1, 1), mark(500_032, 2, 1), mark(500_001, 3, 1)];
     for mark in [&first, &second, &third] {
-        scene.a.commit(revocation_commit(c, mark)).await;
+        env.a.commit(revocation_commit(c, mark)).await;
     }
-    let head = scene.a.head(c).await;
+    let head = env.a.head(c).await;
     let newer = StoredMark {
         rank: 2,
         digest: Digest([7; 16]),
@@ -501,7 +498,7 @@ async fn another_seal_changes_nothing_else(scene: Scene) {
     };
     let absent = mark(500_000, 4, 1);
     let changes = [&first, &newer, &third, &absent].map(|mark| (mark.clone(), b"sealed again".to_vec()));
-    let resealed = scene.b.log.reseal(c, changes.into()).await;
+    let resealed = env.b.log.reseal(c, changes.into()).await;
     resealed.expect("the log answers");
 
     let again = |mark: &StoredMark| StoredMark {
@@ -509,53 +506,51 @@ async fn another_seal_changes_nothing_else(scene: Scene) {
         ..mark.clone()
     };
     let mut expected = [again(&first), second.clone(), again(&third)];
-    let by_place = |mark: &StoredMark| (mark.hour, mark.field);
-    expected.sort_by_key(by_place);
-    let mut read = table(&scene.a, c).await;
-    read.marks.sort_by_key(by_place);
+    expected.sort_by_key(|mark| (mark.hour, mark.field));
+    let read = table(&env.a, c).await;
     assert_eq!(
         read.marks, expected,
         "only elements that are still the same are replaced"
     );
-    assert_eq!(scene.a.head(c).await, head, "no entry is appended");
+    assert_eq!(env.a.head(c).await, head, "no entry is appended");
 
     let known = digests([&first, &second, &third]);
-    let changed = load(&scene.a, c, Some(known)).await.marks;
+    let changed = load(&env.a, c, Some(known)).await.marks;
     assert_eq!(changed, [], "the digests of the buckets are the same");
-    let merged = scene.a.commit(revocation_commit(c, &newer)).await.entry.head;
+    let merged = env.a.commit(revocation_commit(c, &newer)).await.entry.head;
     assert_eq!(merged.root, root([&first, &newer, &third]));
-    assert_eq!(scene.a.start_epoch(c).await.root, merged.root);
+    assert_eq!(env.a.start_epoch(c).await.root, merged.root);
 }
 
-async fn merges_delete_expired_revocations_of_the_bucket(scene: Scene) {
+async fn merges_delete_expired_revocations_of_the_bucket(env: TestEnv) {
     let c = channel(19);
     let past = [mark(PAST_HOUR, 1, 1), mark(PAST_HOUR + 32, 2, 1)];
     let other_bucket = mark(PAST_HOUR + 1, 3, 1);
     let ahead = mark(FUTURE_HOUR, 1, 1);
     for mark in [&past[0], &past[1], &other_bucket] {
-        scene.a.commit(revocation_commit(c, mark)).await;
+        env.a.commit(revocation_commit(c, mark)).await;
     }
     // Revocations are kept for another hour after they expire.
     let soon = revocation_commit_at(c, &ahead, PAST_HOUR + 1);
-    scene.a.commit(soon).await;
-    assert_eq!(table(&scene.b, c).await.marks.len(), 4);
+    env.a.commit(soon).await;
+    assert_eq!(table(&env.b, c).await.marks.len(), 4);
 
     let again = revocation_commit_at(c, &ahead, PAST_HOUR + 2);
-    let head = scene.a.commit(again).await.entry.head;
-    let left = [other_bucket.clone(), past[1].clone(), ahead.clone()];
-    let now = table(&scene.b, c).await;
+    let head = env.a.commit(again).await.entry.head;
+    let remaining = [other_bucket.clone(), past[1].clone(), ahead.clone()];
+    let now = table(&env.b, c).await;
     assert_eq!(
-        now.marks, left,
+        now.marks, remaining,
         "the earlier clock decides, which is that of the client"
     );
-    assert_eq!((head.root, now.head), (root(&left), Some(head)));
+    assert_eq!((head.root, now.head), (root(&remaining), Some(head)));
 
-    scene.a.commit(revocation_commit_at(c, &ahead, PAST_HOUR + 40)).await;
-    let left = [other_bucket, ahead];
-    let now = table(&scene.b, c).await;
-    assert_eq!(now.marks, left);
-    assert_eq!(now.head.expect("a head").root, root(&left));
-    let known = load(&scene.b, c, Some(digests(&left))).await;
+    env.a.commit(revocation_commit_at(c, &ahead, PAST_HOUR + 40)).await;
+    let remaining = [other_bucket, ahead];
+    let now = table(&env.b, c).await;
+    assert_eq!(now.marks, remaining);
+    assert_eq!(now.head.expect("a head").root, root(&remaining));
+    let known = load(&env.b, c, Some(digests(&remaining))).await;
     assert_eq!(
         known.marks,
         Vec::new(),
@@ -563,14 +558,11 @@ async fn merges_delete_expired_revocations_of_the_bucket(scene: Scene) {
     );
 }
 
-async fn one_fast_clock_cannot_delete_revocations(scene: Scene) {
+async fn one_fast_clock_cannot_delete_revocations(env: TestEnv) {
     let c = channel(20);
     let (near, ahead) = (mark(FUTURE_HOUR, 1, 1), mark(FUTURE_HOUR, 2, 1));
-    scene.a.commit(revocation_commit(c, &near)).await;
+    env.a.commit(revocation_commit(c, &near)).await;
     // The clock of this client is far ahead.
-    scene
-        .a
-        .commit(revocation_commit_at(c, &ahead, FUTURE_HOUR + 1_000))
-        .await;
-    assert_eq!(table(&scene.b, c).await.marks, [near, ahead]);
+    env.a.commit(revocation_commit_at(c, &ahead, FUTURE_HOUR + 1_000)).await;
+    assert_eq!(table(&env.b, c).await.marks, [near, ahead]);
 }

@@ -1,15 +1,16 @@
-//! Tests the contract of [`Members`](authmesh::ports::Members).
+//! Tests the contract of [`Members`](authmesh::ports::Members): the registry in which each node announces itself with
+//! an encrypted record, and publishes its statistics ("figures").
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh::ports::{MAX_FIGURES, MemberEntry, PortError};
 
-use super::{Factory, Peer, Scene, checks};
+use super::{ClusterFactory, Peer, TestEnv, checks};
 
 /// Runs all checks of the port.
-pub async fn suite(factory: &dyn Factory) {
+pub async fn suite(factory: &dyn ClusterFactory) {
     checks!(
-        Scene::new(factory).await,
+        TestEnv::new(factory).await,
         new_clusters_have_no_members,
         announcements_replace_the_record,
         records_are_sorted_by_id,
@@ -37,58 +38,58 @@ async fn list(peer: &Peer) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// In these tests, the cluster uses the clock of this machine.
-async fn announcements_return_the_time(scene: Scene) {
+async fn announcements_return_the_time(env: TestEnv) {
     let seconds = || {
         SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map(|since| since.as_secs())
     };
-    for apart in [0, 1100] {
-        tokio::time::sleep(Duration::from_millis(apart)).await;
+    for pause_ms in [0, 1100] {
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let before = seconds().expect("it is after 1970");
-        let shown = scene.a.members.announce(b"one".to_vec(), b"1".to_vec()).await;
+        let store_time = env.a.members.announce(b"one".to_vec(), b"1".to_vec()).await;
         let after = seconds().expect("it is after 1970");
-        let shown = shown.expect("could not write the record").as_secs();
+        let store_time = store_time.expect("could not write the record").as_secs();
         assert!(
-            (before..=after).contains(&shown),
-            "{shown} is not in {before}..={after}"
+            (before..=after).contains(&store_time),
+            "{store_time} is not in {before}..={after}"
         );
     }
 }
 
-async fn long_ids_are_refused(scene: Scene) {
-    let announced = scene.a.members.announce(vec![7; 33], b"record".to_vec()).await;
+async fn long_ids_are_refused(env: TestEnv) {
+    let announced = env.a.members.announce(vec![7; 33], b"record".to_vec()).await;
     assert!(matches!(announced, Err(PortError::Refused(_))), "{announced:?}");
-    assert_eq!(list(&scene.b).await, []);
+    assert_eq!(list(&env.b).await, []);
 }
 
-async fn new_clusters_have_no_members(scene: Scene) {
-    assert_eq!(list(&scene.a).await, []);
+async fn new_clusters_have_no_members(env: TestEnv) {
+    assert_eq!(list(&env.a).await, []);
 }
 
-async fn announcements_replace_the_record(scene: Scene) {
+async fn announcements_replace_the_record(env: TestEnv) {
     let every_byte: Vec<u8> = (0..=255).collect();
     let id = [0x00, 0xff, b'\r', b'\n', 0x80];
-    announce(&scene.a, &id, b"first").await;
-    assert_eq!(list(&scene.b).await, [(id.to_vec(), b"first".to_vec())]);
-    announce(&scene.b, &id, &every_byte).await;
+    announce(&env.a, &id, b"first").await;
+    assert_eq!(list(&env.b).await, [(id.to_vec(), b"first".to_vec())]);
+    announce(&env.b, &id, &every_byte).await;
     assert_eq!(
-        list(&scene.a).await,
+        list(&env.a).await,
         [(id.to_vec(), every_byte)],
         "the record must be replaced"
     );
 }
 
-async fn figures_are_listed_with_their_members(scene: Scene) {
+async fn figures_are_listed_with_their_members(env: TestEnv) {
     let publish = async |peer: &Peer, id: &[u8], figures: &[u8]| {
         peer.members.publish_figures(id.to_vec(), figures.to_vec()).await
     };
-    publish(&scene.a, b"two", b"old").await.expect("could not publish");
-    publish(&scene.b, b"one", &[0, 0xff, b'\n'])
+    publish(&env.a, b"two", b"old").await.expect("could not publish");
+    publish(&env.b, b"one", &[0, 0xff, b'\n'])
         .await
         .expect("could not publish");
-    publish(&scene.a, b"two", b"2").await.expect("could not publish");
-    let listed = scene.b.members.figures().await.expect("could not read the figures");
+    publish(&env.a, b"two", b"2").await.expect("could not publish");
+    let listed = env.b.members.figures().await.expect("could not read the figures");
     let listed: Vec<_> = listed.into_iter().map(|entry| (entry.id, entry.sealed)).collect();
     assert_eq!(
         listed,
@@ -97,12 +98,12 @@ async fn figures_are_listed_with_their_members(scene: Scene) {
             (b"two".to_vec(), b"2".to_vec())
         ]
     );
-    let long = publish(&scene.a, b"two", &[0; MAX_FIGURES + 1]).await;
+    let long = publish(&env.a, b"two", &[0; MAX_FIGURES + 1]).await;
     assert!(matches!(long, Err(PortError::Refused(_))), "{long:?}");
-    assert_eq!(list(&scene.a).await, [], "figures are no registration");
+    assert_eq!(list(&env.a).await, [], "figures are no registration");
 }
 
-async fn records_are_sorted_by_id(scene: Scene) {
+async fn records_are_sorted_by_id(env: TestEnv) {
     // IDs are compared as bytes, with prefixes first. This includes the longest ones.
     let mut ids: Vec<Vec<u8>> = vec![
         vec![0x80],
@@ -117,78 +118,75 @@ async fn records_are_sorted_by_id(scene: Scene) {
         vec![0xff; 31],
     ];
     for id in &ids {
-        announce(&scene.a, id, b"r").await;
+        announce(&env.a, id, b"r").await;
     }
     ids.sort();
-    let listed: Vec<Vec<u8>> = list(&scene.b).await.into_iter().map(|(id, _)| id).collect();
+    let listed: Vec<Vec<u8>> = list(&env.b).await.into_iter().map(|(id, _)| id).collect();
     assert_eq!(listed, ids);
 }
 
-async fn forgotten_members_can_announce_themselves_again(scene: Scene) {
-    announce(&scene.a, b"one", b"1").await;
-    announce(&scene.a, b"two", b"2").await;
+async fn forgotten_members_can_announce_themselves_again(env: TestEnv) {
+    announce(&env.a, b"one", b"1").await;
+    announce(&env.a, b"two", b"2").await;
     let forget = async |peer: &Peer, id: &[u8]| {
         peer.members
             .forget(id.to_vec())
             .await
             .expect("could not forget the member")
     };
-    forget(&scene.b, b"one").await;
-    assert_eq!(list(&scene.a).await, [(b"two".to_vec(), b"2".to_vec())]);
-    forget(&scene.b, b"one").await;
-    forget(&scene.b, b"never seen").await;
-    assert_eq!(
-        list(&scene.a).await.len(),
-        1,
-        "forgetting unknown members has no effect"
-    );
-    announce(&scene.a, b"one", b"3").await;
-    assert_eq!(list(&scene.b).await[0], (b"one".to_vec(), b"3".to_vec()));
+    forget(&env.b, b"one").await;
+    assert_eq!(list(&env.a).await, [(b"two".to_vec(), b"2".to_vec())]);
+    forget(&env.b, b"one").await;
+    forget(&env.b, b"never seen").await;
+    assert_eq!(list(&env.a).await.len(), 1, "forgetting unknown members has no effect");
+    announce(&env.a, b"one", b"3").await;
+    assert_eq!(list(&env.b).await[0], (b"one".to_vec(), b"3".to_vec()));
 }
 
-async fn concurrent_announcements_succeed(scene: Scene) {
+async fn concurrent_announcements_succeed(env: TestEnv) {
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..64_u8 {
-        let peer = if n % 2 == 0 { scene.a.clone() } else { scene.b.clone() };
+        let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
         tasks.spawn(async move { announce(&peer, &[n], &[n, n]).await });
     }
-    scene.soon("64 announcements", tasks.join_all()).await;
+    env.before_timeout("64 announcements", tasks.join_all()).await;
     let expected: Vec<_> = (0..64_u8).map(|n| (vec![n], vec![n, n])).collect();
-    assert_eq!(list(&scene.a).await, expected);
+    assert_eq!(list(&env.a).await, expected);
 }
 
-async fn announcements_do_not_create_logs(scene: Scene) {
-    announce(&scene.a, b"one", b"1").await;
+async fn announcements_do_not_create_logs(env: TestEnv) {
+    announce(&env.a, b"one", b"1").await;
     assert!(
-        scene.b.heads().await.iter().all(Option::is_none),
+        env.b.heads().await.iter().all(Option::is_none),
         "announcements must not create log entries"
     );
 }
 
-async fn full_clusters_only_refuse_new_members(scene: Scene) {
-    let Some(cap) = scene.abilities.member_cap else { return };
+async fn full_clusters_only_refuse_new_members(env: TestEnv) {
+    let Some(cap) = env.abilities.member_cap else {
+        return;
+    };
     let id = |n: usize| (n as u64).to_be_bytes();
     for n in 0..cap {
-        announce(&scene.a, &id(n), b"r").await;
+        announce(&env.a, &id(n), b"r").await;
     }
-    let one_more = scene.a.members.announce(b"one more".to_vec(), b"r".to_vec()).await;
+    let one_more = env.a.members.announce(b"one more".to_vec(), b"r".to_vec()).await;
     assert!(matches!(one_more, Err(PortError::Full(_))), "{one_more:?}");
     assert_eq!(
-        list(&scene.b).await.len(),
+        list(&env.b).await.len(),
         cap,
         "the refused announcement must have no effect"
     );
-    announce(&scene.b, &id(0), b"moved").await;
+    announce(&env.b, &id(0), b"moved").await;
     assert_eq!(
-        list(&scene.a).await[0].1,
+        list(&env.a).await[0].1,
         b"moved",
         "existing members can still announce themselves"
     );
-    scene
-        .a
+    env.a
         .members
         .forget(id(1).to_vec())
         .await
         .expect("could not forget the member");
-    announce(&scene.b, b"one more", b"r").await;
+    announce(&env.b, b"one more", b"r").await;
 }

@@ -1,12 +1,12 @@
-//! Conformance suites, which test the contracts of the ports for any adapter.
+//! Conformance suites. A port is a trait such as [`Log`], and an adapter is an implementation of it.
 //!
 //! There is one suite per port of [`authmesh::ports`]. Before each check, a suite gets an empty cluster from a factory.
 //! It only uses the ports, so all adapters must pass the same checks. [`Abilities`] describes optional features.
 //!
 //! ```no_run
-//! use authmesh_tests::conformance::{self, Factory};
+//! use authmesh_tests::conformance::{self, ClusterFactory};
 //!
-//! # async fn doc(factory: &dyn Factory) {
+//! # async fn doc(factory: &dyn ClusterFactory) {
 //! conformance::log::suite(factory).await;
 //! conformance::bus::suite(factory).await;
 //! conformance::store::suite(factory).await;
@@ -40,7 +40,6 @@ pub mod members;
 pub mod store;
 mod waiting;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,9 +50,9 @@ use authmesh_proto::log::Head;
 /// A connection to a cluster, with an adapter for each port.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The log.
+    /// The revocation log.
     pub log: Arc<dyn Log>,
-    /// The bus.
+    /// The pub/sub notifications of the log.
     pub bus: Arc<dyn Bus>,
     /// The L2 cache.
     pub store: Arc<dyn Store>,
@@ -74,7 +73,7 @@ impl Peer {
 }
 
 /// Creates clusters for the suites.
-pub trait Factory: Sync {
+pub trait ClusterFactory: Sync {
     /// Creates an empty cluster that nothing else uses, and returns two connections to it.
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]>;
 
@@ -109,8 +108,8 @@ impl Default for Abilities {
     }
 }
 
-/// An empty cluster for a check.
-struct Scene {
+/// An empty cluster for one check, with two connections to it.
+struct TestEnv {
     /// The main connection.
     a: Peer,
     /// A second connection, to read results or act concurrently.
@@ -118,8 +117,8 @@ struct Scene {
     abilities: Abilities,
 }
 
-impl Scene {
-    async fn new(factory: &dyn Factory) -> Self {
+impl TestEnv {
+    async fn new(factory: &dyn ClusterFactory) -> Self {
         let [a, b] = factory.cluster().await;
         Self {
             a,
@@ -129,14 +128,14 @@ impl Scene {
     }
 
     /// Creates the log of a channel. Returns the channel, its head, and the name of an entry.
-    async fn log(&self, number: u8) -> (ChannelId, Head, EntryName) {
+    async fn channel_with_log(&self, number: u8) -> (ChannelId, Head, EntryName) {
         let channel = fixture::channel(number);
         let head = self.a.create_log(channel).await;
-        (channel, head, fixture::entry(channel, 1))
+        (channel, head, fixture::entry_name(channel, 1))
     }
 
-    /// Waits for something that must happen before the timeout.
-    async fn soon<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
+    /// Awaits a future, and panics after [`Abilities::patience`].
+    async fn before_timeout<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
         match tokio::time::timeout(self.abilities.patience, future).await {
             Ok(value) => value,
             Err(_) => panic!("{what}: did not happen within {:?}", self.abilities.patience),
@@ -149,15 +148,7 @@ impl Scene {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        self.soon(what, polling).await;
-    }
-}
-
-impl fmt::Debug for Scene {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scene")
-            .field("abilities", &self.abilities)
-            .finish_non_exhaustive()
+        self.before_timeout(what, polling).await;
     }
 }
 

@@ -1,17 +1,17 @@
-//! Tests the contract of [`Store`](authmesh::ports::Store).
+//! Tests the contract of [`Store`](authmesh::ports::Store), the L2 cache.
 //!
 //! This file tests values and counters. `leases.rs` tests leases, `waiting.rs` waiting for them, and `holds.rs` holds.
 
 use authmesh::ports::{LeaseOutcome, PortError};
 use authmesh_proto::ident::EntryName;
 
-use super::fixture::{LONG, SHORT, channel, entry, invalidation_commit, record};
-use super::{Factory, Peer, Scene, checks, holds, leases, waiting};
+use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, record};
+use super::{ClusterFactory, Peer, TestEnv, checks, holds, leases, waiting};
 
 /// Runs all checks of the port.
-pub async fn suite(factory: &dyn Factory) {
+pub async fn suite(factory: &dyn ClusterFactory) {
     checks!(
-        Scene::new(factory).await,
+        TestEnv::new(factory).await,
         missing_values_only_return_the_head,
         values_are_returned_unchanged_with_the_head,
         values_expire,
@@ -35,39 +35,47 @@ pub async fn suite(factory: &dyn Factory) {
 }
 
 async fn insert(peer: &Peer, name: EntryName, value: &[u8]) -> bool {
-    let inserted = peer.store.insert_if_absent(name, value.to_vec(), None, LONG).await;
+    let inserted = peer.store.insert_if_absent(name, value.to_vec(), None, LONG_TTL).await;
     inserted.expect("the store answers")
 }
 
 async fn add(peer: &Peer, name: EntryName, by: i64) -> i64 {
-    peer.store.increment(name, by, LONG).await.expect("the store answers")
+    peer.store
+        .increment(name, by, LONG_TTL)
+        .await
+        .expect("the store answers")
 }
 
-async fn missing_values_only_return_the_head(scene: Scene) {
-    let name = entry(channel(40), 1);
-    let before = scene.a.store.read(name).await.expect("could not read a value");
+async fn missing_values_only_return_the_head(env: TestEnv) {
+    let name = entry_name(channel(40), 1);
+    let before = env.a.store.read(name).await.expect("could not read a value");
     assert_eq!((before.head, before.value), (None, None));
-    let head = scene.a.create_log(channel(40)).await;
-    let after = scene.b.store.read(name).await.expect("could not read a value");
+    let head = env.a.create_log(channel(40)).await;
+    let after = env.b.store.read(name).await.expect("could not read a value");
     assert_eq!((after.head, after.value), (Some(head), None));
 }
 
-async fn values_are_returned_unchanged_with_the_head(scene: Scene) {
+async fn values_are_returned_unchanged_with_the_head(env: TestEnv) {
     let c = channel(41);
-    let head = scene.a.create_log(c).await;
+    let head = env.a.create_log(c).await;
     let every_byte: Vec<u8> = (0..=255).collect();
     let long: Vec<u8> = every_byte.iter().copied().cycle().take(100_000).collect();
     for (n, content) in [vec![], every_byte, long].into_iter().enumerate() {
-        let name = entry(c, n as u8);
+        let name = entry_name(c, n as u8);
         let value = record(&head, content);
-        let nonce = scene.a.take_lease(name).await;
-        assert!(scene.a.store_value(name, nonce, value.clone()).await);
-        let read = scene.b.store.read(name).await.expect("could not read a value");
+        let nonce = env.a.take_lease(name).await;
+        assert!(env.a.store_value(name, nonce, value.clone()).await);
+        let read = env.b.store.read(name).await.expect("could not read a value");
         assert_eq!(read.value, Some(value));
         assert_eq!(read.head, Some(head));
     }
-    let moved = scene.a.commit(invalidation_commit(entry(c, 9))).await.entry.head;
-    let read = scene.b.store.read(entry(c, 0)).await.expect("could not read a value");
+    let moved = env.a.commit(invalidation_commit(entry_name(c, 9))).await.entry.head;
+    let read = env
+        .b
+        .store
+        .read(entry_name(c, 0))
+        .await
+        .expect("could not read a value");
     assert_eq!(
         read.head,
         Some(moved),
@@ -76,193 +84,193 @@ async fn values_are_returned_unchanged_with_the_head(scene: Scene) {
     assert!(read.value.is_some());
 }
 
-async fn values_expire(scene: Scene) {
+async fn values_expire(env: TestEnv) {
     let c = channel(42);
-    let head = scene.a.create_log(c).await;
-    let (short, long) = (entry(c, 1), entry(c, 2));
+    let head = env.a.create_log(c).await;
+    let (short, long) = (entry_name(c, 1), entry_name(c, 2));
     let value = record(&head, "v");
-    let nonce = scene.a.take_lease(short).await;
-    assert_eq!(scene.a.store.store(short, nonce, value.clone(), SHORT).await, Ok(true));
-    scene.a.fill(long, "v").await;
-    scene
-        .until("the end of a value", async || scene.b.value(short).await.is_none())
-        .await;
-    assert!(scene.b.value(long).await.is_some(), "values have separate lifetimes");
-    scene.a.take_lease(short).await;
-}
-
-async fn insertions_do_not_replace_values(scene: Scene) {
-    let (_, head, name) = scene.log(43).await;
-    let (first, second) = (record(&head, "first"), record(&head, "second"));
-    assert!(insert(&scene.a, name, &first).await);
-    assert!(!insert(&scene.b, name, &second).await);
-    assert_eq!(scene.b.value(name).await, Some(first));
-    let outcome = scene.b.request_lease(name, super::fixture::nonce(), LONG).await;
-    assert_eq!(outcome, LeaseOutcome::Present, "inserted values prevent leases");
-    scene.a.commit(invalidation_commit(name)).await;
-    assert!(
-        insert(&scene.b, name, &second).await,
-        "dropped values do not prevent insertions"
-    );
-    assert_eq!(scene.a.value(name).await, Some(second));
-}
-
-async fn insertions_replace_leases(scene: Scene) {
-    let (_, head, name) = scene.log(44).await;
-    let nonce = scene.a.take_lease(name).await;
-    let inserted = record(&head, "inserted");
-    assert!(insert(&scene.b, name, &inserted).await);
-    assert!(
-        !scene.a.store_value(name, nonce, record(&head, "late")).await,
-        "the insertion must remove the lease"
-    );
-    assert_eq!(scene.a.value(name).await, Some(inserted));
-}
-
-async fn insertions_replace_outdated_values(scene: Scene) {
-    let (c, _, name) = scene.log(45).await;
-    scene.a.fill(name, "of the old epoch").await;
-    let head = scene.a.start_epoch(c).await;
-    let value = record(&head, "of the new epoch");
-    assert!(insert(&scene.b, name, &value).await);
-    assert_eq!(scene.a.value(name).await, Some(value.clone()));
-    assert!(!insert(&scene.a, name, &value).await);
-}
-
-async fn inserted_values_expire(scene: Scene) {
-    let (_, head, name) = scene.log(46).await;
-    let value = record(&head, "v");
+    let nonce = env.a.take_lease(short).await;
     assert_eq!(
-        scene.a.store.insert_if_absent(name, value.clone(), None, SHORT).await,
+        env.a.store.store(short, nonce, value.clone(), SHORT_TTL).await,
         Ok(true)
     );
-    scene
-        .until("the end of a value", async || scene.b.value(name).await.is_none())
+    env.a.fill(long, "v").await;
+    env.until("the end of a value", async || env.b.value(short).await.is_none())
         .await;
-    assert!(insert(&scene.b, name, &value).await);
+    assert!(env.b.value(long).await.is_some(), "values have separate lifetimes");
+    env.a.take_lease(short).await;
 }
 
-async fn insertions_can_replace_a_value_found_invalid(scene: Scene) {
+async fn insertions_do_not_replace_values(env: TestEnv) {
+    let (_, head, name) = env.channel_with_log(43).await;
+    let (first, second) = (record(&head, "first"), record(&head, "second"));
+    assert!(insert(&env.a, name, &first).await);
+    assert!(!insert(&env.b, name, &second).await);
+    assert_eq!(env.b.value(name).await, Some(first));
+    let outcome = env.b.request_lease(name, super::fixture::nonce(), LONG_TTL).await;
+    assert_eq!(outcome, LeaseOutcome::Present, "inserted values prevent leases");
+    env.a.commit(invalidation_commit(name)).await;
+    assert!(
+        insert(&env.b, name, &second).await,
+        "dropped values do not prevent insertions"
+    );
+    assert_eq!(env.a.value(name).await, Some(second));
+}
+
+async fn insertions_replace_leases(env: TestEnv) {
+    let (_, head, name) = env.channel_with_log(44).await;
+    let nonce = env.a.take_lease(name).await;
+    let inserted = record(&head, "inserted");
+    assert!(insert(&env.b, name, &inserted).await);
+    assert!(
+        !env.a.store_value(name, nonce, record(&head, "late")).await,
+        "the insertion must remove the lease"
+    );
+    assert_eq!(env.a.value(name).await, Some(inserted));
+}
+
+async fn insertions_replace_outdated_values(env: TestEnv) {
+    let (c, _, name) = env.channel_with_log(45).await;
+    env.a.fill(name, "of the old epoch").await;
+    let head = env.a.start_epoch(c).await;
+    let value = record(&head, "of the new epoch");
+    assert!(insert(&env.b, name, &value).await);
+    assert_eq!(env.a.value(name).await, Some(value.clone()));
+    assert!(!insert(&env.a, name, &value).await);
+}
+
+async fn inserted_values_expire(env: TestEnv) {
+    let (_, head, name) = env.channel_with_log(46).await;
+    let value = record(&head, "v");
+    assert_eq!(
+        env.a.store.insert_if_absent(name, value.clone(), None, SHORT_TTL).await,
+        Ok(true)
+    );
+    env.until("the end of a value", async || env.b.value(name).await.is_none())
+        .await;
+    assert!(insert(&env.b, name, &value).await);
+}
+
+async fn insertions_can_replace_a_value_found_invalid(env: TestEnv) {
     let c = channel(39);
-    let head = scene.a.create_log(c).await;
-    let (name, value, new) = (entry(c, 1), record(&head, "void"), record(&head, "new"));
-    assert!(insert(&scene.a, name, &value).await);
-    let store = &scene.b.store;
+    let head = env.a.create_log(c).await;
+    let (name, value, new) = (entry_name(c, 1), record(&head, "void"), record(&head, "new"));
+    assert!(insert(&env.a, name, &value).await);
+    let store = &env.b.store;
     let other = store
-        .insert_if_absent(name, new.clone(), Some(record(&head, "other")), LONG)
+        .insert_if_absent(name, new.clone(), Some(record(&head, "other")), LONG_TTL)
         .await;
     assert_eq!(other, Ok(false), "a different value must not be replaced");
     assert_eq!(
         store
-            .insert_if_absent(name, new.clone(), Some(value.clone()), LONG)
+            .insert_if_absent(name, new.clone(), Some(value.clone()), LONG_TTL)
             .await,
         Ok(true)
     );
-    assert_eq!(scene.a.value(name).await, Some(new.clone()));
+    assert_eq!(env.a.value(name).await, Some(new.clone()));
     assert_eq!(
-        store.insert_if_absent(name, value.clone(), Some(value), LONG).await,
+        store.insert_if_absent(name, value.clone(), Some(value), LONG_TTL).await,
         Ok(false),
         "the value has been replaced already"
     );
 }
 
-async fn insertions_need_a_log(scene: Scene) {
-    let name = entry(channel(38), 1);
-    let inserted = scene.a.store.insert_if_absent(name, b"v".to_vec(), None, LONG).await;
+async fn insertions_need_a_log(env: TestEnv) {
+    let name = entry_name(channel(38), 1);
+    let inserted = env.a.store.insert_if_absent(name, b"v".to_vec(), None, LONG_TTL).await;
     assert!(matches!(inserted, Err(PortError::Refused(_))), "{inserted:?}");
-    assert_eq!(scene.b.value(name).await, None);
+    assert_eq!(env.b.value(name).await, None);
 }
 
-async fn only_one_of_concurrent_insertions_succeeds(scene: Scene) {
-    let (_, head, name) = scene.log(47).await;
+async fn only_one_of_concurrent_insertions_succeeds(env: TestEnv) {
+    let (_, head, name) = env.channel_with_log(47).await;
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..32_u8 {
-        let peer = if n % 2 == 0 { scene.a.clone() } else { scene.b.clone() };
+        let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
         let value = record(&head, [n]);
         tasks.spawn(async move { (insert(&peer, name, &value).await, value) });
     }
-    let all = scene.soon("32 insertions", tasks.join_all()).await;
+    let all = env.before_timeout("32 insertions", tasks.join_all()).await;
     let won: Vec<Vec<u8>> = all
         .into_iter()
         .filter(|(won, _)| *won)
         .map(|(_, value)| value)
         .collect();
     assert_eq!(won.len(), 1, "one insertion must succeed");
-    assert_eq!(scene.b.value(name).await.as_ref(), won.first());
+    assert_eq!(env.b.value(name).await.as_ref(), won.first());
 }
 
-async fn counters_increase_and_decrease(scene: Scene) {
+async fn counters_increase_and_decrease(env: TestEnv) {
     // Counters do not need a log.
-    let (name, other) = (entry(channel(48), 1), entry(channel(48), 2));
-    assert_eq!(add(&scene.a, name, 5).await, 5);
-    assert_eq!(add(&scene.b, name, 7).await, 12);
-    assert_eq!(add(&scene.a, name, -20).await, -8);
-    assert_eq!(add(&scene.a, name, 0).await, -8);
-    assert_eq!(add(&scene.a, other, 1).await, 1, "counters are independent");
+    let (name, other) = (entry_name(channel(48), 1), entry_name(channel(48), 2));
+    assert_eq!(add(&env.a, name, 5).await, 5);
+    assert_eq!(add(&env.b, name, 7).await, 12);
+    assert_eq!(add(&env.a, name, -20).await, -8);
+    assert_eq!(add(&env.a, name, 0).await, -8);
+    assert_eq!(add(&env.a, other, 1).await, 1, "counters are independent");
 }
 
-async fn counters_saturate(scene: Scene) {
-    let (up, down) = (entry(channel(49), 1), entry(channel(49), 2));
-    assert_eq!(add(&scene.a, up, i64::MAX).await, i64::MAX);
-    assert_eq!(add(&scene.a, up, 1).await, i64::MAX);
+async fn counters_saturate(env: TestEnv) {
+    let (up, down) = (entry_name(channel(49), 1), entry_name(channel(49), 2));
+    assert_eq!(add(&env.a, up, i64::MAX).await, i64::MAX);
+    assert_eq!(add(&env.a, up, 1).await, i64::MAX);
     assert_eq!(
-        add(&scene.a, up, -1).await,
+        add(&env.a, up, -1).await,
         i64::MAX - 1,
         "saturated counters can still change"
     );
-    assert_eq!(add(&scene.a, down, i64::MIN).await, i64::MIN);
-    assert_eq!(add(&scene.a, down, -1).await, i64::MIN);
+    assert_eq!(add(&env.a, down, i64::MIN).await, i64::MIN);
+    assert_eq!(add(&env.a, down, -1).await, i64::MIN);
 }
 
-async fn concurrent_increments_are_all_counted(scene: Scene) {
-    let name = entry(channel(50), 1);
+async fn concurrent_increments_are_all_counted(env: TestEnv) {
+    let name = entry_name(channel(50), 1);
     let mut tasks = tokio::task::JoinSet::new();
     for n in 1..=64 {
-        let peer = if n % 2 == 0 { scene.a.clone() } else { scene.b.clone() };
+        let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
         tasks.spawn(async move { add(&peer, name, n).await });
     }
-    let mut sums = scene.soon("64 increments", tasks.join_all()).await;
+    let mut sums = env.before_timeout("64 increments", tasks.join_all()).await;
     sums.sort_unstable();
     sums.dedup();
     assert_eq!(sums.len(), 64, "each increment must return a different sum");
-    assert_eq!(add(&scene.a, name, 0).await, (1..=64).sum::<i64>());
+    assert_eq!(add(&env.a, name, 0).await, (1..=64).sum::<i64>());
 }
 
-async fn counters_are_separate_from_values(scene: Scene) {
-    let (_, _, name) = scene.log(51).await;
-    assert_eq!(add(&scene.a, name, 1).await, 1);
-    assert_eq!(scene.a.value(name).await, None, "counters are not values");
-    let value = scene.a.fill(name, "v").await;
-    assert_eq!(add(&scene.b, name, 1).await, 2);
-    assert_eq!(scene.b.value(name).await, Some(value));
+async fn counters_are_separate_from_values(env: TestEnv) {
+    let (_, _, name) = env.channel_with_log(51).await;
+    assert_eq!(add(&env.a, name, 1).await, 1);
+    assert_eq!(env.a.value(name).await, None, "counters are not values");
+    let value = env.a.fill(name, "v").await;
+    assert_eq!(add(&env.b, name, 1).await, 2);
+    assert_eq!(env.b.value(name).await, Some(value));
 }
 
-async fn a_counter_is_read_and_deleted(scene: Scene) {
-    let name = entry(channel(53), 1);
-    let counter = async |take| scene.b.store.counter(name, take).await.expect("the store answers");
+async fn a_counter_is_read_and_deleted(env: TestEnv) {
+    let name = entry_name(channel(53), 1);
+    let counter = async |take| env.b.store.counter(name, take).await.expect("the store answers");
     assert_eq!(counter(false).await, None);
-    add(&scene.a, name, 3).await;
+    add(&env.a, name, 3).await;
     assert_eq!(counter(false).await, Some(3));
     assert_eq!(counter(true).await, Some(3));
     assert_eq!(counter(false).await, None);
-    assert_eq!(add(&scene.a, name, 1).await, 1, "it begins again");
+    assert_eq!(add(&env.a, name, 1).await, 1, "it begins again");
 }
 
-async fn increments_do_not_extend_the_lifetime(scene: Scene) {
-    let name = entry(channel(52), 1);
+async fn increments_do_not_extend_the_lifetime(env: TestEnv) {
+    let name = entry_name(channel(52), 1);
     // The increments are more frequent than the lifetime. If they extended it, the counter would never start again.
     let mut last = 0;
-    scene
-        .until("the end of a counter", async || {
-            let sum = scene
-                .a
-                .store
-                .increment(name, 1, SHORT)
-                .await
-                .expect("the store answers");
-            let restarted = sum == 1 && last > 1;
-            last = sum;
-            restarted
-        })
-        .await;
+    env.until("the end of a counter", async || {
+        let sum = env
+            .a
+            .store
+            .increment(name, 1, SHORT_TTL)
+            .await
+            .expect("the store answers");
+        let restarted = sum == 1 && last > 1;
+        last = sum;
+        restarted
+    })
+    .await;
 }

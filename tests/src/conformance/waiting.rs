@@ -1,4 +1,4 @@
-//! Tests waiting for the end of a lease.
+//! Tests `Store::gone`, which waits for the end of a lease: the lock of the node that fills an L2 cache entry.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use authmesh::ports::{LeaseOutcome, PortError};
 use authmesh_proto::ident::{EntryName, Nonce};
 use tokio::task::JoinHandle;
 
-use super::fixture::{LONG, SHORT, channel, entry, invalidation_commit, nonce, record};
-use super::{Factory, Peer, Scene, checks};
+use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, record};
+use super::{ClusterFactory, Peer, TestEnv, checks};
 
-pub(super) async fn suite(factory: &dyn Factory) {
+pub(super) async fn suite(factory: &dyn ClusterFactory) {
     checks!(
-        Scene::new(factory).await,
+        TestEnv::new(factory).await,
         missing_leases_have_ended,
         waiters_wake_when_a_value_is_stored,
         waiters_wake_when_the_lease_is_released,
@@ -29,7 +29,7 @@ const MIN_WAIT: Duration = Duration::from_millis(40);
 
 type Waiter = JoinHandle<Result<(), PortError>>;
 
-fn waiter(peer: &Peer, name: EntryName, nonce: Nonce) -> Waiter {
+fn spawn_waiter(peer: &Peer, name: EntryName, nonce: Nonce) -> Waiter {
     let peer = peer.clone();
     tokio::spawn(async move { peer.store.gone(name, nonce).await })
 }
@@ -39,119 +39,120 @@ async fn assert_waits(waiter: &mut Waiter) {
     assert!(early.is_err(), "the waiter woke while the lease was held: {early:?}");
 }
 
-async fn assert_wakes(scene: &Scene, why: &str, waiter: Waiter) {
-    let woke = scene.soon(why, waiter).await.expect("the waiter does not panic");
+async fn assert_wakes(env: &TestEnv, why: &str, waiter: Waiter) {
+    let woke = env
+        .before_timeout(why, waiter)
+        .await
+        .expect("the waiter does not panic");
     assert_eq!(woke, Ok(()), "{why}");
 }
 
 /// Takes a lease, and starts a waiter for it on the other connection.
-async fn held(scene: &Scene, name: EntryName) -> (Nonce, Waiter) {
-    scene.a.create_log(name.slot().channel).await;
-    let nonce = scene.a.take_lease(name).await;
-    let mut waiter = waiter(&scene.b, name, nonce);
+async fn lease_with_waiter(env: &TestEnv, name: EntryName) -> (Nonce, Waiter) {
+    env.a.create_log(name.slot().channel).await;
+    let nonce = env.a.take_lease(name).await;
+    let mut waiter = spawn_waiter(&env.b, name, nonce);
     assert_waits(&mut waiter).await;
     (nonce, waiter)
 }
 
-async fn missing_leases_have_ended(scene: Scene) {
+async fn missing_leases_have_ended(env: TestEnv) {
     let (missing, c) = (channel(15), channel(16));
-    scene.a.create_log(c).await;
-    let (held, filled) = (entry(c, 1), entry(c, 2));
-    scene.a.take_lease(held).await;
-    scene.a.fill(filled, "v").await;
-    for name in [entry(missing, 1), entry(c, 3), held, filled] {
-        let waiter = waiter(&scene.b, name, nonce());
-        assert_wakes(&scene, "no such lease", waiter).await;
+    env.a.create_log(c).await;
+    let (held, filled) = (entry_name(c, 1), entry_name(c, 2));
+    env.a.take_lease(held).await;
+    env.a.fill(filled, "v").await;
+    for name in [entry_name(missing, 1), entry_name(c, 3), held, filled] {
+        let waiter = spawn_waiter(&env.b, name, nonce());
+        assert_wakes(&env, "no such lease", waiter).await;
     }
 }
 
-async fn waiters_wake_when_a_value_is_stored(scene: Scene) {
-    let name = entry(channel(17), 1);
-    let (nonce, waiter) = held(&scene, name).await;
-    let value = record(&scene.a.head(channel(17)).await, "v");
-    assert!(scene.a.store_value(name, nonce, value.clone()).await);
-    assert_wakes(&scene, "the store", waiter).await;
+async fn waiters_wake_when_a_value_is_stored(env: TestEnv) {
+    let name = entry_name(channel(17), 1);
+    let (nonce, waiter) = lease_with_waiter(&env, name).await;
+    let value = record(&env.a.head(channel(17)).await, "v");
+    assert!(env.a.store_value(name, nonce, value.clone()).await);
+    assert_wakes(&env, "the store", waiter).await;
+    assert_eq!(env.b.value(name).await, Some(value), "waiters must find the new value");
+}
+
+async fn waiters_wake_when_the_lease_is_released(env: TestEnv) {
+    let name = entry_name(channel(18), 1);
+    let (nonce, waiter) = lease_with_waiter(&env, name).await;
+    env.a.store.release(name, nonce).await.expect("the store answers");
+    assert_wakes(&env, "the release", waiter).await;
+}
+
+async fn waiters_wake_when_the_entry_is_dropped(env: TestEnv) {
+    let name = entry_name(channel(19), 1);
+    let (_, waiter) = lease_with_waiter(&env, name).await;
+    env.a.commit(invalidation_commit(name)).await;
+    assert_wakes(&env, "the drop", waiter).await;
+}
+
+async fn waiters_wake_when_a_value_is_inserted(env: TestEnv) {
+    let name = entry_name(channel(20), 1);
+    let (_, waiter) = lease_with_waiter(&env, name).await;
+    let value = record(&env.a.head(channel(20)).await, "v");
     assert_eq!(
-        scene.b.value(name).await,
-        Some(value),
-        "waiters must find the new value"
+        env.a.store.insert_if_absent(name, value, None, LONG_TTL).await,
+        Ok(true)
     );
+    assert_wakes(&env, "the insertion", waiter).await;
 }
 
-async fn waiters_wake_when_the_lease_is_released(scene: Scene) {
-    let name = entry(channel(18), 1);
-    let (nonce, waiter) = held(&scene, name).await;
-    scene.a.store.release(name, nonce).await.expect("the store answers");
-    assert_wakes(&scene, "the release", waiter).await;
-}
-
-async fn waiters_wake_when_the_entry_is_dropped(scene: Scene) {
-    let name = entry(channel(19), 1);
-    let (_, waiter) = held(&scene, name).await;
-    scene.a.commit(invalidation_commit(name)).await;
-    assert_wakes(&scene, "the drop", waiter).await;
-}
-
-async fn waiters_wake_when_a_value_is_inserted(scene: Scene) {
-    let name = entry(channel(20), 1);
-    let (_, waiter) = held(&scene, name).await;
-    let value = record(&scene.a.head(channel(20)).await, "v");
-    assert_eq!(scene.a.store.insert_if_absent(name, value, None, LONG).await, Ok(true));
-    assert_wakes(&scene, "the insertion", waiter).await;
-}
-
-async fn waiters_wake_when_the_lease_expires(scene: Scene) {
+async fn waiters_wake_when_the_lease_expires(env: TestEnv) {
     let c = channel(21);
-    scene.a.create_log(c).await;
-    let (name, nonce) = (entry(c, 1), nonce());
+    env.a.create_log(c).await;
+    let (name, nonce) = (entry_name(c, 1), nonce());
     assert!(matches!(
-        scene.a.request_lease(name, nonce, SHORT).await,
+        env.a.request_lease(name, nonce, SHORT_TTL).await,
         LeaseOutcome::Taken(..)
     ));
-    assert_wakes(&scene, "the expiry", waiter(&scene.b, name, nonce)).await;
-    scene.b.take_lease(name).await;
+    assert_wakes(&env, "the expiry", spawn_waiter(&env.b, name, nonce)).await;
+    env.b.take_lease(name).await;
 }
 
-async fn outdated_leases_have_ended(scene: Scene) {
-    let (c, _, name) = scene.log(22).await;
-    let nonce = scene.a.take_lease(name).await;
-    scene.a.start_epoch(c).await;
+async fn outdated_leases_have_ended(env: TestEnv) {
+    let (c, _, name) = env.channel_with_log(22).await;
+    let nonce = env.a.take_lease(name).await;
+    env.a.start_epoch(c).await;
     // The lease cannot be used any more, so others may take it now.
-    assert_wakes(&scene, "outdated", waiter(&scene.b, name, nonce)).await;
+    assert_wakes(&env, "outdated", spawn_waiter(&env.b, name, nonce)).await;
 }
 
-async fn waiters_are_independent(scene: Scene) {
-    let name = entry(channel(23), 1);
-    let (nonce, left) = held(&scene, name).await;
+async fn waiters_are_independent(env: TestEnv) {
+    let name = entry_name(channel(23), 1);
+    let (nonce, cancelled) = lease_with_waiter(&env, name).await;
     let mut waiters: Vec<Waiter> = (0..32)
-        .map(|n| waiter(if n % 2 == 0 { &scene.a } else { &scene.b }, name, nonce))
+        .map(|n| spawn_waiter(if n % 2 == 0 { &env.a } else { &env.b }, name, nonce))
         .collect();
     for waiter in &mut waiters[..2] {
         assert_waits(waiter).await;
     }
-    left.abort();
-    let value = record(&scene.a.head(channel(23)).await, "v");
+    cancelled.abort();
+    let value = record(&env.a.head(channel(23)).await, "v");
     assert!(
-        scene.a.store_value(name, nonce, value).await,
+        env.a.store_value(name, nonce, value).await,
         "waiters must not affect the holder"
     );
     for waiter in waiters {
-        assert_wakes(&scene, "the store", waiter).await;
+        assert_wakes(&env, "the store", waiter).await;
     }
 }
 
-async fn other_events_do_not_wake_waiters(scene: Scene) {
+async fn other_events_do_not_wake_waiters(env: TestEnv) {
     let c = channel(24);
-    let (nonce, mut waiter) = held(&scene, entry(c, 1)).await;
-    scene.a.fill(entry(c, 2), "v").await;
-    scene.a.commit(invalidation_commit(entry(c, 3))).await;
-    assert_eq!(scene.a.store.renew(entry(c, 1), nonce, LONG).await, Ok(true));
+    let (nonce, mut waiter) = lease_with_waiter(&env, entry_name(c, 1)).await;
+    env.a.fill(entry_name(c, 2), "v").await;
+    env.a.commit(invalidation_commit(entry_name(c, 3))).await;
+    assert_eq!(env.a.store.renew(entry_name(c, 1), nonce, LONG_TTL).await, Ok(true));
     assert_waits(&mut waiter).await;
-    scene
-        .a
+    env.a
         .store
-        .release(entry(c, 1), nonce)
+        .release(entry_name(c, 1), nonce)
         .await
         .expect("the store answers");
-    assert_wakes(&scene, "the release", waiter).await;
+    assert_wakes(&env, "the release", waiter).await;
 }

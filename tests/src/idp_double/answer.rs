@@ -1,4 +1,4 @@
-//! Responses of the mock to requests for the key set, for introspection and for userinfo.
+//! Responses of the mock to requests for the JWKS, for introspection and for userinfo.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 
 use super::{MockServer, RecordedRequest};
 
-/// Behavior for requests for the key set.
+/// How the mock responds to requests for the JWKS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Manner {
     /// Respond immediately.
@@ -20,15 +20,15 @@ pub enum Manner {
     Silent,
     /// Send the head immediately, and the body with a pause after each byte.
     Dripping(Duration),
-    /// Respond with the key set and this `Content-Type`.
+    /// Respond with the JWKS and this `Content-Type`.
     OfType(&'static str),
-    /// Respond with this body instead of the key set.
+    /// Respond with this body instead of the JWKS.
     Instead(&'static str),
-    /// Respond with this number of bytes, which start like a key set.
+    /// Respond with the start of a JWKS, followed by this number of filler bytes.
     Endless(usize),
     /// Always respond with 304.
     NotModified,
-    /// Respond with this status and without a key set.
+    /// Respond with this status and without a JWKS.
     Failing(u16),
     /// Respond with 429 and `Retry-After`.
     TooMany {
@@ -37,15 +37,15 @@ pub enum Manner {
     },
 }
 
-/// A cache in front of the provider. `Cache-Control: no-cache` bypasses it.
+/// An edge cache (CDN) in front of the provider's JWKS. `Cache-Control: no-cache` bypasses it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Edge {
     /// No cache.
     #[default]
     None,
-    /// Always returns the key set from the time when the cache was added.
+    /// Always returns the JWKS from the time when the cache was added.
     Stale,
-    /// Alternates between a stale and a current key set.
+    /// Alternates between a stale and a current JWKS.
     Flapping,
 }
 
@@ -69,17 +69,17 @@ impl MockResponse {
         }
     }
 
-    pub(super) fn json(more: &str, body: String) -> Self {
-        Self::new(200, &format!("Content-Type: application/json\r\n{more}"), body)
+    pub(super) fn json(extra_headers: &str, body: String) -> Self {
+        Self::new(200, &format!("Content-Type: application/json\r\n{extra_headers}"), body)
     }
 }
 
-/// Returns the response to a request for the key set when it is due, or `None` if there is no response.
-pub(super) async fn key_set(shared: &MockServer, request: &RecordedRequest) -> Option<MockResponse> {
-    let mut changes = shared.manner.subscribe();
-    let held = changes.wait_for(|manner| *manner != Manner::Held).await;
-    let manner = *held.ok()?;
-    match manner {
+/// Waits as the current behavior requires, and returns the response for the JWKS. `None` means never to respond.
+pub(super) async fn jwks_response(server: &MockServer, request: &RecordedRequest) -> Option<MockResponse> {
+    let mut changes = server.behavior.subscribe();
+    let released = changes.wait_for(|behavior| *behavior != Manner::Held).await;
+    let behavior = *released.ok()?;
+    match behavior {
         Manner::Silent => None,
         Manner::Failing(status) => Some(MockResponse::new(status, "", String::new())),
         Manner::Instead(body) => Some(MockResponse::json("", body.to_owned())),
@@ -91,24 +91,24 @@ pub(super) async fn key_set(shared: &MockServer, request: &RecordedRequest) -> O
         }
         Manner::Late(delay) => {
             tokio::time::sleep(delay).await;
-            Some(document(shared, request, "application/json"))
+            Some(current_jwks(server, request, "application/json"))
         }
         Manner::Dripping(pause) => {
-            let mut reply = document(shared, request, "application/json");
+            let mut reply = current_jwks(server, request, "application/json");
             reply.pause = Some(pause);
             Some(reply)
         }
-        Manner::OfType(content_type) => Some(document(shared, request, content_type)),
-        Manner::Prompt | Manner::Held => Some(document(shared, request, "application/json")),
+        Manner::OfType(content_type) => Some(current_jwks(server, request, content_type)),
+        Manner::Prompt | Manner::Held => Some(current_jwks(server, request, "application/json")),
     }
 }
 
 /// Returns the response to an introspection request (RFC 7662 section 2.2). The token must need no percent-encoding.
-pub(super) fn introspection(shared: &MockServer, form: &str) -> MockResponse {
+pub(super) fn introspection(server: &MockServer, form: &str) -> MockResponse {
     let token = form.split('&').find_map(|field| field.strip_prefix("token="));
-    let state = shared.state.lock();
-    let claims = token.and_then(|token| state.active.get(token));
-    let claims = claims.filter(|claims| !state.disabled.contains(&claims["sub"]));
+    let state = server.state.lock();
+    let claims = token.and_then(|token| state.active_tokens.get(token));
+    let claims = claims.filter(|claims| !state.disabled_subjects.contains(&claims["sub"]));
     MockResponse::json(
         "",
         claims.map_or_else(|| r#"{"active":false}"#.to_owned(), ToString::to_string),
@@ -116,7 +116,7 @@ pub(super) fn introspection(shared: &MockServer, form: &str) -> MockResponse {
 }
 
 /// Returns the response to a userinfo request, with the errors of Keycloak 26. Does not check the token's signature.
-pub(super) fn userinfo(shared: &MockServer, authorization: &str) -> MockResponse {
+pub(super) fn userinfo(server: &MockServer, authorization: &str) -> MockResponse {
     let challenge = |status, error| {
         let header = format!("WWW-Authenticate: Bearer realm=\"acme\", error=\"{error}\"\r\n");
         MockResponse::new(status, &header, String::new())
@@ -126,16 +126,16 @@ pub(super) fn userinfo(shared: &MockServer, authorization: &str) -> MockResponse
         .filter(|token| token.split('.').count() == 3)
         .map(crate::forge::claims);
     let has_openid = |scope: &str| scope.split(' ').any(|scope| scope == "openid");
-    match claims.filter(|claims| !shared.state.lock().disabled.contains(&claims["sub"])) {
+    match claims.filter(|claims| !server.state.lock().disabled_subjects.contains(&claims["sub"])) {
         None => challenge(401, "invalid_token"),
         Some(claims) if !claims["scope"].as_str().is_some_and(has_openid) => challenge(403, "insufficient_scope"),
         Some(claims) => MockResponse::json("", serde_json::json!({"sub": claims["sub"]}).to_string()),
     }
 }
 
-/// Returns the key set at the time of the response, not of the request.
-fn document(shared: &MockServer, request: &RecordedRequest, content_type: &str) -> MockResponse {
-    let state = shared.state.lock();
+/// Returns the JWKS at the time of the response, not of the request.
+fn current_jwks(server: &MockServer, request: &RecordedRequest, content_type: &str) -> MockResponse {
+    let state = server.state.lock();
     let stale = !request.no_cache
         && match state.edge {
             Edge::None => false,
@@ -143,13 +143,13 @@ fn document(shared: &MockServer, request: &RecordedRequest, content_type: &str) 
             Edge::Flapping => state.key_sets.is_multiple_of(2),
         };
     let body = if stale {
-        state.at_edge.clone()
+        state.cached_jwks.clone()
     } else {
-        let instead = state.instead.clone();
-        instead.unwrap_or_else(|| state.keys.document())
+        let jwks_override = state.jwks_override.clone();
+        jwks_override.unwrap_or_else(|| state.keys.document())
     };
     let tag = hex::encode(&digest(&SHA256, body.as_bytes()).as_ref()[..8]);
-    let headers = format!("ETag: \"{tag}\"\r\n{}", state.headers);
+    let headers = format!("ETag: \"{tag}\"\r\n{}", state.jwks_headers);
     if request.if_none_match.as_deref() == Some(&format!("\"{tag}\"")) {
         return MockResponse::new(304, &headers, String::new());
     }

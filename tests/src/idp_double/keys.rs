@@ -1,4 +1,4 @@
-//! Keys of the mock.
+//! The mock provider's signing keys, and the tokens that they sign.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,13 +12,14 @@ use super::AUDIENCE;
 pub(super) struct Keys {
     /// The last key signs.
     pairs: Vec<MockKey>,
-    /// Further members of the key set, which are not used.
-    more: Vec<Value>,
+    /// Further keys in the JWKS, which sign nothing.
+    extra_jwks: Vec<Value>,
 }
 
 struct MockKey {
     kid: String,
     pair: KeyPair,
+    /// Whether the key is in the JWKS.
     published: bool,
 }
 
@@ -26,7 +27,7 @@ impl Keys {
     pub(super) fn new() -> Self {
         let mut keys = Self {
             pairs: Vec::new(),
-            more: Vec::new(),
+            extra_jwks: Vec::new(),
         };
         keys.rotate(true);
         keys
@@ -43,19 +44,21 @@ impl Keys {
         });
     }
 
+    /// Removes all keys except the newest from the JWKS.
     pub(super) fn retire(&mut self) {
         let old = self.pairs.len() - 1;
         self.pairs[..old].iter_mut().for_each(|key| key.published = false);
     }
 
-    pub(super) fn publish_also(&mut self, more: &[Value]) {
-        self.more = more.to_vec();
+    pub(super) fn publish_also(&mut self, jwks: &[Value]) {
+        self.extra_jwks = jwks.to_vec();
     }
 
+    /// The JWKS.
     pub(super) fn document(&self) -> String {
         let published = self.pairs.iter().filter(|key| key.published);
         let published = published.map(|key| key.pair.jwk(&key.kid));
-        let keys: Vec<Value> = self.more.iter().cloned().chain(published).collect();
+        let keys: Vec<Value> = self.extra_jwks.iter().cloned().chain(published).collect();
         json!({ "keys": keys }).to_string()
     }
 
@@ -63,19 +66,20 @@ impl Keys {
         self.newest().kid.clone()
     }
 
-    pub(super) fn token(&self, issuer: &str, more: Value) -> String {
-        self.newest().sign(&self.newest().kid, issuer, more)
+    pub(super) fn token(&self, issuer: &str, extra_claims: Value) -> String {
+        self.newest().sign(&self.newest().kid, issuer, extra_claims)
     }
 
-    pub(super) fn token_of_kid(&self, issuer: &str, kid: &str, more: Value) -> String {
+    pub(super) fn token_of_kid(&self, issuer: &str, kid: &str, extra_claims: Value) -> String {
         let key = self
             .pairs
             .iter()
             .find(|key| key.kid == kid)
             .expect("there is a key with this ID");
-        key.sign(kid, issuer, more)
+        key.sign(kid, issuer, extra_claims)
     }
 
+    /// Signs with the newest key, but names `kid` in the header.
     pub(super) fn token_with_kid_header(&self, issuer: &str, kid: &str) -> String {
         self.newest().sign(kid, issuer, json!({}))
     }
@@ -86,13 +90,13 @@ impl Keys {
 }
 
 impl MockKey {
-    fn sign(&self, kid: &str, issuer: &str, more: Value) -> String {
+    fn sign(&self, kid: &str, issuer: &str, extra_claims: Value) -> String {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .expect("the clock is right");
         let now = now.as_secs();
         let mut claims = json!({"iss": issuer, "aud": AUDIENCE, "sub": "alice", "iat": now, "exp": now + 600});
-        for (name, value) in more.as_object().expect("claims are an object") {
+        for (name, value) in extra_claims.as_object().expect("claims are an object") {
             claims[name] = value.clone();
         }
         let token = self.pair.access_token(kid, claims.to_string().as_bytes());

@@ -9,38 +9,38 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-use super::answer::{Manner, MockResponse, introspection, key_set, userinfo};
+use super::answer::{Manner, MockResponse, introspection, jwks_response, userinfo};
 use super::{ListenerState, MockServer, Page, RecordedRequest};
 use crate::raw::read_head;
 
-/// Maximum number of connections to accept, so that simultaneous connections of 64 nodes are not refused.
+/// Length of the queue of unaccepted connections, enough for 64 nodes that connect at once.
 const BACKLOG: u32 = 4_096;
 
-pub(super) fn run(address: SocketAddr, shared: &Arc<MockServer>) {
+pub(super) fn run(address: SocketAddr, server: &Arc<MockServer>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(serve_while_on(address, shared));
+    runtime.expect("a runtime").block_on(serve_while_on(address, server));
 }
 
-async fn serve_while_on(address: SocketAddr, shared: &Arc<MockServer>) {
-    let mut wanted = shared.wanted.subscribe();
+async fn serve_while_on(address: SocketAddr, server: &Arc<MockServer>) {
+    let mut desired_state = server.desired_state.subscribe();
     loop {
-        let power = *wanted.borrow();
-        match power {
+        let state = *desired_state.borrow();
+        match state {
             ListenerState::Ended => return,
             ListenerState::On => {
                 let listener = listen(address);
-                shared.listening.send_replace(true);
+                server.listening.send_replace(true);
                 tokio::select! {
                     // Dropping this future also ends the connections.
-                    () = accept(listener, shared) => {}
+                    () = accept(listener, server) => {}
                     // Only react to real changes, because a new listener would briefly refuse connections.
-                    _ = wanted.wait_for(|power| *power != ListenerState::On) => {}
+                    _ = desired_state.wait_for(|state| *state != ListenerState::On) => {}
                 }
             }
             ListenerState::Off => {
-                shared.listening.send_replace(false);
-                // This cannot fail, because `shared` contains the sender.
-                let _ = wanted.wait_for(|power| *power != ListenerState::Off).await;
+                server.listening.send_replace(false);
+                // This cannot fail, because `server` contains the sender.
+                let _ = desired_state.wait_for(|state| *state != ListenerState::Off).await;
             }
         }
     }
@@ -53,31 +53,31 @@ fn listen(address: SocketAddr) -> TcpListener {
     socket.listen(BACKLOG).expect("a listener on a bound socket")
 }
 
-async fn accept(listener: TcpListener, shared: &Arc<MockServer>) {
+async fn accept(listener: TcpListener, server: &Arc<MockServer>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        // Otherwise, short responses wait for an acknowledgement.
+        // Otherwise, Nagle's algorithm delays short responses.
         let _ = stream.set_nodelay(true);
-        connections.spawn(serve(stream, Arc::clone(shared)));
+        connections.spawn(serve(stream, Arc::clone(server)));
         while connections.try_join_next().is_some() {}
     }
 }
 
 /// Serves a connection until the client closes it or it breaks.
-async fn serve(stream: TcpStream, shared: Arc<MockServer>) -> Option<()> {
+async fn serve(stream: TcpStream, server: Arc<MockServer>) -> Option<()> {
     let by = stream.peer_addr().ok()?.ip();
     let mut stream = BufReader::new(stream);
     loop {
         let (request, body, authorization) = read(&mut stream, by).await?;
-        let number = shared.record(request.clone());
+        let number = server.record(request.clone());
         let reply = match request.page {
-            Page::Introspection if *shared.manner.borrow() == Manner::Prompt => Some(introspection(&shared, &body)),
-            Page::KeySet | Page::Introspection => key_set(&shared, &request).await,
+            Page::Introspection if *server.behavior.borrow() == Manner::Prompt => Some(introspection(&server, &body)),
+            Page::KeySet | Page::Introspection => jwks_response(&server, &request).await,
             Page::Discovery => Some(MockResponse::json(
                 "",
-                discovery(&shared.base, shared.state.lock().name.as_deref()),
+                discovery(&server.base_url, server.state.lock().issuer_override.as_deref()),
             )),
-            Page::UserInfo => Some(userinfo(&shared, &authorization)),
+            Page::UserInfo => Some(userinfo(&server, &authorization)),
             Page::Other => Some(MockResponse::new(404, "", String::new())),
         };
         let Some(reply) = reply else {
@@ -86,7 +86,7 @@ async fn serve(stream: TcpStream, shared: Arc<MockServer>) -> Option<()> {
             return None;
         };
         // Record this before sending, so that clients with a response also find it recorded.
-        shared.answered(number, reply.status);
+        server.record_status(number, reply.status);
         send(&mut stream, &reply).await?;
     }
 }
@@ -140,14 +140,14 @@ async fn read(stream: &mut BufReader<TcpStream>, by: IpAddr) -> Option<(Recorded
     Some((request, String::from_utf8(body).ok()?, authorization))
 }
 
-fn discovery(base: &str, name: Option<&str>) -> String {
+fn discovery(base_url: &str, issuer_override: Option<&str>) -> String {
     json!({
-        "issuer": name.unwrap_or(base),
-        "jwks_uri": format!("{base}/jwks"),
-        "authorization_endpoint": format!("{base}/authorize"),
-        "introspection_endpoint": format!("{base}/introspect"),
-        "token_endpoint": format!("{base}/token"),
-        "userinfo_endpoint": format!("{base}/userinfo"),
+        "issuer": issuer_override.unwrap_or(base_url),
+        "jwks_uri": format!("{base_url}/jwks"),
+        "authorization_endpoint": format!("{base_url}/authorize"),
+        "introspection_endpoint": format!("{base_url}/introspect"),
+        "token_endpoint": format!("{base_url}/token"),
+        "userinfo_endpoint": format!("{base_url}/userinfo"),
         "response_types_supported": ["code"],
         "subject_types_supported": ["public"],
         "id_token_signing_alg_values_supported": ["EdDSA"],

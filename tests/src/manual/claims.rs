@@ -1,34 +1,35 @@
-//! Which test runs or checks which code block of the manual.
+//! Parses `claims.txt`, which names the test that runs or checks each code block of the manual.
 
 use std::sync::LazyLock;
 
 use super::{Block, blocks, pages};
 
-/// Columns: page (`*` for all), language, a part of the block's text (empty for all of it), and the test or
+/// Columns: page (`*` for all), language, a substring of the block (empty to match any), and the test or
 /// `not run: REASON`. The first matching line applies.
-const LINES: &str = include_str!("claims.txt");
+const CLAIMS_FILE: &str = include_str!("claims.txt");
 
 /// A line of `claims.txt`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Claim {
     page: &'static str,
     language: &'static str,
-    part: &'static str,
-    /// The test, if there is one. [`Reader::follow`](super::Reader::follow) runs exactly the commands that are listed for it.
+    substring: &'static str,
+    /// The test, or `None` for `not run`. [`Reader::follow`](super::Reader::follow) runs exactly the blocks of its
+    /// test.
     pub test: Option<&'static str>,
 }
 
 /// All lines of `claims.txt`.
 pub static CLAIMS: LazyLock<Vec<Claim>> = LazyLock::new(|| {
-    let claims = LINES.lines().map(|line| {
+    let claims = CLAIMS_FILE.lines().map(|line| {
         let columns: Vec<&str> = line.split('|').map(str::trim).collect();
-        let [page, language, part, test] = columns[..] else {
+        let [page, language, substring, test] = columns[..] else {
             panic!("not four columns in claims.txt: {line}")
         };
         Claim {
             page,
             language,
-            part,
+            substring,
             test: (!test.starts_with("not run: ")).then_some(test),
         }
     });
@@ -37,7 +38,9 @@ pub static CLAIMS: LazyLock<Vec<Claim>> = LazyLock::new(|| {
 
 impl Claim {
     fn matches(&self, block: &Block) -> bool {
-        ["*", &block.page].contains(&self.page) && self.language == block.language && block.text.contains(self.part)
+        ["*", &block.page].contains(&self.page)
+            && self.language == block.language
+            && block.text.contains(self.substring)
     }
 }
 

@@ -46,10 +46,11 @@ pub fn blocks(page: &str) -> Vec<Block> {
     let text = read(page);
     let by_hand = text.split(GENERATED_REST_MARKER).next().unwrap_or_default();
     let mut blocks = Vec::new();
-    let mut open: Option<(usize, Block)> = None;
+    // The indentation of the opening fence, and the block so far.
+    let mut open_block: Option<(usize, Block)> = None;
     for (index, line) in by_hand.lines().enumerate() {
-        let mark = line.trim_start().strip_prefix("```");
-        match (&mut open, mark) {
+        let fence_language = line.trim_start().strip_prefix("```");
+        match (&mut open_block, fence_language) {
             (None, Some(language)) => {
                 let block = Block {
                     page: page.to_owned(),
@@ -57,9 +58,9 @@ pub fn blocks(page: &str) -> Vec<Block> {
                     language: language.to_owned(),
                     text: String::new(),
                 };
-                open = Some((line.len() - line.trim_start().len(), block));
+                open_block = Some((line.len() - line.trim_start().len(), block));
             }
-            (Some(_), Some(_)) => blocks.extend(open.take().map(|(_, block)| block)),
+            (Some(_), Some(_)) => blocks.extend(open_block.take().map(|(_, block)| block)),
             (Some((indent, block)), None) => {
                 block.text.push_str(line.get(*indent..).unwrap_or_default());
                 block.text.push('\n');
@@ -67,7 +68,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
             (None, None) => {}
         }
     }
-    assert!(open.is_none(), "{page}: a code block has no end");
+    assert!(open_block.is_none(), "{page}: a code block has no end");
     blocks
 }
 
@@ -78,11 +79,11 @@ pub fn service() -> String {
 }
 
 /// Returns the only block of a page that contains this text.
-pub fn block(page: &str, part: &str) -> Block {
-    let mut found = blocks(page).into_iter().filter(|block| block.text.contains(part));
+pub fn block(page: &str, substring: &str) -> Block {
+    let mut found = blocks(page).into_iter().filter(|block| block.text.contains(substring));
     let block = found
         .next()
-        .unwrap_or_else(|| panic!("{page}: no code block has {part:?}"));
-    assert!(found.next().is_none(), "{page}: several code blocks have {part:?}");
+        .unwrap_or_else(|| panic!("{page}: no code block has {substring:?}"));
+    assert!(found.next().is_none(), "{page}: several code blocks have {substring:?}");
     block
 }

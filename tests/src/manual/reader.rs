@@ -1,4 +1,4 @@
-//! Runs the commands of the manual as its readers do.
+//! Runs the commands of the manual as a reader would, on a simulated machine: Linux namespaces that `world.sh` sets up.
 
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::{chart, tools};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Commands that keep running: a part of the last line, the name of the server, and a port that it opens last.
+/// Commands that keep running: a substring of the block's last line, a name for the server, and the last port it opens.
 const SERVERS: [(&str, &str, u16); 6] = [
     ("localhost/authmesh", "authmesh", 8400),
     ("service.mjs", "service", 3000),
@@ -57,7 +57,7 @@ impl Reader {
         }
     }
 
-    /// Runs commands that are not on a page.
+    /// Adds commands that are not on a page to the script.
     #[must_use]
     pub fn run(mut self, commands: &str) -> Self {
         self.script.push_str(commands);
@@ -72,7 +72,7 @@ impl Reader {
         self.run(&format!("ln -s '{}' \"$WORLD/bin/\"", path.display()))
     }
 
-    /// Follows a page, block after block.
+    /// Adds this test's code blocks of a page to the script, in their order.
     #[must_use]
     pub fn follow(self, page: &str) -> Self {
         self.follow_with(page, &[])
@@ -82,7 +82,7 @@ impl Reader {
     /// before that block.
     #[must_use]
     pub fn follow_with(mut self, page: &str, before: &[(&str, &str)]) -> Self {
-        let mut seen = 0;
+        let mut block_count = 0;
         for (claim, block) in inventory() {
             if block.page != page {
                 continue;
@@ -97,21 +97,21 @@ impl Reader {
             if block.language != "sh" || claim.and_then(|claim| claim.test) != Some(self.test) {
                 continue;
             }
-            seen += 1;
-            for (_, more) in before.iter().filter(|(part, _)| commands.contains(part)) {
-                self = self.run(more);
+            block_count += 1;
+            for (_, setup) in before.iter().filter(|(substring, _)| commands.contains(substring)) {
+                self = self.run(setup);
             }
-            let last = commands.lines().last().unwrap_or_default();
-            self = match SERVERS.iter().find(|(part, ..)| last.contains(part)) {
+            let last_line = commands.lines().last().unwrap_or_default();
+            self = match SERVERS.iter().find(|(substring, ..)| last_line.contains(substring)) {
                 Some((_, name, port)) => self.run(&format!("server {name} {port} <<'COMMANDS'\n{commands}\nCOMMANDS")),
                 None => self.run(commands),
             };
         }
-        assert!(seen > 0, "{page}: no commands are listed for {}", self.test);
+        assert!(block_count > 0, "{page}: no commands are listed for {}", self.test);
         self
     }
 
-    /// Runs everything on a new machine, and returns what it prints.
+    /// Runs the script on a new machine, and returns its standard output.
     pub async fn printed(self) -> String {
         for program in ["unshare", "ip", "nginx", "node", "redis-server", "redis-cli", "curl"] {
             tools::require(program);
@@ -119,9 +119,9 @@ impl Reader {
         let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
         let path = folder.path();
         prepare(path, &authority);
-        let search = format!("{}:{}", path.join("bin").display(), std::env::var("PATH").unwrap());
+        let search_path = format!("{}:{}", path.join("bin").display(), std::env::var("PATH").unwrap());
         let mut run = Command::from(command("unshare"));
-        // nginx wants a user of its own if it runs as root, which a user namespace does not have.
+        // Without root, keep the current user ID: as root, nginx switches to a user that a user namespace lacks.
         if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
             run.args(["--map-current-user", "--keep-caps"]);
         }
@@ -129,7 +129,7 @@ impl Reader {
         run.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "bash", "-c"])
             .arg(self.script)
             .current_dir(path.join("clone"))
-            .env("PATH", search)
+            .env("PATH", search_path)
             .env("HOME", path.join("home"))
             .env("WORLD", path)
             .env("REPOSITORY", chart::root())

@@ -39,7 +39,7 @@ fn config(bind: SocketAddr, seeds: &[SocketAddr]) -> GossipConfig {
 
 struct Sockets;
 
-impl gossip::Factory for Sockets {
+impl gossip::GossipFactory for Sockets {
     fn nodes(&self, nodes: usize) -> BoxFuture<'_, Vec<Arc<dyn Gossip>>> {
         let addresses: Vec<_> = (0..nodes).map(|_| address()).collect();
         let adapters = addresses.iter().map(|at| {

@@ -1,7 +1,7 @@
 //! The conformance suites of the ports.
 
 use authmesh::ports::BoxFuture;
-use authmesh_tests::conformance::{self, Abilities, Factory, Peer};
+use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer};
 
 use crate::server::{Server, new_cluster};
 
@@ -11,7 +11,7 @@ pub(crate) const MEMBERS: usize = 96;
 /// One server, on which each cluster has its own name.
 struct Redis(Server);
 
-impl Factory for Redis {
+impl ClusterFactory for Redis {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {
         Box::pin(async {
             let config = self.0.config().cluster(new_cluster());

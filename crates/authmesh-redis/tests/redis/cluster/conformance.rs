@@ -1,14 +1,14 @@
 //! The conformance suites of the ports, on a cluster.
 
 use authmesh::ports::BoxFuture;
-use authmesh_tests::conformance::{self, Abilities, Factory, Peer};
+use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer};
 
 use super::{Shared, adapter, config, shared};
 use crate::conformance::{LOG_ENTRIES, MEMBERS};
 
 struct Cluster(Shared);
 
-impl Factory for Cluster {
+impl ClusterFactory for Cluster {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {
         Box::pin(async {
             let config = config(&self.0).log_entries(LOG_ENTRIES).members(MEMBERS);
