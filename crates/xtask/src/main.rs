@@ -45,7 +45,8 @@ mod providers;
 mod python;
 mod report;
 mod rules;
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod runner_tests;
 mod shell;
 mod simulate;

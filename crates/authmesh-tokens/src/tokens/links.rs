@@ -1,6 +1,8 @@
 //! Single-use links, and one-time codes of six digits. Each has a purpose, such as `reset`, which is stored as the
 //! `kind` of its row. A row "ends" when its token is consumed or revoked.
 
+use std::sync::Arc;
+
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 
