@@ -48,6 +48,14 @@ pub(crate) fn number(value: &Value) -> Option<i64> {
     }
 }
 
+/// Parses the reply to `MGET` with one key. `None`: it is malformed. `Some(None)`: the key has no string.
+pub(crate) fn only_value(reply: Value) -> Option<Option<Vec<u8>>> {
+    match fields(reply)? {
+        [Value::Nil] => Some(None),
+        [value] => bytes(value).map(Some),
+    }
+}
+
 /// Parses the reply to TIME: Unix seconds and microseconds, as strings.
 pub(crate) fn time(value: Value) -> Option<Duration> {
     let parts: [Value; 2] = fields(value)?;

@@ -1,5 +1,8 @@
 //! Checks that a server meets the requirements of authmesh.
 
+/// The random ID that a Redis process chooses when it starts, in hexadecimal.
+pub(crate) type RunId = [u8; 40];
+
 /// What a server reports about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ServerFacts {
@@ -8,6 +11,8 @@ pub(crate) struct ServerFacts {
     pub(crate) replicas: u32,
     /// The server keeps accepting writes when it is cut off from its replicas.
     pub(crate) accepts_isolated_writes: bool,
+    /// `None` if the server reports no ID.
+    pub(crate) run_id: Option<RunId>,
 }
 
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
@@ -25,6 +30,25 @@ pub(crate) fn replicas(info: &str) -> u32 {
 /// Whether a server reports that it is a primary, from the reply to `INFO replication`.
 pub(crate) fn is_primary(info: &str) -> bool {
     field(info, "role") == Some("master")
+}
+
+/// The ID of the process, from the reply to `INFO server`.
+pub(crate) fn run_id(info: &str) -> Option<RunId> {
+    field(info, "run_id")?.as_bytes().try_into().ok()
+}
+
+/// The ID of the server's history of writes, from the reply to `INFO replication`.
+pub(crate) fn replication_id(info: &str) -> Option<&str> {
+    field(info, "master_replid")
+}
+
+/// Whether a database other than `own` has keys, from the reply to `INFO keyspace`, which has lines such as
+/// `db0:keys=1,...`.
+pub(crate) fn uses_other_database(info: &str, own: i64) -> bool {
+    let mut databases = info
+        .lines()
+        .filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse::<i64>().ok());
+    databases.any(|database| database != own)
 }
 
 /// Whether the reply to `INFO` names the eviction policy. Redis Cloud omits it.
@@ -85,6 +109,7 @@ pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Resul
         replicas,
         // Redis reports this field only if `min-replicas-to-write` is set.
         accepts_isolated_writes: !cluster && replicas > 0 && field("min_slaves_good_slaves").is_none(),
+        run_id: run_id(info),
     })
 }
 
@@ -136,6 +161,7 @@ mod tests {
                 cluster,
                 replicas: 2,
                 accepts_isolated_writes: !cluster,
+                run_id: None,
             })
         };
         for policy in ["noeviction", "volatile-lru", "volatile-ttl"] {

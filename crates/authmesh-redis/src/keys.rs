@@ -49,6 +49,11 @@ impl Keys {
         self.key(channel, "bell")
     }
 
+    /// The key that a node writes and deletes to test `CLIENT TRACKING`.
+    pub(crate) fn tracking_test(&self, channel: ChannelId) -> String {
+        self.key(channel, "tracking")
+    }
+
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))
     }
@@ -62,11 +67,11 @@ impl Keys {
     }
 
     pub(crate) fn entry(&self, name: &EntryName) -> String {
-        self.key(name.slot().channel, &format!("e:{}", hex::encode(name.as_bytes())))
+        self.named_key("e:", name)
     }
 
     pub(crate) fn counter(&self, name: &EntryName) -> String {
-        self.key(name.slot().channel, &format!("c:{}", hex::encode(name.as_bytes())))
+        self.named_key("c:", name)
     }
 
     pub(crate) fn members(&self) -> String {
@@ -113,9 +118,18 @@ impl Keys {
         Self { root }
     }
 
+    /// Every L2 read builds such a key, so this avoids `format!` and `hex::encode`, which goes character by character.
+    fn named_key(&self, kind: &str, name: &EntryName) -> String {
+        let mut digits = [0; 64];
+        // The buffer has two digits for each byte.
+        let _ = hex::encode_to_slice(name.as_bytes(), &mut digits);
+        let digits = str::from_utf8(&digits).unwrap_or_default();
+        self.key(name.slot().channel, &[kind, digits].concat())
+    }
+
     fn key(&self, channel: ChannelId, suffix: &str) -> String {
         let tag = TAGS.get(channel.index()).copied().unwrap_or_default();
-        format!("{}:{{{tag}}}:{suffix}", self.root)
+        [self.root.as_str(), ":{", tag, "}:", suffix].concat()
     }
 }
 
@@ -185,6 +199,7 @@ mod tests {
         ] {
             assert!(key.starts_with(&tag), "{key}");
         }
+        assert_eq!(keys.entry(&name), format!("{tag}e:{}", "fc".repeat(32)));
         assert_eq!(keys.buckets(channel).len(), 32);
         assert_eq!(keys.bucket(channel, 33), format!("{tag}marks:1"));
     }

@@ -29,6 +29,7 @@
 //! | `marks:0` to `marks:31` | hash | the revocations; field: hour (8), field (33); value: rank (8), digest (16), envelope |
 //! | `e:NAME` | string | a cache entry or fill lease, with a time to live |
 //! | `c:NAME` | string | a counter, with a time to live |
+//! | `tracking` | string | written and deleted at once, to test `CLIENT TRACKING` |
 //! | `bell` | channel | sharded pub/sub: each log entry when it is appended |
 //! | `key:ISSUER:KID`, under the tag `members` | string | a signing key as a JWK for other programs ([`KeyStore`](authmesh::ports::KeyStore)), with a time to live; characters of `KID` other than letters, digits, `.`, `_` and `-` are percent-encoded |
 //! | `m`, under the tag `members` | hash | the members: ID and encrypted record |
@@ -41,14 +42,16 @@
 //! The adapter opens these connections to each primary:
 //!
 //! - one for commands;
+//! - one on which Redis reports changes of the logs (`CLIENT TRACKING`), which `CLIENT LIST` names `authmesh-heads`. On a
+//!   single server, it also carries the reads of cached values;
 //! - on a Redis Cluster, one for cached values, which `CLIENT LIST` names `authmesh-values`;
 //! - if it has replicas, up to 8 for commits, each of which waits for one replica to confirm it (`WAIT`), at most
 //!   [`replica_wait`](RedisConfig::replica_wait);
-//! - one for each subscription to the bus, with a heartbeat every 250 ms.
+//! - one for each subscription to the bus, with a heartbeat every 250 ms, or every second while no messages arrive.
 //!
 //! Each new connection rereads the password and certificate files. Connections to a single server are replaced every 30
 //! s, immediately after a demotion, and up to twice a second while the server rejects writes, so that the node follows
-//! the address to a new primary.
+//! the address to a new primary. `authmesh-heads` is replaced only if the address leads to another server.
 //!
 //! # Permissions
 //!

@@ -9,9 +9,9 @@ use authmesh_proto::marks::{Buckets, Digests, bucket_of_hour};
 use redis::{Cmd, Value};
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, fields, head, pairs, stream, unreadable};
+use crate::answer::{array, bytes, fields, head, number, pairs, stream, unreadable};
 use crate::commits::{bucket_field, bucket_value};
-use crate::link::{HeadRead, RouteError, RoutedReply, SlotId};
+use crate::link::{RouteError, RoutedReply, SlotId, head_command};
 
 /// The hash field that holds a bucket's digest (16) and its earliest hour (8).
 const SUMMARY_FIELD: &[u8] = b"d";
@@ -28,26 +28,14 @@ impl Log for RedisAdapter {
 
     fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>> {
         Box::pin(async move {
-            let logs = ChannelId::all().map(|channel| HeadRead {
-                slot: SlotId::for_channel(channel),
-                key: self.keys().log(channel),
-                command: self.read_head_command(channel),
-            });
             let timeout = self.link().config().response_timeout;
-            let reading = self.link().read_heads(logs.collect());
-            let replies = tokio::time::timeout(timeout, reading).await.unwrap_or_else(|_| {
+            let reading = self.link().read_heads(self.keys());
+            tokio::time::timeout(timeout, reading).await.unwrap_or_else(|_| {
                 Err(PortError::Unavailable(format!(
                     "{}: not every primary reported its latest log positions within {timeout:?}",
                     self.link().peer()
                 )))
-            })?;
-            let heads: Option<Vec<Option<Head>>> = ChannelId::all()
-                .zip(replies)
-                .map(|(channel, reply)| head(channel, reply))
-                .collect();
-            heads
-                .filter(|heads| heads.len() == ChannelId::all().len())
-                .ok_or_else(|| unreadable(self.link().peer()))
+            })
         })
     }
 
@@ -156,7 +144,7 @@ impl RedisAdapter {
         // A node without any revocations loads the whole table. Plain commands cost a fifth of the script, which
         // converts every revocation to a Lua value and blocks the server meanwhile.
         let has_revocations = digests.is_some_and(|digests| digests.iter().any(|digest| *digest != Digest::EMPTY));
-        if !has_revocations && let Ok(table) = self.load_by_key(channel).await {
+        if !has_revocations && let Ok(table) = self.load_by_key(channel, true).await {
             return Ok(table);
         }
         let keys = self.keys();
@@ -171,47 +159,40 @@ impl RedisAdapter {
                 let table = parse_table(channel, reply.value).ok_or_else(|| unreadable(self.link().peer()))?;
                 Ok((table, reply.probe_error))
             }
-            Err(RouteError::Migrating) => self.load_by_key(channel).await,
+            Err(RouteError::Migrating) => self.load_by_key(channel, false).await,
             Err(RouteError::Error(error)) => Err(error),
         }
     }
 
     /// Loads the whole table with one command per key. Fails if the log has grown meanwhile, because every change of
     /// the table appends an entry.
-    async fn load_by_key(&self, channel: ChannelId) -> Result<ProbedTable, PortError> {
+    ///
+    /// `counts_buckets` saves those commands if no bucket exists, but fails while the slot is migrating.
+    async fn load_by_key(&self, channel: ChannelId, counts_buckets: bool) -> Result<ProbedTable, PortError> {
         let (slot, keys) = (SlotId::for_channel(channel), self.keys());
-        let before = self.scripts().head.call().key(keys.log(channel));
+        let unreadable = || unreadable(self.link().peer());
+        let mut script = self.scripts().head.call().key(keys.log(channel));
+        if counts_buckets {
+            script = script.keys(keys.buckets(channel));
+        }
         // The probe precedes the first head, and the table must not have changed since.
-        let RoutedReply {
-            value: before,
-            probe_error,
-            ..
-        } = self.link().read(slot, &before.arg([channel.number()])).await?;
+        let RoutedReply { value, probe_error, .. } = self.link().read(slot, &script.arg([channel.number()])).await?;
+        let [head_before, log_only, bucket_count] = fields(value).ok_or_else(unreadable)?;
+        let mut parts = vec![head_before, log_only];
+        if number(&bucket_count) == Some(0) {
+            let table = parse_table(channel, Value::Array(parts)).ok_or_else(unreadable)?;
+            return Ok((table, probe_error));
+        }
         let buckets: Vec<Cmd> = keys.buckets(channel).into_iter().map(hgetall).collect();
-        let buckets = self.values().commands(slot, &buckets).await?;
-        let last_reply = self.values().command(slot, &self.read_head_command(channel)).await?;
-
-        let parse = || {
-            let [head_before, log_only] = fields(before)?;
-            let head_after = head(channel, last_reply)?;
-            let mut parts = vec![head_before, log_only];
-            parts.extend(buckets);
-            Some((parse_table(channel, Value::Array(parts))?, head_after))
-        };
-        let (table, head_after) = parse().ok_or_else(|| unreadable(self.link().peer()))?;
-        if table.head != head_after {
+        parts.extend(self.values().commands(slot, &buckets).await?);
+        let head_after = self.values().command(slot, &head_command(&keys.log(channel))).await?;
+        let table = parse_table(channel, Value::Array(parts)).ok_or_else(unreadable)?;
+        if table.head != head(channel, head_after).ok_or_else(unreadable)? {
             return Err(PortError::Unavailable(format!(
                 "the revocations of channel {channel} changed while they were read"
             )));
         }
         Ok((table, probe_error))
-    }
-
-    pub(crate) fn read_head_command(&self, channel: ChannelId) -> Cmd {
-        let mut command = redis::cmd("XREVRANGE");
-        command.arg(self.keys().log(channel));
-        command.arg("+").arg("-").arg("COUNT").arg(1);
-        command
     }
 }
 

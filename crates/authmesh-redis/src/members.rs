@@ -41,8 +41,9 @@ impl Members for RedisAdapter {
 
     fn is_registered(&self, id: Vec<u8>) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async move {
-            let call = self.scripts().is_registered.call().key(self.keys().members()).arg(id);
-            let reply = self.link().read(SlotId::MEMBERS, &call).await?.proven()?;
+            let (key, mut lookup) = (self.keys().members(), redis::cmd("HEXISTS"));
+            lookup.arg(&key).arg(id);
+            let reply = self.link().read_key(SlotId::MEMBERS, &key, &lookup).await?;
             let flag = number(&reply).ok_or_else(|| unreadable(self.link().peer()))?;
             Ok(flag == 1)
         })

@@ -31,7 +31,6 @@ pub(crate) struct Scripts {
     pub(crate) increment: Script,
     pub(crate) counter: Script,
     pub(crate) register: Script,
-    pub(crate) is_registered: Script,
     pub(crate) list: Script,
     pub(crate) publish_figures: Script,
     pub(crate) figures: Script,
@@ -71,7 +70,6 @@ impl Scripts {
             counter: script(&[ALLOW_OOM, include_str!("scripts/counter.lua")]),
             // Without a registration a node is not coherent.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
-            is_registered: script(&[READS, include_str!("scripts/is_registered.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),
             publish_figures: script(&[WRITES, include_str!("scripts/publish_figures.lua")]),
             figures: script(&[READS, include_str!("scripts/figures.lua")]),

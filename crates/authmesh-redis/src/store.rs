@@ -8,8 +8,8 @@ use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, fields, head, number, unreadable};
-use crate::link::{Call, Script, SlotId};
+use crate::answer::{array, bytes, head, number, only_value, unreadable};
+use crate::link::{Call, Script, SlotId, head_command};
 
 /// The protocol's encrypted values are far shorter than this limit.
 const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -22,16 +22,28 @@ const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 impl Store for RedisAdapter {
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>> {
         Box::pin(async move {
+            let (channel, slot) = (name.slot().channel, entry_slot(&name));
+            // Unlike GET, MGET returns no error for a key of another type.
+            let mut mget = redis::cmd("MGET");
+            mget.arg(self.keys().entry(&name));
+            // In a Redis Cluster, values have their own connection, on which no heads are cached.
+            if self.link().map().await?.is_single {
+                let server = self.link().server_for(slot).await?;
+                let read = server.read_tracked_value(self.keys(), channel, &mget).await;
+                if let Some(read) = read.map_err(|failure| failure.error)? {
+                    return Ok(read);
+                }
+            }
             // Two commands with one key each, because Redis refuses a script with two keys while the slot is moving.
             // The value comes first, so that the head is not older than the value.
-            let channel = name.slot().channel;
-            // Unlike GET, MGET returns no error for a key of another type.
-            let mut value = redis::cmd("MGET");
-            value.arg(self.keys().entry(&name));
-            let commands = [value, self.read_head_command(channel)];
-            let replies = self.values().commands(SlotId::for_channel(channel), &commands).await?;
-            let [value, head_reply] = replies.try_into().map_err(|_| unreadable(self.link().peer()))?;
-            parse_read(&name, head_reply, value).ok_or_else(|| unreadable(self.link().peer()))
+            let commands = [mget, head_command(&self.keys().log(channel))];
+            let replies = self.values().commands(slot, &commands).await?;
+            let parse = || {
+                let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
+                let (value, head) = (only_value(value)?, head(channel, head_reply)?);
+                Some(StoreRead { head, value })
+            };
+            parse().ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -213,17 +225,6 @@ fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
     Stored::decode(value).is_ok_and(|stored| {
         (stored.incarnation, stored.generation) == (head.incarnation, head.generation)
             && stored.content == Content::Lease(nonce)
-    })
-}
-
-fn parse_read(name: &EntryName, head_reply: Value, value: Value) -> Option<StoreRead> {
-    let [value] = fields(value)?;
-    Some(StoreRead {
-        head: head(name.slot().channel, head_reply)?,
-        value: match value {
-            Value::Nil => None,
-            value => Some(bytes(value)?),
-        },
     })
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use redis::{Cmd, PushInfo, PushKind, Value};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use crate::connect::Connection;
 use crate::error::{self, CallError};
@@ -19,6 +19,10 @@ use crate::link::RedisServer;
 /// Log entries are shorter than this. A longer message counts as lost, to bound memory.
 const MAX_NOTIFICATION_BYTES: usize = 8192;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval after [`IDLE_AFTER`] without a message. Heartbeats would otherwise be most of an idle node's load on
+/// Redis. A node still finds every lost notification when it reads the heads, once a second.
+const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// The longest timeout of a heartbeat, and the timeout of a subscription.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest timeout, for servers that reply promptly. A frozen primary is detected within this time and one
@@ -32,6 +36,8 @@ pub(super) struct Hub {
     pub(super) has_loss: AtomicBool,
     /// Wakes the subscription when a connection ends or a notification is lost.
     pub(super) wake: Notify,
+    /// When the last message arrived, or the subscription began.
+    last_message_at: Mutex<Instant>,
 }
 
 impl Hub {
@@ -40,6 +46,14 @@ impl Hub {
             notifications,
             has_loss: AtomicBool::new(false),
             wake: Notify::new(),
+            last_message_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    fn heartbeat_interval(&self) -> Duration {
+        match self.last_message_at.lock().elapsed() < IDLE_AFTER {
+            true => HEARTBEAT_INTERVAL,
+            false => IDLE_HEARTBEAT_INTERVAL,
         }
     }
 }
@@ -148,10 +162,11 @@ pub(super) struct Subscriber {
 
 impl Subscriber {
     /// Subscribes to each channel with its own command, because one command cannot span several slots. `Ok` means that
-    /// the channel is subscribed at its primary.
+    /// the channel is subscribed at its primary. Only in a Redis Cluster does that take a check for each channel.
     pub(super) async fn subscribe(
         mut self,
         requests: Vec<SubscribeRequest>,
+        is_cluster: bool,
     ) -> Vec<(ChannelId, Result<(), CallError>)> {
         let mut pipeline = redis::pipe();
         pipeline.ignore_errors();
@@ -161,7 +176,9 @@ impl Subscriber {
                 subscribe.arg(name);
                 pipeline.add_command(subscribe);
             }
-            pipeline.add_command(check_primary(log));
+            if is_cluster {
+                pipeline.add_command(check_primary(log));
+            }
         }
         let replies: Result<Vec<Value>, _> = pipeline.query_async(&mut self.connection).await;
         let replies = replies.map_err(|error| error::from_no_reply(self.server.peer(), &error));
@@ -169,7 +186,8 @@ impl Subscriber {
         let results = requests.into_iter().map(|SubscribeRequest { channel, names, .. }| {
             let reply = match &mut replies {
                 Ok(replies) => {
-                    let channel_replies: Vec<Value> = replies.by_ref().take(names.len() + 1).collect();
+                    let count = names.len() + usize::from(is_cluster);
+                    let channel_replies: Vec<Value> = replies.by_ref().take(count).collect();
                     self.record_subscription(channel, &channel_replies)
                 }
                 Err(failure) => Err(CallError::Failed(failure.clone())),
@@ -204,6 +222,7 @@ fn receive(push: PushInfo, hub: &Hub, has_ended: &AtomicBool) {
             let [_, Value::BulkString(notification)] = &push.data[..] else {
                 return;
             };
+            *hub.last_message_at.lock() = Instant::now();
             if notification.len() <= MAX_NOTIFICATION_BYTES
                 && hub.notifications.try_send(BusEvent::Bell(notification.clone())).is_ok()
             {
@@ -252,11 +271,8 @@ struct Heartbeat {
 
 impl Heartbeat {
     async fn run(mut self, command: Cmd) {
-        let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
-        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut timeout = AdaptiveTimeout::default();
         while !self.has_ended.load(Ordering::Acquire) {
-            heartbeat.tick().await;
             let sent_at = Instant::now();
             let is_alive = tokio::time::timeout(timeout.limit(), self.is_alive(&command)).await;
             timeout.observe(sent_at.elapsed());
@@ -264,6 +280,7 @@ impl Heartbeat {
                 self.has_ended.store(true, Ordering::Release);
                 self.hub.wake.notify_one();
             }
+            tokio::time::sleep_until(sent_at + self.hub.heartbeat_interval()).await;
         }
     }
 
@@ -307,6 +324,17 @@ mod tests {
         assert_eq!(timeout.limit(), Duration::from_millis(800));
         timeout.observe(Duration::from_millis(250));
         assert_eq!(timeout.limit(), MAX_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_are_rare_only_while_no_messages_arrive() {
+        let (notifications, _stream) = mpsc::channel(2);
+        let (hub, ended) = (Hub::new(notifications), AtomicBool::new(false));
+        assert_eq!(hub.heartbeat_interval(), HEARTBEAT_INTERVAL);
+        tokio::time::advance(IDLE_AFTER).await;
+        assert_eq!(hub.heartbeat_interval(), IDLE_HEARTBEAT_INTERVAL);
+        receive(message(vec![1]), &hub, &ended);
+        assert_eq!(hub.heartbeat_interval(), HEARTBEAT_INTERVAL);
     }
 
     #[tokio::test]

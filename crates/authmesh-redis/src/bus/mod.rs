@@ -1,8 +1,8 @@
 //! The `Bus` port over Redis sharded pub/sub. Each subscription has its own connection to each primary.
 //!
 //! The pub/sub of client libraries can go silent after a server fault without reporting it. So each connection sends a
-//! heartbeat four times a second, and is replaced when the reply is missing, when the server cancels a subscription, or
-//! when another server takes over the slots. The heartbeat is a command with a key, which only the primary answers:
+//! heartbeat, and is replaced when the reply is missing, when the server cancels a subscription, or when another server
+//! takes over the slots. The heartbeat is a command with a key, which only the primary of a Redis Cluster answers:
 //! replicas accept subscriptions too, but get no notifications for half a second after a change of roles.
 
 mod connection;
@@ -251,7 +251,7 @@ impl Subscription {
                 .connections
                 .get(&address)
                 .map(|connection| connection.subscriber(&server));
-            let hub = Arc::clone(&self.hub);
+            let (hub, is_cluster) = (Arc::clone(&self.hub), !map.is_single);
             tasks.spawn(async move {
                 let (connection, subscriber) = match existing {
                     Some(subscriber) => (None, subscriber),
@@ -262,7 +262,7 @@ impl Subscription {
                         (Some(connection), subscriber)
                     }
                 };
-                let replies = subscriber.subscribe(requests).await;
+                let replies = subscriber.subscribe(requests, is_cluster).await;
                 Ok((address, SubscribeOutcome { connection, replies }))
             });
         }

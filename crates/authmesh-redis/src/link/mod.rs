@@ -6,11 +6,13 @@
 
 mod call;
 mod commits;
+mod heads;
 pub(crate) mod map;
 mod probe;
 mod search;
 mod server;
 mod slot;
+mod tracking;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +22,16 @@ use authmesh::ports::PortError;
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::address::Address;
 use crate::answer::unreadable;
 use crate::config::RedisConfig;
 use crate::error::{CallError, ConnectError, Failure};
 use map::{MAX_SERVERS, SlotMap};
-use probe::Probe;
 use search::Search;
 
 pub(crate) use call::{Call, Script};
+pub(crate) use heads::head_command;
 pub(crate) use server::{CommandConnection, RedisServer, Replies, pipeline};
 pub(crate) use slot::SlotId;
 
@@ -81,16 +82,8 @@ enum Request<'a> {
     Commit(&'a Call<'a>),
     /// A read-only script, preceded by a primary probe.
     Read(&'a Call<'a>),
-    /// A read of a log's head, preceded by a primary probe.
-    Head(&'a HeadRead),
-}
-
-/// A command that reads the head of a log. The primary probe uses `key`, the log's key.
-#[derive(Clone)]
-pub(crate) struct HeadRead {
-    pub(crate) slot: SlotId,
-    pub(crate) key: String,
-    pub(crate) command: Cmd,
+    /// A read-only command on this key, preceded by a primary probe.
+    ReadKey(&'a str, &'a Cmd),
 }
 
 pub(crate) struct RoutedReply {
@@ -211,61 +204,9 @@ impl Link {
         Ok(self.route(slot, Request::Command(command)).await?.value)
     }
 
-    /// Reads the heads of the logs after a primary probe, with one concurrent round trip per server. Fails as a whole
-    /// if any read or probe fails.
-    pub(crate) async fn read_heads(&self, logs: Vec<HeadRead>) -> Result<Vec<Value>, PortError> {
-        let map = self.map().await?;
-        let mut by_server: BTreeMap<Address, Vec<(usize, HeadRead)>> = BTreeMap::new();
-        let count = logs.len();
-        for (n, log) in logs.into_iter().enumerate() {
-            let address = map.primary(log.slot).ok_or_else(|| self.unserved_error())?;
-            by_server.entry(address.clone()).or_default().push((n, log));
-        }
-        let mut tasks = JoinSet::new();
-        for (address, reads) in by_server {
-            let link = self.clone();
-            tasks.spawn(async move { link.heads_from(&address, reads).await });
-        }
-        let mut values: Vec<Option<Value>> = vec![None; count];
-        while let Some(result) = tasks.join_next().await {
-            let heads = result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into())));
-            for (n, value) in heads? {
-                if let Some(target) = values.get_mut(n) {
-                    *target = Some(value);
-                }
-            }
-        }
-        let values: Option<Vec<Value>> = values.into_iter().collect();
-        values.ok_or_else(|| unreadable(self.peer()))
-    }
-
-    async fn heads_from(
-        &self,
-        address: &Address,
-        reads: Vec<(usize, HeadRead)>,
-    ) -> Result<Vec<(usize, Value)>, PortError> {
-        let Some((_, first)) = reads.first() else {
-            return Ok(Vec::new());
-        };
-        let commands: Vec<Cmd> = reads.iter().map(|(_, log)| log.command.clone()).collect();
-        let replies = self.server(address).probed_send(&first.key, &commands, false).await;
-        let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
-        if let Probe::Refused { error, .. } = probe {
-            self.spawn_search();
-            return Err(error);
-        }
-        let mut heads = Vec::with_capacity(reads.len());
-        for (reply, (n, log)) in replies.into_iter().zip(reads) {
-            let value = match (reply, &probe) {
-                (Err(CallError::Failed(failure)), _) => return Err(self.handle_failure(failure)),
-                (Ok(value), Probe::Passed { .. }) => value,
-                // The log's slot is migrating, or the probe's slot has just moved. Read the log again with its own
-                // probe.
-                _ => self.route(log.slot, Request::Head(&log)).await?.proven()?,
-            };
-            heads.push((n, value));
-        }
-        Ok(heads)
+    /// Runs a read-only command on `key` after a primary probe. Fails if the probe does.
+    pub(crate) async fn read_key(&self, slot: SlotId, key: &str, command: &Cmd) -> Result<Value, PortError> {
+        self.route(slot, Request::ReadKey(key, command)).await?.proven()
     }
 
     /// Sends a request to the server of its slot, and follows redirections. Never resends a request that may have been
@@ -291,8 +232,8 @@ impl Link {
                     result.map(|(value, replicas)| reply(value, replicas, None))
                 }
                 Request::Read(call) => server.read(call, importing).await.map(read_reply),
-                Request::Head(log) => server
-                    .probed_read(&log.key, log.command.clone(), importing)
+                Request::ReadKey(key, command) => server
+                    .probed_read(key, command.clone(), importing)
                     .await
                     .map(read_reply),
             };

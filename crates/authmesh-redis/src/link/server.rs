@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::call::Call;
 use super::commits::CommitPool;
 use super::probe::{self, Probe};
+use super::tracking::TrackingState;
 use crate::address::Address;
 use crate::answer::unreadable;
 use crate::check::{self, ServerFacts};
@@ -52,6 +53,7 @@ struct ServerState {
     /// Locked while connecting, so that only one attempt runs at a time.
     attempts: tokio::sync::Mutex<ConnectBackoff>,
     commits: CommitPool,
+    tracking: Mutex<TrackingState>,
     /// The connection for cached values, with the number that the shared connection had when it was opened.
     values_connection: tokio::sync::Mutex<Option<(u64, CommandConnection)>>,
 }
@@ -148,6 +150,7 @@ impl RedisServer {
                 last_logged: None,
             }),
             commits: CommitPool::default(),
+            tracking: Mutex::default(),
             values_connection: tokio::sync::Mutex::default(),
         }))
     }
@@ -166,6 +169,10 @@ impl RedisServer {
 
     pub(super) fn commits(&self) -> &CommitPool {
         &self.0.commits
+    }
+
+    pub(super) fn tracking(&self) -> &Mutex<TrackingState> {
+        &self.0.tracking
     }
 
     pub(crate) fn values_connection(&self) -> &tokio::sync::Mutex<Option<(u64, CommandConnection)>> {
@@ -496,12 +503,23 @@ impl RedisServer {
     }
 
     pub(crate) async fn open_command_connection(&self) -> Result<CommandConnection, PortError> {
+        self.open_watching_connection(|_| {}).await
+    }
+
+    /// Opens a connection for commands. `on_invalidation` gets the content of each `CLIENT TRACKING` invalidation,
+    /// before any later reply is returned. It must not block.
+    pub(super) async fn open_watching_connection(
+        &self,
+        on_invalidation: impl Fn(&[Value]) + Send + Sync + 'static,
+    ) -> Result<CommandConnection, PortError> {
         let closed = Arc::new(AtomicBool::new(false));
         let on_push = {
             let closed = Arc::clone(&closed);
             move |push: PushInfo| {
-                if push.kind == PushKind::Disconnection {
-                    closed.store(true, Ordering::Release);
+                match push.kind {
+                    PushKind::Disconnection => closed.store(true, Ordering::Release),
+                    PushKind::Invalidate => on_invalidation(&push.data),
+                    _ => {}
                 }
                 Ok::<(), ()>(())
             }

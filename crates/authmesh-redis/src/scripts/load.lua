@@ -3,11 +3,23 @@
 -- KEYS: log, the 32 buckets. ARGV: channel, then optionally the 32 digests that the caller knows.
 -- Returns {last, log-only entries, bucket, bucket, ...}, with `=` in place of a bucket whose digest the caller knows.
 local out = { redis.call('XREVRANGE', KEYS[1], '+', '-', 'COUNT', 1), log_only_entries(KEYS[1], ARGV[1]) }
+local EMPTY = ZEROS:sub(1, 16)
+-- One command checks all buckets that the caller expects to be empty.
+local expected_empty = {}
 for i = 2, #KEYS do
-  local known = ARGV[i]
-  local sums = known and redis.call('HGET', KEYS[i], 'd')
-  local empty = known == ZEROS:sub(1, 16) and redis.call('EXISTS', KEYS[i]) == 0
-  if known and (sums and sums:sub(1, 16) == known or not sums and empty) then
+  if ARGV[i] == EMPTY then expected_empty[#expected_empty + 1] = KEYS[i] end
+end
+local all_absent = #expected_empty > 0 and redis.call('EXISTS', unpack(expected_empty)) == 0
+
+local function has_digest(bucket, digest)
+  if digest == EMPTY and all_absent then return true end
+  local sums = redis.call('HGET', bucket, 'd')
+  if sums then return sums:sub(1, 16) == digest end
+  return digest == EMPTY and redis.call('EXISTS', bucket) == 0
+end
+
+for i = 2, #KEYS do
+  if ARGV[i] and has_digest(KEYS[i], ARGV[i]) then
     out[i + 1] = '='
   else
     out[i + 1] = redis.call('HGETALL', KEYS[i])

@@ -14,6 +14,8 @@ mod nodes;
 mod receipts;
 mod refusals;
 mod rotation;
+mod round_trips;
 mod server;
 mod survey;
 mod together;
+mod tracking;

@@ -7,6 +7,7 @@ mod nodes;
 mod notifications;
 mod tls;
 mod together;
+mod tracking;
 mod values;
 
 use std::sync::Arc;

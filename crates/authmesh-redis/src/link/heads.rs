@@ -1,0 +1,92 @@
+//! Reads the head (the last entry) of every channel's log. Those reads prove that a node has missed nothing.
+
+use std::collections::BTreeMap;
+
+use authmesh::ports::PortError;
+use authmesh_proto::ident::{CHANNELS, ChannelId};
+use authmesh_proto::log::Head;
+use redis::Cmd;
+use tokio::task::JoinSet;
+
+use super::probe::Probe;
+use super::{Link, RedisServer, SlotId};
+use crate::address::Address;
+use crate::answer::{head, unreadable};
+use crate::error::CallError;
+use crate::keys::Keys;
+
+/// Channels with their heads. `None`: the channel has no log.
+type ChannelHeads = Vec<(ChannelId, Option<Head>)>;
+
+pub(crate) fn head_command(log: &str) -> Cmd {
+    let mut command = redis::cmd("XREVRANGE");
+    command.arg(log).arg("+").arg("-").arg("COUNT").arg(1);
+    command
+}
+
+impl Link {
+    /// Reads all heads, in the order of the channels. Each primary is probed and then read, concurrently with the
+    /// others. Fails as a whole if any read or probe fails.
+    pub(crate) async fn read_heads(&self, keys: &Keys) -> Result<Vec<Option<Head>>, PortError> {
+        let map = self.map().await?;
+        let mut by_server: BTreeMap<&Address, Vec<ChannelId>> = BTreeMap::new();
+        for channel in ChannelId::all() {
+            let address = map.primary(SlotId::for_channel(channel));
+            let address = address.ok_or_else(|| self.unserved_error())?;
+            by_server.entry(address).or_default().push(channel);
+        }
+        let mut tasks = JoinSet::new();
+        for (address, channels) in by_server {
+            let (link, server, keys) = (self.clone(), self.server(address), keys.clone());
+            tasks.spawn(async move { link.read_heads_of(&server, &keys, channels).await });
+        }
+        let mut heads = ChannelHeads::with_capacity(CHANNELS);
+        while let Some(result) = tasks.join_next().await {
+            heads
+                .extend(result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into())))?);
+        }
+        if heads.len() != CHANNELS {
+            return Err(unreadable(self.peer()));
+        }
+        heads.sort_unstable_by_key(|(channel, _)| *channel);
+        Ok(heads.into_iter().map(|(_, head)| head).collect())
+    }
+
+    /// Takes the heads that the server tracks from the cache, and reads each of the others.
+    async fn read_heads_of(
+        &self,
+        server: &RedisServer,
+        keys: &Keys,
+        mut channels: Vec<ChannelId>,
+    ) -> Result<ChannelHeads, PortError> {
+        let heads = server.read_tracked_heads(keys, &channels).await;
+        let mut heads = heads.map_err(|failure| self.handle_failure(failure))?;
+        channels.retain(|channel| heads.iter().all(|(tracked, _)| tracked != channel));
+        let Some(&first) = channels.first() else {
+            return Ok(heads);
+        };
+        let logs: Vec<String> = channels.iter().map(|channel| keys.log(*channel)).collect();
+        let commands: Vec<Cmd> = logs.iter().map(|log| head_command(log)).collect();
+        let replies = server.probed_send(&keys.log(first), &commands, false).await;
+        let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
+        if let Probe::Refused { error, .. } = probe {
+            self.spawn_search();
+            return Err(error);
+        }
+        for ((reply, channel), log) in replies.into_iter().zip(channels).zip(logs) {
+            let reply = match (reply, &probe) {
+                (Err(CallError::Failed(failure)), _) => return Err(self.handle_failure(failure)),
+                (Ok(reply), Probe::Passed { .. }) => reply,
+                // The log's slot is migrating, or the probe's slot has just moved. Read the log again with its own
+                // probe.
+                _ => {
+                    let slot = SlotId::for_channel(channel);
+                    self.read_key(slot, &log, &head_command(&log)).await?
+                }
+            };
+            heads.push((channel, head(channel, reply).ok_or_else(|| unreadable(self.peer()))?));
+        }
+        server.start_tracking(keys, first);
+        Ok(heads)
+    }
+}

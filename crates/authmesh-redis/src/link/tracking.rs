@@ -1,0 +1,310 @@
+//! Caches the heads of the logs, so that a node reads only those that have changed. A head is a log's last entry.
+//!
+//! This is Redis's client-side caching (`CLIENT TRACKING`). When a key that a connection has read is modified, deleted,
+//! flushed or migrated, Redis sends an invalidation on that connection, ahead of the reply to any later command. So
+//! once a reply has arrived, a head that is still cached is what a read next to that command would have returned.
+//!
+//! The cache is only an optimization: callers read every head that it does not return in the usual way.
+//! `docs/decisions/0092-heads-are-cached-with-client-tracking.md` gives the reasons for each check.
+
+use std::sync::Arc;
+
+use authmesh::ports::StoreRead;
+use authmesh_proto::ident::{CHANNELS, ChannelId};
+use authmesh_proto::log::Head;
+use parking_lot::Mutex;
+use redis::aio::ConnectionLike as _;
+use redis::{Cmd, Pipeline, Value};
+use tokio::time::Instant;
+
+use super::heads::head_command;
+use super::probe::{self, Probe};
+use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
+use crate::answer::{self, number};
+use crate::check::{self, RunId};
+use crate::error::{self, Failure};
+use crate::keys::Keys;
+
+const CLIENT_NAME: &str = "authmesh-heads";
+/// Modifies a key and leaves nothing behind.
+const TOUCH_SCRIPT: &str = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], 1) return redis.call('DEL', KEYS[1])";
+
+/// Whether the heads of one server are being tracked.
+#[derive(Default)]
+pub(super) struct TrackingState {
+    tracker: Option<Arc<Tracker>>,
+    /// When the last attempt to open a tracker began.
+    last_attempt: Option<Instant>,
+}
+
+/// A connection on which Redis tracks the logs, and the heads that were read on it.
+///
+/// Unlike the shared connection, it is not renewed at intervals. Redis remembers a closed connection until the tracked
+/// key changes, so renewals would grow its memory for as long as the logs are idle.
+struct Tracker {
+    connection: CommandConnection,
+    /// Identifies the Redis process. The tracker is used only while the shared connection leads to the same one.
+    run_id: RunId,
+    /// The server's `master_replid`, which changes in a failover.
+    replication_id: String,
+    cache: Arc<Mutex<HeadCache>>,
+}
+
+struct HeadCache {
+    /// Indexed by channel.
+    entries: [CacheEntry; CHANNELS],
+    /// How many invalidations have arrived, for any key.
+    invalidations: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct CacheEntry {
+    head: Option<Head>,
+    /// Counts the invalidations of this log. A read may fill `head` only if none arrived after the read was sent.
+    version: u64,
+}
+
+impl HeadCache {
+    /// `logs` has the key of each channel's log. `message` is a list of keys, or null after a flush.
+    fn invalidate(&mut self, logs: &[String], message: &[Value]) {
+        self.invalidations += 1;
+        for (entry, log) in self.entries.iter_mut().zip(logs) {
+            let is_other_key = |key: &Value| matches!(key, Value::BulkString(key) if key != log.as_bytes());
+            if !matches!(message, [Value::Array(keys)] if keys.iter().all(is_other_key)) {
+                entry.head = None;
+                entry.version += 1;
+            }
+        }
+    }
+}
+
+impl Tracker {
+    fn entry(&self, channel: ChannelId) -> CacheEntry {
+        self.cache.lock().entries[channel.index()]
+    }
+
+    /// Parses the reply to a tracked read of a head, and caches the head. `version` is the entry's version from before
+    /// the read. `None`: the reply is malformed.
+    ///
+    /// A missing log is not cached: while its slot migrates, it is created on another server.
+    fn store(&self, channel: ChannelId, version: u64, reply: Value) -> Option<Option<Head>> {
+        let head = answer::head(channel, reply)?;
+        let mut cache = self.cache.lock();
+        let entry = &mut cache.entries[channel.index()];
+        if entry.version == version {
+            entry.head = head;
+        }
+        Some(head)
+    }
+}
+
+/// Makes Redis track the keys of the next command.
+fn track_next(pipeline: &mut Pipeline) {
+    pipeline.cmd("CLIENT").arg("CACHING").arg("YES");
+}
+
+fn next_value(replies: &mut <Replies as IntoIterator>::IntoIter) -> Option<Value> {
+    replies.next()?.ok()
+}
+
+impl RedisServer {
+    /// Starts to track the logs in the background, unless they are tracked or the last attempt was recent. `channel` is
+    /// any channel of this server.
+    pub(super) fn start_tracking(&self, keys: &Keys, channel: ChannelId) {
+        let mut state = self.tracking().lock();
+        let is_recent = |at: Instant| at.elapsed() < self.config().reconnect_after;
+        if state.tracker.is_some() || state.last_attempt.is_some_and(is_recent) {
+            return;
+        }
+        state.last_attempt = Some(Instant::now());
+        drop(state);
+        let (server, keys) = (self.clone(), keys.clone());
+        tokio::spawn(async move {
+            match server.open_tracker(&keys, channel).await {
+                Ok(tracker) => server.tracking().lock().tracker = Some(Arc::new(tracker)),
+                Err(why) => tracing::debug!(server = server.peer(), why, "cannot track the logs; reading all heads"),
+            }
+        });
+    }
+
+    /// Opens a connection, and tests that invalidations arrive on it in order. The error says why they do not.
+    async fn open_tracker(&self, keys: &Keys, channel: ChannelId) -> Result<Tracker, String> {
+        let facts = self.facts().await.map_err(|error| error.to_string())?;
+        let run_id = facts.run_id.ok_or("the server reports no run_id")?;
+        let cache = Arc::new(Mutex::new(HeadCache {
+            entries: [CacheEntry::default(); CHANNELS],
+            invalidations: 0,
+        }));
+        let on_invalidation = {
+            let cache = Arc::clone(&cache);
+            let logs: Vec<String> = ChannelId::all().map(|channel| keys.log(channel)).collect();
+            move |message: &[Value]| cache.lock().invalidate(&logs, message)
+        };
+        let connection = self.open_watching_connection(on_invalidation).await;
+        let mut connection = connection.map_err(|error| error.to_string())?;
+
+        let mut setup = redis::pipe();
+        setup.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME).ignore();
+        setup.cmd("CLIENT").arg("TRACKING").arg("ON").arg("OPTIN");
+        setup.cmd("INFO").arg("server").arg("replication").arg("keyspace");
+        let replies = self.exchange(&mut connection, &mut setup).await;
+        let mut replies = replies.map_err(|failure| failure.error.to_string())?.into_iter();
+        next_value(&mut replies).ok_or("the server rejects CLIENT TRACKING")?;
+        let info = next_value(&mut replies).and_then(|info| redis::from_redis_value::<String>(info).ok());
+        let info = info.filter(|info| check::run_id(info) == Some(run_id));
+        let info = info.ok_or("the address leads to several servers")?;
+        let replication_id = check::replication_id(&info).ok_or("the server reports no master_replid")?;
+        if check::uses_other_database(&info, self.config().database) {
+            return Err("another database has keys, and Redis reports no invalidations for SWAPDB".into());
+        }
+
+        let (key, mut test) = (keys.tracking_test(channel), redis::pipe());
+        track_next(&mut test);
+        test.cmd("EXISTS").arg(&key);
+        test.cmd("EVAL").arg(TOUCH_SCRIPT).arg(1).arg(&key);
+        test.cmd("EXISTS").arg(&key);
+        let replies = self.exchange(&mut connection, &mut test).await;
+        if !replies.is_ok_and(|replies| replies.iter().all(Result::is_ok)) || cache.lock().invalidations == 0 {
+            return Err("a test write caused no invalidation".into());
+        }
+        Ok(Tracker {
+            connection,
+            run_id,
+            replication_id: replication_id.to_owned(),
+            cache,
+        })
+    }
+
+    /// The tracker, if it is open and leads to the same Redis process as the shared connection.
+    fn tracker(&self, shared: &SharedConnection) -> Option<Arc<Tracker>> {
+        let mut state = self.tracking().lock();
+        state
+            .tracker
+            .take_if(|tracker| tracker.connection.is_closed() || shared.facts.run_id != Some(tracker.run_id));
+        state.tracker.clone()
+    }
+
+    fn stop_tracking(&self, tracker: &Arc<Tracker>) {
+        let mut state = self.tracking().lock();
+        state.tracker.take_if(|current| Arc::ptr_eq(current, tracker));
+    }
+
+    /// Handles a failure of the tracker's connection. The shared connection has most likely failed too.
+    fn on_tracker_failure(&self, shared: &SharedConnection, tracker: &Arc<Tracker>, failure: &Failure) {
+        self.stop_tracking(tracker);
+        self.on_failure(shared, failure);
+    }
+
+    async fn send_tracked(
+        &self,
+        shared: &SharedConnection,
+        tracker: &Arc<Tracker>,
+        pipeline: &mut Pipeline,
+    ) -> Result<Replies, Failure> {
+        let replies = self.exchange(&mut tracker.connection.clone(), pipeline).await;
+        replies.inspect_err(|failure| self.on_tracker_failure(shared, tracker, failure))
+    }
+
+    /// Returns the current heads of these channels, after a primary probe and in one round trip. Omits a channel
+    /// whenever anything is in doubt.
+    pub(super) async fn read_tracked_heads(
+        &self,
+        keys: &Keys,
+        channels: &[ChannelId],
+    ) -> Result<Vec<(ChannelId, Option<Head>)>, Failure> {
+        let shared = self.shared_connection().await?;
+        let (Some(tracker), Some(first)) = (self.tracker(&shared), channels.first()) else {
+            return Ok(Vec::new());
+        };
+        let entries = channels.iter().map(|channel| (*channel, tracker.entry(*channel)));
+        let entries: Vec<(ChannelId, CacheEntry)> = entries.collect();
+        let is_uncached = |(_, entry): &&(ChannelId, CacheEntry)| entry.head.is_none();
+        // In a Redis Cluster, a command cannot span slots.
+        let groups = entries.chunks(if shared.facts.cluster { 1 } else { CHANNELS });
+
+        let mut pipeline = redis::pipe();
+        pipeline.add_command(probe::script(&keys.log(*first)));
+        pipeline.cmd("INFO").arg("replication").arg("keyspace");
+        for group in groups.clone() {
+            if group.iter().any(|entry| is_uncached(&entry)) {
+                track_next(&mut pipeline);
+            }
+            // Shows that the server still serves these slots. No invalidation would report that it does not.
+            let logs: Vec<String> = group.iter().map(|(channel, _)| keys.log(*channel)).collect();
+            pipeline.cmd("EXISTS").arg(logs);
+            for (channel, _) in group.iter().filter(is_uncached) {
+                pipeline.add_command(head_command(&keys.log(*channel)));
+            }
+        }
+        let mut replies = self.send_tracked(&shared, &tracker, &mut pipeline).await?.into_iter();
+        let (Some(script), Some(info)) = (replies.next(), next_value(&mut replies)) else {
+            return Ok(Vec::new());
+        };
+        let text = redis::from_redis_value::<String>(info.clone()).unwrap_or_default();
+        if check::replication_id(&text) != Some(tracker.replication_id.as_str())
+            || check::uses_other_database(&text, self.config().database)
+        {
+            self.stop_tracking(&tracker);
+            return Ok(Vec::new());
+        }
+        let Probe::Passed { replicas } = probe::evaluate(self.peer(), shared.facts.cluster, script, Ok(info)) else {
+            return Ok(Vec::new());
+        };
+        self.commits().set_replicas(replicas);
+
+        let mut heads = Vec::with_capacity(channels.len());
+        for group in groups {
+            let uncached = group.iter().filter(is_uncached).count();
+            let is_tracked = uncached == 0 || next_value(&mut replies).is_some();
+            let existing = next_value(&mut replies).and_then(|count| usize::try_from(number(&count)?).ok());
+            let is_served = is_tracked && existing >= Some(group.len() - uncached);
+            for (channel, before) in group {
+                let head = match before.head {
+                    // An invalidation may have arrived ahead of the reply.
+                    Some(_) => tracker.entry(*channel).head.map(Some),
+                    None => next_value(&mut replies)
+                        .filter(|_| is_served)
+                        .and_then(|reply| tracker.store(*channel, before.version, reply)),
+                };
+                heads.extend(head.filter(|_| is_served).map(|head| (*channel, head)));
+            }
+        }
+        Ok(heads)
+    }
+
+    /// Sends `mget`, which reads one L2 value of `channel`, and adds a head that is not older than the value. While the
+    /// head is cached, that takes one command instead of two. `None`: the caller must read both in the usual way.
+    pub(crate) async fn read_tracked_value(
+        &self,
+        keys: &Keys,
+        channel: ChannelId,
+        mget: &Cmd,
+    ) -> Result<Option<StoreRead>, Failure> {
+        let shared = self.shared_connection().await?;
+        let Some(tracker) = self.tracker(&shared) else {
+            return Ok(None);
+        };
+        let before = tracker.entry(channel);
+        if before.head.is_some() {
+            let reply = tracker.connection.redis.clone().req_packed_command(mget).await;
+            let reply = reply.map_err(|error| error::from_no_reply(self.peer(), &error));
+            let reply = reply.inspect_err(|failure| self.on_tracker_failure(&shared, &tracker, failure))?;
+            // An invalidation may have arrived ahead of the reply.
+            let head = tracker.entry(channel).head;
+            let value = answer::only_value(reply).filter(|_| head.is_some());
+            return Ok(value.map(|value| StoreRead { head, value }));
+        }
+        let mut pipeline = redis::pipe();
+        pipeline.add_command(mget.clone());
+        track_next(&mut pipeline);
+        pipeline.add_command(head_command(&keys.log(channel)));
+        let mut replies = self.send_tracked(&shared, &tracker, &mut pipeline).await?.into_iter();
+        let mut parse = || {
+            let value = answer::only_value(next_value(&mut replies)?)?;
+            next_value(&mut replies)?;
+            let head = tracker.store(channel, before.version, next_value(&mut replies)?)?;
+            Some(StoreRead { head, value })
+        };
+        Ok(parse())
+    }
+}

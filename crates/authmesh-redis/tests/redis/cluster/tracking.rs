@@ -1,0 +1,87 @@
+//! Cached heads while the slots of a Redis Cluster change their owner.
+
+use std::sync::Arc;
+
+use authmesh::ports::Log;
+use authmesh_redis::RedisAdapter;
+use authmesh_tests::redis_cluster::RedisCluster;
+
+use super::{adapter, config, shared};
+use crate::fixture::{SLOT, channel, commits, dropping, eventually, head};
+use crate::tracking::{count_calls, create_logs};
+
+/// An adapter that has cached the heads of the primary of [`SLOT`], and another one that writes.
+async fn cached(cluster: &RedisCluster) -> (Arc<RedisAdapter>, Arc<RedisAdapter>) {
+    let config = config(cluster);
+    let (reader, writer) = (adapter(config.clone()).await, adapter(config).await);
+    create_logs(&writer).await;
+    let primary = cluster.primary_of(SLOT).await;
+    eventually("the heads are cached", async || {
+        cluster.cli(primary, &["CONFIG", "RESETSTAT"]).await.unwrap();
+        reader.heads().await.unwrap();
+        let stats = cluster.cli(primary, &["INFO", "commandstats"]).await.unwrap();
+        count_calls(&stats, "xrevrange") == 0
+    })
+    .await;
+    (reader, writer)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_read_has_each_commit_while_a_slot_moves() {
+    let cluster = shared().await;
+    let (reader, writer) = cached(&cluster).await;
+    let from = cluster.primary_of(SLOT).await;
+    let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
+    let commit_is_read = async || {
+        let newest = commits(&writer, dropping(1)).await;
+        assert_eq!(head(&reader).await, Some(newest.head));
+    };
+    cluster.begin_move(SLOT, from, to).await;
+    commit_is_read().await;
+    cluster.move_keys(SLOT, from, to, None).await;
+    commit_is_read().await;
+    commit_is_read().await;
+    cluster.end_move(SLOT, from, to).await;
+    commit_is_read().await;
+}
+
+/// The server keeps the log, and sends no invalidation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cached_head_does_not_count_once_its_slot_is_taken_away() {
+    let cluster = shared().await;
+    let (reader, _) = cached(&cluster).await;
+    let primary = cluster.primary_of(SLOT).await;
+    let run = async |words: &[&str]| cluster.cli(primary, words).await.unwrap();
+    // The probe uses the first channel of a server, so take a later one.
+    let mut slot = SLOT;
+    for tag in ["6q", "6h", "9a"] {
+        let other = cluster.slot_of(tag).await;
+        if cluster.primary_of(other).await == primary {
+            slot = other;
+        }
+    }
+    let (slot, setting) = (slot.to_string(), "cluster-require-full-coverage");
+    let coverage = run(&["CONFIG", "GET", setting]).await;
+    run(&["CONFIG", "SET", setting, "no"]).await;
+    run(&["CLUSTER", "DELSLOTS", &slot]).await;
+    let heads = reader.heads().await;
+    run(&["CLUSTER", "ADDSLOTS", &slot]).await;
+    run(&["CONFIG", "SET", setting, coverage.lines().nth(1).unwrap()]).await;
+    assert!(heads.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cached_head_counts_after_a_failover() {
+    let cluster = shared().await;
+    let (reader, writer) = cached(&cluster).await;
+    let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
+    cluster.failover(replica, false).await;
+    cluster.healthy().await;
+    let newest = commits(&writer, dropping(1)).await;
+    eventually("the heads are read", async || {
+        let heads = reader.heads().await;
+        let check = |heads: &Vec<_>| assert_eq!(heads[channel().index()], Some(newest.head));
+        heads.inspect(check).is_ok()
+    })
+    .await;
+}
