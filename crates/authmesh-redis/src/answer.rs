@@ -1,4 +1,4 @@
-//! Parses replies from Redis, without trusting them.
+//! Parses replies from Redis, without trusting them. Each parser returns `None` if the reply has another shape.
 
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ pub(crate) fn pairs(value: Value) -> Option<Vec<Value>> {
     }
 }
 
+/// An array of exactly `N` values.
 pub(crate) fn fields<const N: usize>(value: Value) -> Option<[Value; N]> {
     array(value)?.try_into().ok()
 }
@@ -48,7 +49,7 @@ pub(crate) fn number(value: &Value) -> Option<i64> {
     }
 }
 
-/// Parses the reply to `MGET` with one key. `None`: it is malformed. `Some(None)`: the key has no string.
+/// Parses the reply to `MGET` with one key. `Some(None)`: the key has no string.
 pub(crate) fn only_value(reply: Value) -> Option<Option<Vec<u8>>> {
     match fields(reply)? {
         [Value::Nil] => Some(None),
@@ -107,7 +108,7 @@ fn parse_entry(channel: ChannelId, value: Value) -> Option<StreamEntry> {
     Some(StreamEntry { id, entry })
 }
 
-/// Parses the reply to `XREVRANGE log + - COUNT 1`. `None`: it is malformed. `Some(None)`: the log has no valid head.
+/// Parses the reply to `XREVRANGE log + - COUNT 1`. `Some(None)`: the log is missing, or its last entry is invalid.
 pub(crate) fn head(channel: ChannelId, reply: Value) -> Option<Option<Head>> {
     let reply = stream(channel, reply)?.into_iter().next();
     Some(reply.and_then(|item| item.entry).map(|entry| entry.head))

@@ -6,8 +6,8 @@ pub(crate) type RunId = [u8; 40];
 /// What a server reports about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ServerFacts {
-    /// The server belongs to a Redis Cluster.
-    pub(crate) cluster: bool,
+    pub(crate) is_cluster: bool,
+    /// The number of connected replicas.
     pub(crate) replicas: u32,
     /// The server keeps accepting writes when it is cut off from its replicas.
     pub(crate) accepts_isolated_writes: bool,
@@ -15,7 +15,8 @@ pub(crate) struct ServerFacts {
     pub(crate) run_id: Option<RunId>,
 }
 
-fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+/// The value of a field in the reply to `INFO`.
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines()
         .find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
 }
@@ -105,7 +106,7 @@ pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Resul
     }
     let replicas = replicas(info);
     Ok(ServerFacts {
-        cluster,
+        is_cluster: cluster,
         replicas,
         // Redis reports this field only if `min-replicas-to-write` is set.
         accepts_isolated_writes: !cluster && replicas > 0 && field("min_slaves_good_slaves").is_none(),
@@ -158,7 +159,7 @@ mod tests {
     fn a_fit_server_passes() {
         let fit = |cluster| {
             Ok(ServerFacts {
-                cluster,
+                is_cluster: cluster,
                 replicas: 2,
                 accepts_isolated_writes: !cluster,
                 run_id: None,

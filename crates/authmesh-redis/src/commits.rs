@@ -1,4 +1,7 @@
-//! Runs the commit scripts and parses their replies.
+//! Runs the scripts that commit a statement (a revocation or cache invalidation), and parses their replies.
+//!
+//! A *full* commit appends to the channel's log, and also updates its revocation table or deletes the cached value. A
+//! *log-only* commit only appends. The *head* of a log is its last entry.
 
 use std::time::Duration;
 
@@ -27,7 +30,7 @@ enum Reply {
         entry: LogEntry,
         is_published: bool,
     },
-    /// The log has no head, so nothing was done.
+    /// The log is missing, or is not in the expected epoch. Nothing was done.
     NoHead,
     /// The script did nothing, or stopped halfway.
     Failed(String),
@@ -137,7 +140,7 @@ impl RedisAdapter {
         }
         let replies: Option<Vec<Reply>> = replies.into_iter().map(parse_reply).collect();
         let replies = replies.ok_or_else(unreadable)?;
-        self.ensure_published(channel, &replies, routed.importing).await;
+        self.ensure_published(channel, &replies, routed.is_importing).await;
         let outcomes = replies.into_iter().map(|reply| match reply {
             Reply::Appended { entry, .. } => Ok(Committed {
                 entry,
@@ -184,7 +187,7 @@ impl RedisAdapter {
         routed: RoutedReply,
     ) -> Result<Option<Committed>, PortError> {
         let reply = parse_reply(routed.value).ok_or_else(|| unreadable(self.link().peer()))?;
-        self.ensure_published(channel, std::slice::from_ref(&reply), routed.importing)
+        self.ensure_published(channel, std::slice::from_ref(&reply), routed.is_importing)
             .await;
         match reply {
             Reply::Appended { entry, .. } => Ok(Some(Committed {
@@ -196,14 +199,14 @@ impl RedisAdapter {
         }
     }
 
-    /// Warns if the script could not publish its notifications. If `importing` is set, the script ran on a server that
+    /// Warns if the script could not publish its notifications. With `is_importing`, the script ran on a server that
     /// does not own the slot yet, so this publishes them again at the owner, which has the subscribers.
-    async fn ensure_published(&self, channel: ChannelId, replies: &[Reply], importing: bool) {
+    async fn ensure_published(&self, channel: ChannelId, replies: &[Reply], is_importing: bool) {
         let entries = replies.iter().filter_map(|reply| match reply {
             Reply::Appended { entry, is_published } => Some((entry, *is_published)),
             Reply::NoHead | Reply::Failed(_) => None,
         });
-        if importing {
+        if is_importing {
             for (entry, _) in entries.clone() {
                 let mut publish = redis::cmd("SPUBLISH");
                 publish.arg(self.keys().notification(channel)).arg(entry.encode());

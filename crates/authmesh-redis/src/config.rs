@@ -8,7 +8,7 @@ use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 use zeroize::Zeroizing;
 
 use crate::address::Address;
-use crate::connect::LastUsable;
+use crate::connect::ConnectorCache;
 use crate::error::ConnectError;
 
 const MAX_SEEDS: usize = 32;
@@ -55,7 +55,7 @@ pub struct RedisConfig {
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
-    pub(crate) last_usable: LastUsable,
+    pub(crate) connector_cache: ConnectorCache,
     pub(crate) cluster: String,
     pub(crate) prefix: String,
     pub(crate) log_entries: usize,
@@ -87,7 +87,7 @@ impl RedisConfig {
             password_file: None,
             ca_file: None,
             client_certificate: None,
-            last_usable: LastUsable::default(),
+            connector_cache: ConnectorCache::default(),
             cluster: "authmesh".into(),
             prefix: "authmesh".into(),
             log_entries: 4096,

@@ -1,4 +1,4 @@
-//! Key names. All keys of a channel share a hash tag, and so a slot of a Redis Cluster.
+//! Key names. The keys of a channel (one of 64 shards of the data) share a hash tag, and so a slot of a Redis Cluster.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
 use authmesh_proto::marks::{BUCKETS, bucket_of_hour};
@@ -45,6 +45,7 @@ impl Keys {
         self.key(channel, "log")
     }
 
+    /// The pub/sub channel that carries each new entry of the log.
     pub(crate) fn notification(&self, channel: ChannelId) -> String {
         self.key(channel, "bell")
     }
@@ -54,6 +55,7 @@ impl Keys {
         self.key(channel, "tracking")
     }
 
+    /// The hash with the revocations that expire in `hour`, counted from the Unix epoch.
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))
     }
@@ -66,6 +68,7 @@ impl Keys {
         self.key(channel, &format!("marks:{bucket}"))
     }
 
+    /// The key of a value in the L2 cache.
     pub(crate) fn entry(&self, name: &EntryName) -> String {
         self.named_key("e:", name)
     }
@@ -95,10 +98,8 @@ impl Keys {
         let mut name = [0; 32];
         name[..16].copy_from_slice(member.as_bytes());
         let channel = EntryName(name).slot().channel;
-        (
-            channel,
-            self.key(channel, &format!("to:{}", hex::encode(member.as_bytes()))),
-        )
+        let suffix = format!("to:{}", hex::encode(member.as_bytes()));
+        (channel, self.key(channel, &suffix))
     }
 
     /// The prefix of every key and every pub/sub channel.

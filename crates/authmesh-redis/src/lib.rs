@@ -20,8 +20,9 @@
 //!
 //! # Keys
 //!
-//! Every key begins with `prefix:1:cluster:{tag}:`. The 64 channels have 64 tags, spread evenly over the slots of a
-//! Redis Cluster.
+//! The data is split into 64 shards, called *channels*. Each has a log of *statements* (revocations and cache
+//! invalidations), and a table of the unexpired revocations. Every key begins with `prefix:1:cluster:{tag}:`. Each
+//! channel has its own hash tag, and the tags are spread evenly over the slots of a Redis Cluster.
 //!
 //! | key | type | content |
 //! | --- | --- | --- |

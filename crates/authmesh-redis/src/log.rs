@@ -1,4 +1,5 @@
-//! The `Log` port. Each channel has a capped stream, and 32 hashes with its revocations.
+//! The `Log` port. Each of the 64 channels has a capped stream, whose last entry is its *head*, and a table of
+//! revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ const VALUE_HEADER_BYTES: usize = 8 + 16;
 impl Log for RedisAdapter {
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
         Box::pin(async move {
-            validate(&commit)?;
+            check_commit(&commit)?;
             self.commit_or_queue(commit).await
         })
     }
@@ -137,10 +138,10 @@ impl Log for RedisAdapter {
 }
 
 /// The revocations of a channel, and the error of the primary probe if it failed.
-type ProbedTable = (MarkTable, Option<PortError>);
+type TableRead = (MarkTable, Option<PortError>);
 
 impl RedisAdapter {
-    async fn load_table(&self, channel: ChannelId, digests: Option<Digests>) -> Result<ProbedTable, PortError> {
+    async fn load_table(&self, channel: ChannelId, digests: Option<Digests>) -> Result<TableRead, PortError> {
         // A node without any revocations loads the whole table. Plain commands cost a fifth of the script, which
         // converts every revocation to a Lua value and blocks the server meanwhile.
         let has_revocations = digests.is_some_and(|digests| digests.iter().any(|digest| *digest != Digest::EMPTY));
@@ -168,7 +169,7 @@ impl RedisAdapter {
     /// the table appends an entry.
     ///
     /// `counts_buckets` saves those commands if no bucket exists, but fails while the slot is migrating.
-    async fn load_by_key(&self, channel: ChannelId, counts_buckets: bool) -> Result<ProbedTable, PortError> {
+    async fn load_by_key(&self, channel: ChannelId, counts_buckets: bool) -> Result<TableRead, PortError> {
         let (slot, keys) = (SlotId::for_channel(channel), self.keys());
         let unreadable = || unreadable(self.link().peer());
         let mut script = self.scripts().head.call().key(keys.log(channel));
@@ -202,7 +203,7 @@ fn hgetall(key: String) -> Cmd {
     command
 }
 
-fn validate(commit: &Commit) -> Result<(), PortError> {
+fn check_commit(commit: &Commit) -> Result<(), PortError> {
     let length = commit.statement.len();
     if !(1..=MAX_PAYLOAD).contains(&length) {
         return Err(PortError::Refused(format!(

@@ -1,4 +1,5 @@
-//! The `Members` port. One hash holds the registry, and two expiring hashes hold the members' statistics.
+//! The `Members` port. One hash holds the registry, and two expiring hashes hold the members' statistics
+//! (*figures*). A member is a running node, and `sealed` means encrypted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -104,10 +105,10 @@ impl Members for RedisAdapter {
 
 /// Scripts return a hash as a flat list, in both RESP2 and RESP3.
 fn parse_registry(reply: Value) -> Option<Registry> {
-    let [history, members] = fields(reply)?;
+    let [replication_id, members] = fields(reply)?;
     let mut members = parse_entries(members)?;
     members.sort_by(|a, b| a.id.cmp(&b.id));
-    let server = bytes(history)?;
+    let server = bytes(replication_id)?;
     Some(Registry { members, server })
 }
 

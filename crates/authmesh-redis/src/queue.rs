@@ -1,5 +1,5 @@
-//! Batches commits. While a call for a channel is in flight, further commits for that channel are queued, and then sent
-//! in one call.
+//! Batches commits, each of which writes one statement (a revocation or cache invalidation) to the log of a channel.
+//! While a call for a channel is in flight, further commits for that channel are queued, and then sent in one call.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::RedisAdapter;
 use crate::commits::Outcome;
 
 /// Limit on queued statements per channel. Further commits are rejected.
-const MAX_WAITING: usize = 8192;
+const MAX_QUEUED: usize = 8192;
 /// A batch blocks Redis for about 30 µs per statement. Larger batches do not lower that cost.
 const MAX_BATCH_STATEMENTS: usize = 64;
 /// A batch with a single statement may exceed this limit.
@@ -111,6 +111,7 @@ fn payload_bytes(commit: &Commit) -> usize {
 enum QueuePosition {
     /// No other commit of the channel is in flight.
     First(SendPermit, Commit),
+    /// The commit is queued, and its outcome arrives here.
     Behind(oneshot::Receiver<Outcome>),
 }
 
@@ -133,9 +134,9 @@ impl RedisAdapter {
             let adapter = self.clone();
             return Ok(QueuePosition::First(SendPermit { adapter, channel }, commit));
         }
-        if queue.backlog.len() >= MAX_WAITING {
+        if queue.backlog.len() >= MAX_QUEUED {
             return Err(PortError::Unavailable(format!(
-                "{MAX_WAITING} statements are already waiting to be committed in channel {channel}"
+                "{MAX_QUEUED} statements are already waiting to be committed in channel {channel}"
             )));
         }
         let (caller, outcome) = oneshot::channel();

@@ -8,10 +8,13 @@ const ALLOW_OOM: &str = "#!lua flags=allow-oom\n";
 const WRITES: &str = "#!lua\n";
 const READS: &str = "#!lua flags=no-writes\n";
 
+// Lua functions that several scripts share.
+const HOLDERS: &str = include_str!("scripts/holders.lua");
 const LIB: &str = include_str!("scripts/lib.lua");
 const APPEND: &str = include_str!("scripts/append.lua");
 const LOG_ONLY_ENTRIES: &str = include_str!("scripts/log_only_entries.lua");
 
+/// Each script is described at the top of its file in `scripts/`.
 pub(crate) struct Scripts {
     pub(crate) commit: Script,
     pub(crate) log_only: Script,
@@ -52,23 +55,13 @@ impl Scripts {
             renew: script(&[WRITES, LIB, include_str!("scripts/renew.lua")]),
             store: script(&[WRITES, LIB, include_str!("scripts/store.lua")]),
             release: script(&[WRITES, LIB, include_str!("scripts/release.lua")]),
-            hold: script(&[
-                WRITES,
-                LIB,
-                include_str!("scripts/holders.lua"),
-                include_str!("scripts/hold.lua"),
-            ]),
-            unhold: script(&[
-                WRITES,
-                LIB,
-                include_str!("scripts/holders.lua"),
-                include_str!("scripts/unhold.lua"),
-            ]),
+            hold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/hold.lua")]),
+            unhold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/unhold.lua")]),
             insert: script(&[WRITES, LIB, include_str!("scripts/insert.lua")]),
             increment: script(&[WRITES, include_str!("scripts/increment.lua")]),
             // A deletion frees memory.
             counter: script(&[ALLOW_OOM, include_str!("scripts/counter.lua")]),
-            // Without a registration a node is not coherent.
+            // A node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),
             publish_figures: script(&[WRITES, include_str!("scripts/publish_figures.lua")]),

@@ -1,4 +1,5 @@
-//! The L2 cache: one key for each entry and each counter.
+//! The L2 cache: one key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the lock
+//! of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is written).
 
 use std::time::Duration;
 
@@ -117,8 +118,7 @@ impl Store for RedisAdapter {
         })
     }
 
-    /// Waits until the lease is gone. Polls, at first after 5 ms, later every 50 ms. Each waiter costs the server about
-    /// 20 reads a second while the lease lives and the caller waits.
+    /// Polls until the lease is gone. Each waiter costs the server about 20 reads a second.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let mut pause = INITIAL_POLL_DELAY;
@@ -180,6 +180,7 @@ impl Store for RedisAdapter {
 }
 
 impl RedisAdapter {
+    /// Begins a call with what every script for an entry takes: the log's key, the entry's key and the channel.
     fn entry_call<'a>(&self, script: &'a Script, name: &EntryName) -> Call<'a> {
         let channel = name.slot().channel;
         let call = script.call().key(self.keys().log(channel));

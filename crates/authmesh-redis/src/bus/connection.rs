@@ -1,4 +1,4 @@
-//! A subscriber connection to one primary.
+//! A pub/sub connection to one primary. It receives *notifications*: copies of the new entries of each channel's log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +30,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// State that all connections of a subscription share.
-pub(super) struct Hub {
+pub(super) struct SubscriptionState {
     pub(super) notifications: mpsc::Sender<BusEvent>,
     /// Set when a notification is dropped, because the queue is full or the message is too long.
     pub(super) has_loss: AtomicBool,
@@ -40,7 +40,7 @@ pub(super) struct Hub {
     last_message_at: Mutex<Instant>,
 }
 
-impl Hub {
+impl SubscriptionState {
     pub(super) fn new(notifications: mpsc::Sender<BusEvent>) -> Self {
         Self {
             notifications,
@@ -64,6 +64,7 @@ pub(super) struct SubscriberConnection {
     shared_connection_number: u64,
     connection: Connection,
     has_ended: Arc<AtomicBool>,
+    /// Whether each channel is subscribed.
     channels: Arc<Mutex<[bool; CHANNELS]>>,
     heartbeat: JoinHandle<()>,
 }
@@ -78,7 +79,7 @@ pub(super) struct SubscribeRequest {
 
 /// Builds a command that fails unless the server is the primary of the log's slot, because replicas redirect commands
 /// with a key. Replicas do accept subscriptions, but deliver notifications late or, after a role change, not at all.
-fn check_primary(log: &str) -> Cmd {
+fn primary_check(log: &str) -> Cmd {
     let mut check = redis::cmd("TYPE");
     check.arg(log);
     check
@@ -98,21 +99,25 @@ pub(super) struct SubscribeOutcome {
 
 impl SubscriberConnection {
     /// `log` is the log key of one of the channels. Heartbeats use it.
-    pub(super) async fn connect(server: &RedisServer, hub: &Arc<Hub>, log: &str) -> Result<Self, PortError> {
+    pub(super) async fn connect(
+        server: &RedisServer,
+        state: &Arc<SubscriptionState>,
+        log: &str,
+    ) -> Result<Self, PortError> {
         let has_ended = Arc::new(AtomicBool::new(false));
         let receive = {
-            let (hub, has_ended) = (Arc::clone(hub), Arc::clone(&has_ended));
-            move |push| receive(push, &hub, &has_ended)
+            let (state, has_ended) = (Arc::clone(state), Arc::clone(&has_ended));
+            move |push| receive(push, &state, &has_ended)
         };
         let shared_connection_number = server.connection_number();
         let connection = server.open_subscriber_connection(MAX_TIMEOUT, receive).await?;
         let heartbeat = Heartbeat {
             server: server.clone(),
             connection: connection.clone(),
-            hub: Arc::clone(hub),
+            state: Arc::clone(state),
             has_ended: Arc::clone(&has_ended),
         };
-        let heartbeat = tokio::spawn(heartbeat.run(check_primary(log)));
+        let heartbeat = tokio::spawn(heartbeat.run(primary_check(log)));
         Ok(Self {
             shared_connection_number,
             connection,
@@ -177,7 +182,7 @@ impl Subscriber {
                 pipeline.add_command(subscribe);
             }
             if is_cluster {
-                pipeline.add_command(check_primary(log));
+                pipeline.add_command(primary_check(log));
             }
         }
         let replies: Result<Vec<Value>, _> = pipeline.query_async(&mut self.connection).await;
@@ -216,26 +221,29 @@ impl Subscriber {
 }
 
 /// Handles a push message. Must not block.
-fn receive(push: PushInfo, hub: &Hub, has_ended: &AtomicBool) {
+fn receive(push: PushInfo, state: &SubscriptionState, has_ended: &AtomicBool) {
     match push.kind {
         PushKind::SMessage => {
             let [_, Value::BulkString(notification)] = &push.data[..] else {
                 return;
             };
-            *hub.last_message_at.lock() = Instant::now();
+            *state.last_message_at.lock() = Instant::now();
             if notification.len() <= MAX_NOTIFICATION_BYTES
-                && hub.notifications.try_send(BusEvent::Bell(notification.clone())).is_ok()
+                && state
+                    .notifications
+                    .try_send(BusEvent::Bell(notification.clone()))
+                    .is_ok()
             {
                 return;
             }
-            hub.has_loss.store(true, Ordering::Release);
+            state.has_loss.store(true, Ordering::Release);
         }
         // The server cancels a subscription when its slot moves away. The library mistakes this message for the reply
         // to some request, so later replies on this connection cannot be trusted. Notifications still can.
         PushKind::Disconnection | PushKind::SUnsubscribe => has_ended.store(true, Ordering::Release),
         _ => return,
     }
-    hub.wake.notify_one();
+    state.wake.notify_one();
 }
 
 /// The timeout of the next heartbeat: eight times the slowest recent reply, so that a busy machine does not count as
@@ -265,7 +273,7 @@ impl AdaptiveTimeout {
 struct Heartbeat {
     server: RedisServer,
     connection: Connection,
-    hub: Arc<Hub>,
+    state: Arc<SubscriptionState>,
     has_ended: Arc<AtomicBool>,
 }
 
@@ -278,9 +286,9 @@ impl Heartbeat {
             timeout.observe(sent_at.elapsed());
             if is_alive != Ok(true) {
                 self.has_ended.store(true, Ordering::Release);
-                self.hub.wake.notify_one();
+                self.state.wake.notify_one();
             }
-            tokio::time::sleep_until(sent_at + self.hub.heartbeat_interval()).await;
+            tokio::time::sleep_until(sent_at + self.state.heartbeat_interval()).await;
         }
     }
 
@@ -292,7 +300,7 @@ impl Heartbeat {
         match replies.as_deref() {
             Ok([Value::ServerError(error)]) => match error::from_reply(self.server.address(), error) {
                 CallError::Moved(_) => false,
-                CallError::Failed(failure) => !failure.deposed,
+                CallError::Failed(failure) => !failure.suggests_failover,
                 CallError::Ask(_) | CallError::TryAgain | CallError::NoScript => true,
             },
             Ok(_) => true,
@@ -329,24 +337,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn heartbeats_are_rare_only_while_no_messages_arrive() {
         let (notifications, _stream) = mpsc::channel(2);
-        let (hub, ended) = (Hub::new(notifications), AtomicBool::new(false));
-        assert_eq!(hub.heartbeat_interval(), HEARTBEAT_INTERVAL);
+        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
+        assert_eq!(state.heartbeat_interval(), HEARTBEAT_INTERVAL);
         tokio::time::advance(IDLE_AFTER).await;
-        assert_eq!(hub.heartbeat_interval(), IDLE_HEARTBEAT_INTERVAL);
-        receive(message(vec![1]), &hub, &ended);
-        assert_eq!(hub.heartbeat_interval(), HEARTBEAT_INTERVAL);
+        assert_eq!(state.heartbeat_interval(), IDLE_HEARTBEAT_INTERVAL);
+        receive(message(vec![1]), &state, &ended);
+        assert_eq!(state.heartbeat_interval(), HEARTBEAT_INTERVAL);
     }
 
     #[tokio::test]
     async fn notifications_beyond_the_capacity_are_reported_as_lost() {
         let (notifications, mut stream) = mpsc::channel(2);
-        let (hub, ended) = (Hub::new(notifications), AtomicBool::new(false));
+        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
         for n in 0..2 {
-            receive(message(vec![n]), &hub, &ended);
+            receive(message(vec![n]), &state, &ended);
         }
-        assert!(!hub.has_loss.load(Ordering::Acquire));
-        receive(message(vec![2]), &hub, &ended);
-        assert!(hub.has_loss.load(Ordering::Acquire));
+        assert!(!state.has_loss.load(Ordering::Acquire));
+        receive(message(vec![2]), &state, &ended);
+        assert!(state.has_loss.load(Ordering::Acquire));
         for n in 0..2 {
             assert_eq!(stream.recv().await, Some(BusEvent::Bell(vec![n])));
         }
@@ -355,18 +363,18 @@ mod tests {
     #[tokio::test]
     async fn a_notification_that_is_too_long_counts_as_lost() {
         let (notifications, mut stream) = mpsc::channel(2);
-        let (hub, ended) = (Hub::new(notifications), AtomicBool::new(false));
-        receive(message(vec![0; MAX_NOTIFICATION_BYTES + 1]), &hub, &ended);
-        assert!(hub.has_loss.load(Ordering::Acquire) && stream.try_recv().is_err());
+        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
+        receive(message(vec![0; MAX_NOTIFICATION_BYTES + 1]), &state, &ended);
+        assert!(state.has_loss.load(Ordering::Acquire) && stream.try_recv().is_err());
     }
 
     #[tokio::test]
     async fn a_cancelled_subscription_ends_the_connection() {
         let (notifications, _stream) = mpsc::channel(2);
-        let (hub, ended) = (Hub::new(notifications), AtomicBool::new(false));
+        let (state, ended) = (SubscriptionState::new(notifications), AtomicBool::new(false));
         let data = vec![Value::BulkString(b"bell".to_vec()), Value::Int(63)];
         let kind = PushKind::SUnsubscribe;
-        receive(PushInfo { kind, data }, &hub, &ended);
+        receive(PushInfo { kind, data }, &state, &ended);
         assert!(ended.load(Ordering::Acquire));
     }
 }

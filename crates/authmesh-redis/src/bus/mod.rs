@@ -23,7 +23,7 @@ use crate::address::Address;
 use crate::error::CallError;
 use crate::link::map::SlotMap;
 use crate::link::{Link, SlotId};
-use connection::{Hub, SubscribeOutcome, SubscribeRequest, SubscriberConnection};
+use connection::{SubscribeOutcome, SubscribeRequest, SubscriberConnection, SubscriptionState};
 
 /// If the queue overflows, the subscriber is told that notifications were lost.
 const QUEUE_CAPACITY: usize = 4096;
@@ -40,8 +40,8 @@ impl Bus for RedisAdapter {
         Box::pin(self.listen(None))
     }
 
-    fn subscribe_as(&self, me: Origin) -> BoxFuture<'_, Result<BusStream, PortError>> {
-        Box::pin(self.listen(Some(me)))
+    fn subscribe_as(&self, member: Origin) -> BoxFuture<'_, Result<BusStream, PortError>> {
+        Box::pin(self.listen(Some(member)))
     }
 
     fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
@@ -55,13 +55,13 @@ impl Bus for RedisAdapter {
 }
 
 impl RedisAdapter {
-    /// Subscribes to every channel, and to the messages that other members send to `me`.
-    async fn listen(&self, me: Option<Origin>) -> Result<BusStream, PortError> {
+    /// Subscribes to every channel, and to the messages that other members send to `member`.
+    async fn listen(&self, member: Option<Origin>) -> Result<BusStream, PortError> {
         let (notifications, stream) = mpsc::channel(QUEUE_CAPACITY);
         let mut subscription = Subscription {
             adapter: self.clone(),
-            me,
-            hub: Arc::new(Hub::new(notifications)),
+            member,
+            state: Arc::new(SubscriptionState::new(notifications)),
             connections: BTreeMap::new(),
             retired: Vec::new(),
         };
@@ -84,8 +84,9 @@ impl RedisAdapter {
 
 struct Subscription {
     adapter: RedisAdapter,
-    me: Option<Origin>,
-    hub: Arc<Hub>,
+    /// The node whose direct messages are also received.
+    member: Option<Origin>,
+    state: Arc<SubscriptionState>,
     connections: BTreeMap<Address, SubscriberConnection>,
     /// Replaced connections. They keep delivering notifications until the new connections are subscribed.
     retired: Vec<SubscriberConnection>,
@@ -93,31 +94,32 @@ struct Subscription {
 
 impl Subscription {
     async fn run(mut self) {
-        let notifications = self.hub.notifications.clone();
+        let notifications = self.state.notifications.clone();
         tokio::select! {
             () = notifications.closed() => {}
             () = self.maintain() => {}
         }
     }
 
+    /// Replaces connections that have failed or are outdated. Returns when the stream is dropped.
     async fn maintain(&mut self) {
         let link = self.adapter.link().clone();
-        let hub = Arc::clone(&self.hub);
-        let (mut maps, mut renewals) = (link.watch_map(), link.watch_renewals());
+        let state = Arc::clone(&self.state);
+        let (mut maps, mut renewals) = (link.watch_map(), link.watch_reconnections());
         // The shared command connection may have been replaced since these connections were opened.
         renewals.mark_changed();
         let mut refresh =
             tokio::time::interval_at(tokio::time::Instant::now() + MAP_REFRESH_INTERVAL, MAP_REFRESH_INTERVAL);
         loop {
             tokio::select! {
-                () = hub.wake.notified() => {}
+                () = state.wake.notified() => {}
                 Ok(()) = maps.changed() => {}
                 Ok(()) = renewals.changed() => {}
                 _ = refresh.tick() => link.spawn_search(),
             }
             let is_renewal = self.retire_outdated(&link);
             // Clear the flag first: sending may block, and a loss in the meantime needs another report.
-            if hub.has_loss.swap(false, Ordering::AcqRel) && !self.report_loss().await {
+            if state.has_loss.swap(false, Ordering::AcqRel) && !self.report_loss().await {
                 return;
             }
             let is_complete = link.known_map().is_some_and(|map| self.is_complete(&map));
@@ -161,7 +163,7 @@ impl Subscription {
 
     /// Reports that notifications may be missing. Returns `false` if the stream was dropped.
     async fn report_loss(&self) -> bool {
-        self.hub.notifications.send(BusEvent::Broken).await.is_ok()
+        self.state.notifications.send(BusEvent::Broken).await.is_ok()
     }
 
     /// Whether every channel is subscribed at its primary.
@@ -233,7 +235,7 @@ impl Subscription {
             match map.primary(SlotId::for_channel(channel)) {
                 Some(address) => {
                     let keys = self.adapter.keys();
-                    let notices = self.me.as_ref().map(|me| keys.notice_channel(me));
+                    let notices = self.member.as_ref().map(|member| keys.notice_channel(member));
                     let notices = notices.filter(|(id, _)| *id == channel).map(|(_, name)| name);
                     missing.entry(address.clone()).or_default().push(SubscribeRequest {
                         channel,
@@ -251,13 +253,13 @@ impl Subscription {
                 .connections
                 .get(&address)
                 .map(|connection| connection.subscriber(&server));
-            let (hub, is_cluster) = (Arc::clone(&self.hub), !map.is_single);
+            let (state, is_cluster) = (Arc::clone(&self.state), !map.is_single);
             tasks.spawn(async move {
                 let (connection, subscriber) = match existing {
                     Some(subscriber) => (None, subscriber),
                     None => {
                         let log = requests.first().map(|request| request.log.as_str()).unwrap_or_default();
-                        let connection = SubscriberConnection::connect(&server, &hub, log).await?;
+                        let connection = SubscriberConnection::connect(&server, &state, log).await?;
                         let subscriber = connection.subscriber(&server);
                         (Some(connection), subscriber)
                     }
@@ -294,7 +296,7 @@ impl Subscription {
         match call_error {
             CallError::Failed(failure) => failure.error,
             CallError::Moved(to) => {
-                self.adapter.link().moved(SlotId::for_channel(channel), &to);
+                self.adapter.link().handle_moved(SlotId::for_channel(channel), &to);
                 PortError::Unavailable(format!("channel {channel} has moved to {to}"))
             }
             CallError::Ask(_) | CallError::TryAgain | CallError::NoScript => {

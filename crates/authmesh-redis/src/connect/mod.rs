@@ -30,6 +30,7 @@ use crate::config::RedisConfig;
 use crate::error;
 pub(crate) use names::CertificateName;
 
+/// How much of a password or certificate file is read.
 const MAX_FILE_BYTES: u64 = 256 * 1024;
 /// Load balancers drop connections that are silent for minutes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -90,7 +91,7 @@ async fn connect(
     settings: &AsyncConnectionConfig,
 ) -> Result<Connection, PortError> {
     let peer = format!("Redis at {address}");
-    let connector = config.last_usable.reload(config)?;
+    let connector = config.connector_cache.reload(config)?;
     let mut name_error = None;
     for host in name.candidates(config, address) {
         match connector.connect(address, &host, settings).await {
@@ -177,16 +178,17 @@ impl Connector {
         };
         let stream = tls::connect(address, host, tls, &self.tcp).await?;
         let (redis, driver) = MultiplexedConnection::new_with_config(&self.redis, stream, settings.clone()).await?;
-        let driver = Some(Arc::new(Driver(tokio::spawn(driver))));
+        let driver = Some(Arc::new(AbortOnDrop(tokio::spawn(driver))));
         Ok(Connection { redis, driver })
     }
 }
 
 /// The last settings whose files were usable. They stay in use while the files are unusable.
 #[derive(Default)]
-pub(crate) struct LastUsable(Mutex<Option<Connector>>);
+pub(crate) struct ConnectorCache(Mutex<Option<Connector>>);
 
-impl LastUsable {
+impl ConnectorCache {
+    /// Reads the files again.
     fn reload(&self, config: &RedisConfig) -> Result<Connector, PortError> {
         let mut last_usable = self.0.lock();
         match (Connector::new(config), &*last_usable) {
@@ -204,15 +206,15 @@ impl LastUsable {
 }
 
 /// A clone starts empty, because the cloned config may be changed to use other files.
-impl Clone for LastUsable {
+impl Clone for ConnectorCache {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl fmt::Debug for LastUsable {
+impl fmt::Debug for ConnectorCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LastUsable(redacted)")
+        f.write_str("ConnectorCache(redacted)")
     }
 }
 
@@ -222,7 +224,7 @@ pub(crate) struct Connection {
     redis: MultiplexedConnection,
     /// Aborts the task of a TLS connection on drop. The `redis` crate only stops the tasks that it spawned itself.
     #[expect(dead_code, reason = "only dropped")]
-    driver: Option<Arc<Driver>>,
+    driver: Option<Arc<AbortOnDrop>>,
 }
 
 impl ConnectionLike for Connection {
@@ -244,9 +246,9 @@ impl ConnectionLike for Connection {
     }
 }
 
-struct Driver(JoinHandle<()>);
+struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Driver {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -324,7 +326,7 @@ mod tests {
         let path = folder.path().join("password");
         let config = RedisConfig::new("redis://127.0.0.1:1").unwrap().password_file(&path);
         let password = || {
-            let connector = config.last_usable.reload(&config)?;
+            let connector = config.connector_cache.reload(&config)?;
             Ok::<_, PortError>(connector.redis.password().unwrap().to_owned())
         };
         password().unwrap_err();

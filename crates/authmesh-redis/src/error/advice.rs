@@ -1,5 +1,6 @@
 //! Explains an error reply from Redis, and says what to change.
 
+/// How much of a message from Redis is quoted.
 const MAX_QUOTED_CHARS: usize = 160;
 
 /// Returns the explanation and advice, and quotes Redis where that adds information.
@@ -9,10 +10,10 @@ pub(super) fn explain(code: &str, details: &str) -> String {
         "WRONGPASS" => {
             return "it does not accept the user name or password: check redis.username and redis.password".into();
         }
-        "NOPERM" => return no_permission(details),
+        "NOPERM" => return explain_missing_permission(details),
         // Redis 7.0, and later versions, report NOPERM inside a script in these ways. The texts repeat no value.
-        "ERR" if details.starts_with("The user executing the script") => return no_permission(details),
-        "ERR" if details.starts_with("ACL failure in script") => return no_permission(details),
+        "ERR" if details.starts_with("The user executing the script") => return explain_missing_permission(details),
+        "ERR" if details.starts_with("ACL failure in script") => return explain_missing_permission(details),
         "ERR" if details.contains("command is not allowed from script") => {
             "it forbids a command that the scripts of authmesh call: use a service without this restriction"
         }
@@ -33,7 +34,7 @@ pub(super) fn explain(code: &str, details: &str) -> String {
             "it has too many clients: raise maxclients, or close some connections"
         }
         _ => match missing_command(details) {
-            Some(command) => return disabled(&command, details),
+            Some(command) => return explain_missing_command(&command, details),
             None => return format!("it replied \"{code} {}\"", redact(details)),
         },
     };
@@ -47,14 +48,14 @@ fn are_too_many_clients(details: &str) -> bool {
     details.starts_with("max number of clients")
 }
 
-fn no_permission(details: &str) -> String {
+fn explain_missing_permission(details: &str) -> String {
     format!(
         "the Redis user lacks a permission ({}): grant it with ACL SETUSER, for the keys and the channels of authmesh",
         sanitize(details)
     )
 }
 
-fn disabled(command: &str, details: &str) -> String {
+fn explain_missing_command(command: &str, details: &str) -> String {
     format!(
         "it has no command {command}: the command is disabled or renamed (rename-command in \
          redis.conf), or this service does not offer it. It replied \"ERR {}\"",

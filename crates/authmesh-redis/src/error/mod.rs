@@ -7,7 +7,7 @@ use authmesh::ports::PortError;
 use redis::{ErrorKind, RedisError, ServerError};
 
 use crate::address::Address;
-use crate::link::map::target;
+use crate::link::map::parse_redirection;
 pub(crate) use tls::{cause, is_for_another_name};
 
 /// Why an adapter could not be created. Nothing is running, and nothing in Redis has changed.
@@ -62,6 +62,7 @@ pub(crate) enum CallError {
     TryAgain,
     /// `NOSCRIPT`: the server has not cached the script. Nothing was executed.
     NoScript,
+    /// Any other error.
     Failed(Failure),
 }
 
@@ -69,10 +70,9 @@ pub(crate) enum CallError {
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
     pub(crate) error: PortError,
-    /// The connection is no longer usable.
-    pub(crate) broken: bool,
+    pub(crate) is_connection_broken: bool,
     /// Another server may have taken over this server's slots.
-    pub(crate) deposed: bool,
+    pub(crate) suggests_failover: bool,
     /// The server is a primary, but accepts no writes. After a failover, its address may lead to another server.
     pub(crate) rejects_writes: bool,
 }
@@ -80,11 +80,11 @@ pub(crate) struct Failure {
 impl From<PortError> for Failure {
     /// For errors from before the request was sent.
     fn from(error: PortError) -> Self {
-        let deposed = matches!(error, PortError::Unavailable(_));
+        let suggests_failover = matches!(error, PortError::Unavailable(_));
         Self {
             error,
-            broken: false,
-            deposed,
+            is_connection_broken: false,
+            suggests_failover,
             rejects_writes: false,
         }
     }
@@ -154,8 +154,8 @@ pub(crate) fn from_no_reply(peer: &str, error: &RedisError) -> Failure {
         // The server refused the connection during its setup.
         return Failure {
             error: refusal(peer, &code, &details),
-            broken: true,
-            deposed: false,
+            is_connection_broken: true,
+            suggests_failover: false,
             rejects_writes: false,
         };
     }
@@ -166,8 +166,8 @@ pub(crate) fn from_no_reply(peer: &str, error: &RedisError) -> Failure {
     };
     Failure {
         error: PortError::Unknown(format!("{peer} {reason}")),
-        broken: true,
-        deposed: true,
+        is_connection_broken: true,
+        suggests_failover: true,
         rejects_writes: false,
     }
 }
@@ -175,7 +175,7 @@ pub(crate) fn from_no_reply(peer: &str, error: &RedisError) -> Failure {
 pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
     let (code, details) = (error.code(), error.details().unwrap_or_default());
     let peer = format!("Redis at {address}");
-    let redirect_target = || details.split(' ').nth(1).and_then(|to| target(address, to));
+    let redirect_target = || details.split(' ').nth(1).and_then(|to| parse_redirection(address, to));
     let error = match code {
         "MOVED" | "ASK" => match redirect_target() {
             Some(to) if code == "MOVED" => return CallError::Moved(to),
@@ -189,8 +189,8 @@ pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
     CallError::Failed(Failure {
         error,
         // A new connection to this address may reach the new primary; this one never will.
-        broken: code == "READONLY",
-        deposed: matches!(code, "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" | "LOADING"),
+        is_connection_broken: code == "READONLY",
+        suggests_failover: matches!(code, "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" | "LOADING"),
         rejects_writes: matches!(code, "NOREPLICAS" | "MISCONF"),
     })
 }
@@ -236,7 +236,7 @@ mod tests {
         ] {
             let failure = from_no_reply("r", &RedisError::from(io::Error::from(kind)));
             assert!(
-                matches!(failure.error, PortError::Unknown(_)) && failure.broken,
+                matches!(failure.error, PortError::Unknown(_)) && failure.is_connection_broken,
                 "{failure:?}"
             );
         }

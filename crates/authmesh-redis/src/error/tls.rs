@@ -9,6 +9,7 @@ use authmesh::text::tls_in_words;
 use redis::RedisError;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 
+/// The error of type `E` that caused this one.
 pub(crate) fn cause<E: Error + 'static>(error: &RedisError) -> Option<&E> {
     // The library wraps the cause in an `Arc`.
     let source = error.source()?;
@@ -22,6 +23,7 @@ pub(crate) fn cause<E: Error + 'static>(error: &RedisError) -> Option<&E> {
     }
 }
 
+/// Whether the server's certificate names another host.
 pub(crate) fn is_for_another_name(error: &RedisError) -> bool {
     matches!(
         cause(error),

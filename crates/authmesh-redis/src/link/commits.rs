@@ -19,8 +19,10 @@ use crate::error::{CallError, Failure};
 
 /// Limit on concurrent commits to a server with replicas. Further commits wait.
 const MAX_CONCURRENT: usize = 8;
+/// How long the number of replicas is cached.
 const REPLICA_COUNT_TTL: Duration = Duration::from_secs(1);
 
+/// The connections for commits to one server.
 pub(super) struct CommitPool {
     permits: Semaphore,
     state: Mutex<PoolState>,
@@ -31,6 +33,7 @@ struct PoolState {
     /// Idle connections, each with the number that the shared connection had when it was opened.
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
+    /// When `replicas` was read.
     checked_at: Option<Instant>,
     /// The warning that `WAIT` is rejected has been logged.
     has_warned: bool,
@@ -67,6 +70,10 @@ impl CommitPool {
         None
     }
 
+    fn put_idle(&self, number: u64, connection: CommandConnection) {
+        self.state.lock().idle.push((number, connection));
+    }
+
     /// The number of replicas, and whether that number needs a refresh.
     fn replicas(&self) -> (u32, bool) {
         let state = self.state.lock();
@@ -78,19 +85,19 @@ impl CommitPool {
 impl RedisServer {
     /// Runs a script that commits, then waits until one replica has the commit, at most `replica_wait`. Returns the
     /// script's reply and how many replicas confirmed.
-    pub(super) async fn commit(&self, call: &Call<'_>, importing: bool) -> Result<(Value, u32), CallError> {
-        match self.send_commit(call.by_hash(), importing).await {
-            Err(CallError::NoScript) => self.send_commit(call.by_code(), importing).await,
+    pub(super) async fn commit(&self, call: &Call<'_>, is_importing: bool) -> Result<(Value, u32), CallError> {
+        match self.send_commit(call.by_hash(), is_importing).await {
+            Err(CallError::NoScript) => self.send_commit(call.by_code(), is_importing).await,
             other => other,
         }
     }
 
-    async fn send_commit(&self, command: Cmd, importing: bool) -> Result<(Value, u32), CallError> {
+    async fn send_commit(&self, command: Cmd, is_importing: bool) -> Result<(Value, u32), CallError> {
         // Connecting also finds out the number of replicas.
         let mut shared = self.shared_connection().await?;
         let (replicas, is_count_stale) = self.commits().replicas();
         let mut pipeline = redis::pipe();
-        if importing {
+        if is_importing {
             pipeline.cmd("ASKING").ignore();
         }
         pipeline.add_command(command);
@@ -111,12 +118,7 @@ impl RedisServer {
             let mut dedicated = self.commit_connection(&shared).await?;
             let replies = self.exchange(&mut dedicated.connection, &mut pipeline).await;
             match &replies {
-                Ok(_) => self
-                    .commits()
-                    .state
-                    .lock()
-                    .idle
-                    .push((shared.number, dedicated.connection)),
+                Ok(_) => self.commits().put_idle(shared.number, dedicated.connection),
                 Err(failure) => self.on_failure(&shared, failure),
             }
             replies

@@ -8,7 +8,7 @@ use authmesh_proto::log::Head;
 use redis::Cmd;
 use tokio::task::JoinSet;
 
-use super::probe::Probe;
+use super::probe::ProbeOutcome;
 use super::{Link, RedisServer, SlotId};
 use crate::address::Address;
 use crate::answer::{head, unreadable};
@@ -69,14 +69,14 @@ impl Link {
         let commands: Vec<Cmd> = logs.iter().map(|log| head_command(log)).collect();
         let replies = server.probed_send(&keys.log(first), &commands, false).await;
         let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
-        if let Probe::Refused { error, .. } = probe {
+        if let ProbeOutcome::Refused { error, .. } = probe {
             self.spawn_search();
             return Err(error);
         }
         for ((reply, channel), log) in replies.into_iter().zip(channels).zip(logs) {
             let reply = match (reply, &probe) {
                 (Err(CallError::Failed(failure)), _) => return Err(self.handle_failure(failure)),
-                (Ok(reply), Probe::Passed { .. }) => reply,
+                (Ok(reply), ProbeOutcome::Passed { .. }) => reply,
                 // The log's slot is migrating, or the probe's slot has just moved. Read the log again with its own
                 // probe.
                 _ => {

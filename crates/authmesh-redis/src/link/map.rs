@@ -15,6 +15,7 @@ pub(super) const MAX_SERVERS: usize = 1024;
 /// The slot map that one server reported. It may be out of date; servers then redirect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SlotMap {
+    /// Redis is one server, not a Redis Cluster.
     pub(crate) is_single: bool,
     /// Indexed by [`SlotId`]: the channels, then the member registry.
     primaries: Vec<Option<Address>>,
@@ -49,7 +50,7 @@ impl SlotMap {
             let last = number(&parts.next()?)?;
             let mut primary = None;
             for server in parts {
-                let (address, name) = address(source, server)?;
+                let (address, name) = parse_server(source, server)?;
                 if map.servers.len() < MAX_SERVERS {
                     map.servers.insert(address.clone());
                     map.names.extend(name.map(|name| (address.clone(), name)));
@@ -81,7 +82,7 @@ impl SlotMap {
 
 /// Parses one server of the reply: host (empty or `?` means the host of `source`), port, ID, and metadata that may
 /// include a host name.
-pub(crate) fn address(source: &Address, server: Value) -> Option<(Address, Option<String>)> {
+pub(crate) fn parse_server(source: &Address, server: Value) -> Option<(Address, Option<String>)> {
     let mut parts = array(server)?.into_iter();
     let host = match parts.next()? {
         Value::Nil => String::new(),
@@ -100,7 +101,7 @@ pub(crate) fn address(source: &Address, server: Value) -> Option<(Address, Optio
 }
 
 /// Parses the target of a redirection, `HOST:PORT`. An empty host means the host of `source`.
-pub(crate) fn target(source: &Address, text: &str) -> Option<Address> {
+pub(crate) fn parse_redirection(source: &Address, text: &str) -> Option<Address> {
     let (host, port) = text.rsplit_once(':')?;
     Some(resolve_host(source, host.trim_matches(['[', ']']), port.parse().ok()?))
 }
@@ -202,10 +203,10 @@ mod tests {
     #[test]
     fn a_redirection_without_a_host_keeps_the_host() {
         let source = Address::new("a", 1);
-        assert_eq!(target(&source, "b:2"), Some(Address::new("b", 2)));
-        assert_eq!(target(&source, ":2"), Some(Address::new("a", 2)));
-        assert_eq!(target(&source, "::1:2"), Some(Address::new("::1", 2)));
-        assert_eq!(target(&source, "[::1]:2"), Some(Address::new("::1", 2)));
-        assert_eq!(target(&source, "b"), None);
+        assert_eq!(parse_redirection(&source, "b:2"), Some(Address::new("b", 2)));
+        assert_eq!(parse_redirection(&source, ":2"), Some(Address::new("a", 2)));
+        assert_eq!(parse_redirection(&source, "::1:2"), Some(Address::new("::1", 2)));
+        assert_eq!(parse_redirection(&source, "[::1]:2"), Some(Address::new("::1", 2)));
+        assert_eq!(parse_redirection(&source, "b"), None);
     }
 }

@@ -1,5 +1,5 @@
 //! Routes the requests that a node depends on: commits, registrations, notifications, and the reads that prove that the
-//! node is current. Each goes to the single server, or to the cluster node that serves its slot.
+//! node is *current* (has missed no log entry). Each goes to the single server, or to the primary of its slot.
 //!
 //! The cluster client of the `redis` crate, which [`values`](crate::values) uses, does not fit here. It cannot keep a
 //! commit and its `WAIT` on one connection, and a read of all heads must fail as a whole within the timeout.
@@ -28,7 +28,7 @@ use crate::answer::unreadable;
 use crate::config::RedisConfig;
 use crate::error::{CallError, ConnectError, Failure};
 use map::{MAX_SERVERS, SlotMap};
-use search::Search;
+use search::LastSearch;
 
 pub(crate) use call::{Call, Script};
 pub(crate) use heads::head_command;
@@ -47,14 +47,15 @@ struct LinkState {
     /// Names this Redis in error messages.
     peer: String,
     servers: Mutex<BTreeMap<Address, RedisServer>>,
+    /// `None` until a server has reported the map.
     map: watch::Sender<Option<Arc<SlotMap>>>,
-    /// Changes when the shared connection to a server is replaced.
-    changes: Arc<watch::Sender<u64>>,
+    /// Incremented when the shared connection to any server is replaced.
+    reconnections: Arc<watch::Sender<u64>>,
     /// The search for a new slot map.
-    search: tokio::sync::Mutex<Search>,
+    search: tokio::sync::Mutex<LastSearch>,
     is_searching: AtomicBool,
     /// Round-robin offset of the server that the next search starts with.
-    rotation: AtomicUsize,
+    search_offset: AtomicUsize,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -79,6 +80,7 @@ impl From<RouteError> for PortError {
 enum Request<'a> {
     Command(&'a Cmd),
     Script(&'a Call<'a>),
+    /// A script that is followed by `WAIT`.
     Commit(&'a Call<'a>),
     /// A read-only script, preceded by a primary probe.
     Read(&'a Call<'a>),
@@ -91,7 +93,7 @@ pub(crate) struct RoutedReply {
     /// For a commit: how many replicas confirmed it.
     pub(crate) replicas: u32,
     /// The server that executed the request is importing the slot, and does not own it yet.
-    pub(crate) importing: bool,
+    pub(crate) is_importing: bool,
     /// Set if the primary probe failed. The reply then does not prove that the node is current.
     pub(crate) probe_error: Option<PortError>,
 }
@@ -111,10 +113,10 @@ impl Link {
             peer: config.peer(),
             servers: Mutex::default(),
             map: watch::channel(None).0,
-            changes: Arc::new(watch::Sender::new(0)),
+            reconnections: Arc::new(watch::Sender::new(0)),
             search: tokio::sync::Mutex::default(),
             is_searching: AtomicBool::new(false),
-            rotation: AtomicUsize::new(0),
+            search_offset: AtomicUsize::new(0),
         })))
     }
 
@@ -134,8 +136,8 @@ impl Link {
         self.0.map.subscribe()
     }
 
-    pub(crate) fn watch_renewals(&self) -> watch::Receiver<u64> {
-        self.0.changes.subscribe()
+    pub(crate) fn watch_reconnections(&self) -> watch::Receiver<u64> {
+        self.0.reconnections.subscribe()
     }
 
     pub(crate) fn server(&self, address: &Address) -> RedisServer {
@@ -145,13 +147,17 @@ impl Link {
             servers.clear();
         }
         let server = servers.entry(address.clone()).or_insert_with(|| {
-            RedisServer::new(address.clone(), Arc::clone(&self.0.config), Arc::clone(&self.0.changes))
+            RedisServer::new(
+                address.clone(),
+                Arc::clone(&self.0.config),
+                Arc::clone(&self.0.reconnections),
+            )
         });
         server.clone()
     }
 
     /// Replaces the known map, and forgets servers that it does not contain.
-    fn publish(&self, map: SlotMap) -> Arc<SlotMap> {
+    fn set_map(&self, map: SlotMap) -> Arc<SlotMap> {
         let mut servers = self.0.servers.lock();
         servers.retain(|address, _| map.servers.contains(address) || self.0.config.seeds.contains(address));
         drop(servers);
@@ -186,6 +192,7 @@ impl Link {
         outcome
     }
 
+    /// Runs a script.
     pub(crate) async fn invoke(&self, slot: SlotId, call: &Call<'_>) -> Result<Value, RouteError> {
         Ok(self.route(slot, Request::Script(call)).await?.value)
     }
@@ -212,38 +219,41 @@ impl Link {
     /// Sends a request to the server of its slot, and follows redirections. Never resends a request that may have been
     /// executed.
     async fn route(&self, slot: SlotId, request: Request<'_>) -> Result<RoutedReply, RouteError> {
-        let (mut server, mut importing) = (self.server_for(slot).await?, false);
+        let (mut server, mut is_importing) = (self.server_for(slot).await?, false);
         for _ in 0..MAX_HOPS {
             let reply = |value, replicas, probe_error| RoutedReply {
                 value,
                 replicas,
-                importing,
+                is_importing,
                 probe_error,
             };
             let read_reply = |(value, probe_error)| reply(value, 0, probe_error);
             let result = match request {
                 Request::Command(command) => server
-                    .command(command, importing)
+                    .command(command, is_importing)
                     .await
                     .map(|value| reply(value, 0, None)),
-                Request::Script(call) => server.script(call, importing).await.map(|value| reply(value, 0, None)),
+                Request::Script(call) => server
+                    .script(call, is_importing)
+                    .await
+                    .map(|value| reply(value, 0, None)),
                 Request::Commit(call) => {
-                    let result = server.commit(call, importing).await;
+                    let result = server.commit(call, is_importing).await;
                     result.map(|(value, replicas)| reply(value, replicas, None))
                 }
-                Request::Read(call) => server.read(call, importing).await.map(read_reply),
+                Request::Read(call) => server.read(call, is_importing).await.map(read_reply),
                 Request::ReadKey(key, command) => server
-                    .probed_read(key, command.clone(), importing)
+                    .probed_read(key, command.clone(), is_importing)
                     .await
                     .map(read_reply),
             };
             match result {
                 Ok(reply) => return Ok(reply),
                 Err(CallError::Moved(to)) => {
-                    self.moved(slot, &to);
-                    (server, importing) = (self.server(&to), false);
+                    self.handle_moved(slot, &to);
+                    (server, is_importing) = (self.server(&to), false);
                 }
-                Err(CallError::Ask(to)) => (server, importing) = (self.server(&to), true),
+                Err(CallError::Ask(to)) => (server, is_importing) = (self.server(&to), true),
                 Err(CallError::TryAgain) => return Err(RouteError::Migrating),
                 Err(CallError::NoScript) => return Err(unreadable(self.peer()).into()),
                 Err(CallError::Failed(failure)) => return Err(self.handle_failure(failure).into()),
@@ -269,7 +279,7 @@ impl Link {
 
     /// Refreshes the slot map if the failure suggests a failover. Returns the error for the caller.
     pub(crate) fn handle_failure(&self, failure: Failure) -> PortError {
-        if failure.deposed {
+        if failure.suggests_failover {
             self.spawn_search();
         }
         failure.error

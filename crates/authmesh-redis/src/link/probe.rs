@@ -1,7 +1,7 @@
-//! The primary probe: checks that a server would accept a commit, before a read from it counts as current.
+//! The primary probe: checks that a server would accept a write, before a node trusts a read from it.
 //!
 //! A demoted server keeps its clients and still serves reads, from stale data. So every read that proves that a node is
-//! current follows a script that declares writes but makes none. Redis runs that script only if it would accept a
+//! up to date follows a script that declares writes but makes none. Redis runs that script only if it would accept a
 //! commit. The script comes *first*: otherwise a lagging replica could serve the read and be promoted before the script
 //! runs.
 
@@ -19,7 +19,7 @@ const SCRIPT: &str = "#!lua flags=allow-oom\nreturn 1";
 pub(super) const COMMAND_COUNT: usize = 2;
 
 #[derive(Debug)]
-pub(super) enum Probe {
+pub(super) enum ProbeOutcome {
     /// The server is a primary that accepts commits.
     Passed { replicas: u32 },
     /// Another server serves the slot of the probe. That says nothing about the other slots.
@@ -27,7 +27,7 @@ pub(super) enum Probe {
     /// The server does not accept commits.
     Refused {
         error: PortError,
-        /// The server has become a replica.
+        /// The server has become a replica, so its connections must be replaced.
         demoted: bool,
     },
 }
@@ -53,22 +53,23 @@ pub(super) fn commands(key: &str) -> [Cmd; COMMAND_COUNT] {
     [script(key), role]
 }
 
+/// Interprets the replies to [`commands`].
 pub(super) fn evaluate(
     peer: &str,
     is_cluster: bool,
     script: Result<Value, CallError>,
     role: Result<Value, CallError>,
-) -> Probe {
-    let reject = |error| Probe::Refused { error, demoted: false };
+) -> ProbeOutcome {
+    let reject = |error| ProbeOutcome::Refused { error, demoted: false };
     match script {
         Ok(Value::Int(1)) => {}
         // The slot is moving away. Only a primary can be its source.
         Err(CallError::Ask(_)) if is_cluster => {}
-        Err(CallError::Moved(to)) => return Probe::Moved(to),
+        Err(CallError::Moved(to)) => return ProbeOutcome::Moved(to),
         Err(CallError::Failed(failure)) => {
-            return Probe::Refused {
+            return ProbeOutcome::Refused {
                 error: failure.error,
-                demoted: failure.broken,
+                demoted: failure.is_connection_broken,
             };
         }
         Err(_) => {
@@ -79,10 +80,10 @@ pub(super) fn evaluate(
         Ok(_) => return reject(unreadable(peer)),
     }
     match role.map(redis::from_redis_value::<String>) {
-        Ok(Ok(info)) if check::is_primary(&info) => Probe::Passed {
+        Ok(Ok(info)) if check::is_primary(&info) => ProbeOutcome::Passed {
             replicas: check::replicas(&info),
         },
-        Ok(Ok(_)) => Probe::Refused {
+        Ok(Ok(_)) => ProbeOutcome::Refused {
             error: PortError::Unavailable(format!(
                 "{peer} is a writable replica, whose data may be out of date: connect to the primary"
             )),
@@ -109,7 +110,7 @@ mod tests {
         error::from_reply(&Address::new("r", 1), &error)
     }
 
-    fn probe(cluster: bool, script: Result<Value, &str>, role: &str) -> Probe {
+    fn probe(cluster: bool, script: Result<Value, &str>, role: &str) -> ProbeOutcome {
         let info = Value::BulkString(format!("# Replication\r\nrole:{role}\r\nconnected_slaves:2\r\n").into());
         evaluate("r", cluster, script.map_err(parse_error), Ok(info))
     }
@@ -117,12 +118,18 @@ mod tests {
     #[test]
     fn only_a_primary_that_takes_commits_gives_proof() {
         let one = || Ok(Value::Int(1));
-        assert!(matches!(probe(false, one(), "master"), Probe::Passed { replicas: 2 }));
+        assert!(matches!(
+            probe(false, one(), "master"),
+            ProbeOutcome::Passed { replicas: 2 }
+        ));
         assert!(matches!(
             probe(true, Err("ASK 115 b:2"), "master"),
-            Probe::Passed { .. }
+            ProbeOutcome::Passed { .. }
         ));
-        assert!(matches!(probe(true, Err("MOVED 115 b:2"), "master"), Probe::Moved(_)));
+        assert!(matches!(
+            probe(true, Err("MOVED 115 b:2"), "master"),
+            ProbeOutcome::Moved(_)
+        ));
         for (cluster, script, role, demoted) in [
             (false, one(), "slave", true),
             (
@@ -145,7 +152,7 @@ mod tests {
         ] {
             let what = format!("{script:?} {role}");
             match probe(cluster, script, role) {
-                Probe::Refused { demoted: found, .. } => assert_eq!(found, demoted, "{what}"),
+                ProbeOutcome::Refused { demoted: found, .. } => assert_eq!(found, demoted, "{what}"),
                 other => panic!("{what}: {other:?}"),
             }
         }

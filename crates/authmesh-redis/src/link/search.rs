@@ -18,13 +18,16 @@ use crate::answer::unreadable;
 use crate::check;
 use crate::error::CallError;
 
+/// The shortest time between two searches.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
+/// How many servers one search queries, unless more are configured.
 const MAX_CANDIDATES: usize = 16;
 /// How long to wait for one server before also querying the next.
 const STAGGER_DELAY: Duration = Duration::from_millis(100);
 
+/// When the last search ended, and why it failed, if it did.
 #[derive(Default)]
-pub(super) struct Search {
+pub(super) struct LastSearch {
     last_at: Option<Instant>,
     last_error: Option<PortError>,
 }
@@ -76,7 +79,7 @@ impl Link {
         match result {
             Ok(map) => {
                 search.last_error = None;
-                Ok(self.publish(map))
+                Ok(self.set_map(map))
             }
             Err(error) => {
                 search.last_error = Some(error.clone());
@@ -86,12 +89,12 @@ impl Link {
     }
 
     /// Handles a `MOVED` redirection.
-    pub(crate) fn moved(&self, slot: SlotId, address: &Address) {
+    pub(crate) fn handle_moved(&self, slot: SlotId, address: &Address) {
         if let Some(map) = self.known_map()
             && !map.is_single
             && map.primary(slot) != Some(address)
         {
-            self.publish(map.with_primary(slot, address));
+            self.set_map(map.with_primary(slot, address));
         }
         self.spawn_search();
     }
@@ -142,7 +145,7 @@ impl Link {
         // Rotate, because more servers may be unavailable than one search queries.
         let other_count = servers.len() - connected_count;
         if other_count > 0 {
-            let rotation = self.0.rotation.fetch_add(1, Ordering::Relaxed) % other_count;
+            let rotation = self.0.search_offset.fetch_add(1, Ordering::Relaxed) % other_count;
             if known_map.is_some() {
                 servers[connected_count..].rotate_left(rotation);
             }
@@ -153,7 +156,7 @@ impl Link {
 
     /// The server's map, and whether the server considers its cluster healthy.
     async fn query_map(&self, server: &RedisServer) -> Result<(SlotMap, bool), PortError> {
-        if !server.facts().await?.cluster {
+        if !server.facts().await?.is_cluster {
             return match (self.known_map(), &self.config().seeds[..]) {
                 (None, [_]) => Ok((SlotMap::single(server.address()), true)),
                 _ => Err(PortError::Refused(check::single_server_error(server.peer()))),

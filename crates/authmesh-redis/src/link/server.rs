@@ -1,4 +1,5 @@
-//! One server and its shared connection, which is replaced when it breaks, after a demotion, and at regular intervals.
+//! One server and its *shared connection*, which carries all commands that need no connection of their own. It is
+//! replaced when it breaks, after a demotion, and at regular intervals (a *renewal*).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use super::commits::CommitPool;
-use super::probe::{self, Probe};
+use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
 use crate::address::Address;
 use crate::answer::unreadable;
@@ -49,7 +50,7 @@ struct ServerState {
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
     /// Notifies the owners of other connections that the shared one was replaced.
-    changes: Arc<watch::Sender<u64>>,
+    reconnections: Arc<watch::Sender<u64>>,
     /// Locked while connecting, so that only one attempt runs at a time.
     attempts: tokio::sync::Mutex<ConnectBackoff>,
     commits: CommitPool,
@@ -88,6 +89,7 @@ impl CommandConnection {
 
 struct ConnectBackoff {
     backoff: Duration,
+    /// `None` if the last attempt to connect succeeded.
     last_failure: Option<(Instant, PortError)>,
     last_logged: Option<(Instant, PortError)>,
 }
@@ -110,9 +112,11 @@ impl ConnectBackoff {
     }
 }
 
+/// A handle to the shared connection as it was at one moment.
 pub(crate) struct SharedConnection {
     pub(super) connection: CommandConnection,
     pub(super) facts: ServerFacts,
+    /// See [`ConnectionState::number`].
     pub(crate) number: u64,
     is_renewal_due: bool,
 }
@@ -120,11 +124,11 @@ pub(crate) struct SharedConnection {
 /// The reply to each command. A command that failed had no effect.
 pub(crate) type Replies = Vec<Result<Value, CallError>>;
 
-/// `importing`: the server is still importing the slot of the commands.
-pub(crate) fn pipeline<'a>(commands: impl IntoIterator<Item = &'a Cmd>, importing: bool) -> Pipeline {
+/// `is_importing`: the server is still importing the slot of the commands, so each needs `ASKING`.
+pub(crate) fn pipeline<'a>(commands: impl IntoIterator<Item = &'a Cmd>, is_importing: bool) -> Pipeline {
     let mut pipeline = redis::pipe();
     for command in commands {
-        if importing {
+        if is_importing {
             pipeline.cmd("ASKING").ignore();
         }
         pipeline.add_command(command.clone());
@@ -134,7 +138,7 @@ pub(crate) fn pipeline<'a>(commands: impl IntoIterator<Item = &'a Cmd>, importin
 }
 
 impl RedisServer {
-    pub(super) fn new(address: Address, config: Arc<RedisConfig>, changes: Arc<watch::Sender<u64>>) -> Self {
+    pub(super) fn new(address: Address, config: Arc<RedisConfig>, reconnections: Arc<watch::Sender<u64>>) -> Self {
         Self(Arc::new(ServerState {
             peer: format!("Redis at {address}"),
             address,
@@ -143,7 +147,7 @@ impl RedisServer {
             state: Mutex::default(),
             has_warned: AtomicBool::new(false),
             is_renewing: AtomicBool::new(false),
-            changes,
+            reconnections,
             attempts: tokio::sync::Mutex::new(ConnectBackoff {
                 backoff: INITIAL_BACKOFF,
                 last_failure: None,
@@ -199,25 +203,25 @@ impl RedisServer {
     }
 
     /// Runs a script by its hash, or by its code if the server does not know it yet.
-    pub(super) async fn script(&self, call: &Call<'_>, importing: bool) -> Result<Value, CallError> {
-        match self.command(&call.by_hash(), importing).await {
-            Err(CallError::NoScript) => self.command(&call.by_code(), importing).await,
+    pub(super) async fn script(&self, call: &Call<'_>, is_importing: bool) -> Result<Value, CallError> {
+        match self.command(&call.by_hash(), is_importing).await {
+            Err(CallError::NoScript) => self.command(&call.by_code(), is_importing).await,
             other => other,
         }
     }
 
-    pub(super) async fn command(&self, command: &Cmd, importing: bool) -> Result<Value, CallError> {
-        let replies = self.commands(std::slice::from_ref(command), importing).await;
+    pub(super) async fn command(&self, command: &Cmd, is_importing: bool) -> Result<Value, CallError> {
+        let replies = self.commands(std::slice::from_ref(command), is_importing).await;
         match replies.map_err(CallError::Failed)?.pop() {
             Some(reply) => reply,
             None => Err(PortError::Unknown(format!("{} sent no reply", self.peer())).into()),
         }
     }
 
-    /// Sends commands in one pipeline. `importing`: the server is still importing their slot.
-    pub(crate) async fn commands(&self, commands: &[Cmd], importing: bool) -> Result<Replies, Failure> {
+    /// Sends commands in one pipeline. `is_importing`: the server is still importing their slot.
+    pub(crate) async fn commands(&self, commands: &[Cmd], is_importing: bool) -> Result<Replies, Failure> {
         let mut shared = self.shared_connection().await?;
-        self.send_on(&mut shared, commands, importing).await
+        self.send_on(&mut shared, commands, is_importing).await
     }
 
     /// Like [`Self::commands`], preceded by a primary probe. `key` must be in a slot of this server.
@@ -225,29 +229,33 @@ impl RedisServer {
         &self,
         key: &str,
         commands: &[Cmd],
-        importing: bool,
-    ) -> Result<(Probe, Replies), Failure> {
+        is_importing: bool,
+    ) -> Result<(ProbeOutcome, Replies), Failure> {
         let mut shared = self.shared_connection().await?;
         let batch = [&probe::commands(key), commands].concat();
-        let mut replies = self.send_on(&mut shared, &batch, importing).await?;
+        let mut replies = self.send_on(&mut shared, &batch, is_importing).await?;
         let command_replies = replies.split_off(probe::COMMAND_COUNT);
         let mut replies = replies.into_iter();
         let (Some(script), Some(role)) = (replies.next(), replies.next()) else {
             return Err(PortError::Unknown(format!("{} sent too few replies", self.peer())).into());
         };
-        let probe = probe::evaluate(self.peer(), shared.facts.cluster, script, role);
+        let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, script, role);
         match &probe {
-            Probe::Passed { replicas } => self.commits().set_replicas(*replicas),
-            Probe::Refused { demoted: true, .. } => self.discard(&shared),
-            Probe::Refused { .. } | Probe::Moved(_) => {}
+            ProbeOutcome::Passed { replicas } => self.commits().set_replicas(*replicas),
+            ProbeOutcome::Refused { demoted: true, .. } => self.discard(&shared),
+            ProbeOutcome::Refused { .. } | ProbeOutcome::Moved(_) => {}
         }
         Ok((probe, command_replies))
     }
 
     /// Runs a read-only script after a primary probe. Also returns the probe's error, if it failed.
-    pub(super) async fn read(&self, call: &Call<'_>, importing: bool) -> Result<(Value, Option<PortError>), CallError> {
-        match self.probed_read(call.first_key(), call.by_hash(), importing).await {
-            Err(CallError::NoScript) => self.probed_read(call.first_key(), call.by_code(), importing).await,
+    pub(super) async fn read(
+        &self,
+        call: &Call<'_>,
+        is_importing: bool,
+    ) -> Result<(Value, Option<PortError>), CallError> {
+        match self.probed_read(call.first_key(), call.by_hash(), is_importing).await {
+            Err(CallError::NoScript) => self.probed_read(call.first_key(), call.by_code(), is_importing).await,
             other => other,
         }
     }
@@ -257,19 +265,19 @@ impl RedisServer {
         &self,
         key: &str,
         command: Cmd,
-        importing: bool,
+        is_importing: bool,
     ) -> Result<(Value, Option<PortError>), CallError> {
         let (probe, mut replies) = self
-            .probed_send(key, &[command], importing)
+            .probed_send(key, &[command], is_importing)
             .await
             .map_err(CallError::Failed)?;
         let value = replies
             .pop()
             .ok_or_else(|| PortError::Unknown(format!("{} sent no reply", self.peer())))??;
         let probe_error = match probe {
-            Probe::Passed { .. } => None,
-            Probe::Refused { error, .. } => Some(error),
-            Probe::Moved(to) => Some(PortError::Unavailable(format!("the slot is moving to {to}"))),
+            ProbeOutcome::Passed { .. } => None,
+            ProbeOutcome::Refused { error, .. } => Some(error),
+            ProbeOutcome::Moved(to) => Some(PortError::Unavailable(format!("the slot is moving to {to}"))),
         };
         Ok((value, probe_error))
     }
@@ -278,9 +286,9 @@ impl RedisServer {
         &self,
         conn: &mut SharedConnection,
         commands: &[Cmd],
-        importing: bool,
+        is_importing: bool,
     ) -> Result<Replies, Failure> {
-        let mut pipeline = pipeline(commands, importing);
+        let mut pipeline = pipeline(commands, is_importing);
         let replies = self.exchange(&mut conn.connection, &mut pipeline).await;
         match replies {
             Ok(replies) if replies.len() == commands.len() => {
@@ -293,8 +301,8 @@ impl RedisServer {
             }
             Ok(_) => Err(Failure {
                 error: PortError::Unknown(format!("{} sent too few replies", self.peer())),
-                broken: true,
-                deposed: false,
+                is_connection_broken: true,
+                suggests_failover: false,
                 rejects_writes: false,
             }),
             Err(failure) => {
@@ -304,6 +312,7 @@ impl RedisServer {
         }
     }
 
+    /// Sends a pipeline on any connection to this server. Fails only if the replies did not arrive.
     pub(crate) async fn exchange(
         &self,
         connection: &mut CommandConnection,
@@ -324,9 +333,9 @@ impl RedisServer {
 
     /// Replaces the shared connection if a new one may work better.
     pub(super) fn on_failure(&self, shared: &SharedConnection, failure: &Failure) {
-        if failure.broken {
+        if failure.is_connection_broken {
             self.discard(shared);
-        } else if failure.rejects_writes && !shared.facts.cluster {
+        } else if failure.rejects_writes && !shared.facts.is_cluster {
             self.renew_early(shared);
         }
     }
@@ -376,7 +385,7 @@ impl RedisServer {
             .current
             .as_ref()
             .filter(|current| !current.connection.is_closed())?;
-        let age = match current.facts.cluster {
+        let age = match current.facts.is_cluster {
             true => Duration::ZERO,
             false => current.opened_at.elapsed(),
         };
@@ -429,7 +438,7 @@ impl RedisServer {
                 });
                 let number = state.number;
                 drop(state);
-                self.0.changes.send_modify(|count| *count += 1);
+                self.0.reconnections.send_modify(|count| *count += 1);
                 if facts.accepts_isolated_writes && !self.0.has_warned.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
                         server = self.peer(),

@@ -1,4 +1,5 @@
-//! The Redis Cluster hash slots that authmesh uses: one for each of the 64 channels, and one for the member registry.
+//! The Redis Cluster hash slots that authmesh uses: one for each of the 64 channels (the shards of the revocation
+//! log), and one for the member registry.
 
 use std::sync::LazyLock;
 

@@ -18,7 +18,7 @@ use redis::{Cmd, Pipeline, Value};
 use tokio::time::Instant;
 
 use super::heads::head_command;
-use super::probe::{self, Probe};
+use super::probe::{self, ProbeOutcome};
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
 use crate::answer::{self, number};
 use crate::check::{self, RunId};
@@ -220,7 +220,7 @@ impl RedisServer {
         let entries: Vec<(ChannelId, CacheEntry)> = entries.collect();
         let is_uncached = |(_, entry): &&(ChannelId, CacheEntry)| entry.head.is_none();
         // In a Redis Cluster, a command cannot span slots.
-        let groups = entries.chunks(if shared.facts.cluster { 1 } else { CHANNELS });
+        let groups = entries.chunks(if shared.facts.is_cluster { 1 } else { CHANNELS });
 
         let mut pipeline = redis::pipe();
         pipeline.add_command(probe::script(&keys.log(*first)));
@@ -247,7 +247,8 @@ impl RedisServer {
             self.stop_tracking(&tracker);
             return Ok(Vec::new());
         }
-        let Probe::Passed { replicas } = probe::evaluate(self.peer(), shared.facts.cluster, script, Ok(info)) else {
+        let ProbeOutcome::Passed { replicas } = probe::evaluate(self.peer(), shared.facts.is_cluster, script, Ok(info))
+        else {
             return Ok(Vec::new());
         };
         self.commits().set_replicas(replicas);

@@ -1,5 +1,5 @@
--- KEYS: the figures of even and odd minutes. ARGV: ID, figures, cap. Returns 1, or 0 if there is no room. Each hash ends before its
--- next turn, and with it what a member wrote that is gone.
+-- KEYS: the statistics of even and odd minutes. ARGV: ID, statistics, maximum number of members. Returns 1, or 0 if the
+-- hash is full. Each hash expires before it is used again, which removes the statistics of members that are gone.
 local now = tonumber(redis.call('TIME')[1])
 local minute = math.floor(now / 60)
 local key = KEYS[minute % 2 + 1]

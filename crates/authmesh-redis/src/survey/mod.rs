@@ -11,6 +11,7 @@ mod trial;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use authmesh::ports::PortError;
 use redis::{AsyncConnectionConfig, Value};
 
 use crate::address::Address;
@@ -24,7 +25,9 @@ use crate::link::map;
 
 /// The number of slots in a Redis Cluster.
 pub const SLOTS: u32 = 16_384;
+/// How many primaries are surveyed.
 const MAX_PRIMARIES: usize = 128;
+// What nodes lose if a part of Redis does not work.
 const WITHOUT_PUB_SUB: &str = "pub/sub does not work, so revocations take up to a second longer to reach other nodes";
 const WITHOUT_L2: &str = "the L2 cache does not work fully, so nodes may not share cached data, locks and counters";
 
@@ -55,6 +58,17 @@ pub struct Silent {
     pub primary: bool,
     /// Whether a server responded but rejected the client, because of a wrong password or a missing permission.
     pub refused: bool,
+}
+
+impl Silent {
+    fn new(address: &Address, error: PortError) -> Self {
+        Self {
+            address: address.to_string(),
+            refused: matches!(error, PortError::Refused(_)),
+            why: ConnectError::from(error).to_string(),
+            primary: false,
+        }
+    }
 }
 
 /// What one server reports about itself.
@@ -253,16 +267,8 @@ struct Slots {
 }
 
 impl SurveyClient {
+    /// `name` is the host name that the cluster announces for `address`.
     async fn connect(config: &RedisConfig, address: &Address, name: Option<&str>) -> Result<Self, Silent> {
-        let silent = |error: authmesh::ports::PortError| {
-            let refused = matches!(error, authmesh::ports::PortError::Refused(_));
-            Silent {
-                address: address.to_string(),
-                why: ConnectError::from(error).to_string(),
-                primary: false,
-                refused,
-            }
-        };
         let settings = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(config.connect_timeout))
             .set_response_timeout(Some(config.response_timeout));
@@ -271,7 +277,7 @@ impl SurveyClient {
             certificate_name.set_announced(name);
         }
         let connection = connect::open(config, address, &certificate_name, &settings).await;
-        let connection = connection.map_err(silent)?;
+        let connection = connection.map_err(|error| Silent::new(address, error))?;
         Ok(Self {
             address: address.clone(),
             config: config.clone(),
@@ -285,23 +291,12 @@ impl SurveyClient {
 
     /// Describes a server that responds, but that nodes do not use.
     fn to_unusable(&self, why: String) -> Silent {
-        Silent {
-            address: self.address.to_string(),
-            why,
-            primary: false,
-            refused: true,
-        }
+        Silent::new(&self.address, PortError::Refused(why))
     }
 
+    /// Describes a server that did not reply to a request.
     fn to_silent(&self, error: &redis::RedisError) -> Silent {
-        let error = error::from_no_reply(&self.peer(), error).error;
-        let refused = matches!(error, authmesh::ports::PortError::Refused(_));
-        Silent {
-            address: self.address.to_string(),
-            why: ConnectError::from(error).to_string(),
-            primary: false,
-            refused,
-        }
+        Silent::new(&self.address, error::from_no_reply(&self.peer(), error).error)
     }
 
     /// Finds out what a configured address leads to. Rejects the same addresses as a node does.
@@ -338,7 +333,7 @@ fn parse_slots(reply: Value, source: &Address) -> Option<Slots> {
         let mut parts = array(range)?.into_iter();
         let (from, to) = (number(&parts.next()?)?, number(&parts.next()?)?);
         covered = covered.saturating_add(u32::try_from(to.checked_sub(from)?.checked_add(1)?).ok()?);
-        ranges.push((from, map::address(source, parts.next()?)?));
+        ranges.push((from, map::parse_server(source, parts.next()?)?));
     }
     ranges.sort();
     let mut primaries = Vec::new();

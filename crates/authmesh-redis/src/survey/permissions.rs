@@ -72,11 +72,11 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, cluster: boo
     };
     let commands = commands(&root, cluster);
     let (tested, refusals) = match &user {
-        Some(user) => match by_dry_run(client, user, &commands).await {
+        Some(user) => match test_by_dry_run(client, user, &commands).await {
             Some(refusals) => (Tested::DryRun, refusals),
-            None => by_sending(client, &root, &commands).await?,
+            None => test_by_sending(client, &root, &commands).await?,
         },
-        None => by_sending(client, &root, &commands).await?,
+        None => test_by_sending(client, &root, &commands).await?,
     };
     let mut missing: Vec<Missing> = Vec::new();
     for (name, text) in refusals {
@@ -93,10 +93,11 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, cluster: boo
     Ok(Permissions { user, tested, missing })
 }
 
+/// The rejected commands, each with the server's message.
 type Refusals = Vec<(&'static str, String)>;
 
 /// Returns `None` if the user may not run `ACL DRYRUN`.
-async fn by_dry_run(client: &mut SurveyClient, user: &str, commands: &[(&'static str, Cmd)]) -> Option<Refusals> {
+async fn test_by_dry_run(client: &mut SurveyClient, user: &str, commands: &[(&'static str, Cmd)]) -> Option<Refusals> {
     let mut refusals = Vec::new();
     for (name, command) in commands {
         let mut dry_run = redis::cmd("ACL");
@@ -127,7 +128,7 @@ async fn by_dry_run(client: &mut SurveyClient, user: &str, commands: &[(&'static
 
 /// Queues the commands in a transaction, for which the server checks permissions, and discards it. If the user may not
 /// run `MULTI`, runs the commands.
-async fn by_sending(
+async fn test_by_sending(
     client: &mut SurveyClient,
     root: &str,
     commands: &[(&'static str, Cmd)],
@@ -175,6 +176,7 @@ fn is_unknown_command(text: &str) -> bool {
     starts("unknown command") || starts("unknown subcommand") || starts("command ") && text.ends_with("not found")
 }
 
+/// Why a command was rejected: the server lacks it, or the user may not use the command, its keys or its channels.
 #[derive(Debug, PartialEq, Eq)]
 enum Cause {
     Absent,

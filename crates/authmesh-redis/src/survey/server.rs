@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use redis::{RedisError, Value};
 
 use super::{Server, Silent, SurveyClient, permissions};
-use crate::answer::{array, bytes};
+use crate::answer::time;
 use crate::keys::Keys;
 use crate::{check, connect};
 
@@ -73,20 +73,19 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Se
     })
 }
 
+/// The reply to `INFO`.
 struct Info<'a>(&'a str);
 
 impl<'a> Info<'a> {
     fn field(&self, name: &str) -> Option<&'a str> {
-        self.0
-            .lines()
-            .find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
+        check::field(self.0, name)
     }
 
     fn number(&self, name: &str) -> u64 {
         self.field(name).and_then(|number| number.parse().ok()).unwrap_or(0)
     }
 
-    /// `slave0:ip=...,port=...,state=online,...`
+    /// The number of online replicas, each of which has a line `slave0:ip=...,port=...,state=online,...`
     fn replicas(&self) -> u32 {
         let online = self.0.lines().filter(|line| {
             line.strip_prefix("slave")
@@ -119,12 +118,7 @@ async fn measure_clock(client: &mut SurveyClient) -> Option<(i64, Duration)> {
         let (before, started_at) = (SystemTime::now(), Instant::now());
         let reply = redis::cmd("TIME").query_async::<Value>(&mut client.connection).await;
         let half_trip = started_at.elapsed() / 2;
-        let mut parts = array(reply.ok()?)?.into_iter().map(|part| {
-            let text = String::from_utf8(bytes(part)?).ok()?;
-            text.parse::<u64>().ok()
-        });
-        let (seconds, micros) = (parts.next()??, parts.next()??);
-        let server_millis = i64::try_from(seconds.checked_mul(1000)?.checked_add(micros / 1000)?).ok()?;
+        let server_millis = i64::try_from(time(reply.ok()?)?.as_millis()).ok()?;
         let local_millis = (before + half_trip).duration_since(UNIX_EPOCH).ok()?.as_millis();
         let offset = server_millis.checked_sub(i64::try_from(local_millis).ok()?)?;
         if best.is_none_or(|(_, uncertainty)| half_trip < uncertainty) {

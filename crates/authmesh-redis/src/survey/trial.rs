@@ -1,4 +1,4 @@
-//! Makes the calls of a node on scratch keys.
+//! The trial: makes the calls of a node on scratch keys, to find out whether Redis accepts them.
 //!
 //! Permissions do not show whether a server runs the scripts: managed services forbid some commands only inside scripts,
 //! and a primary may reject all writes. The scratch keys have fixed names, so that a trial deletes what an interrupted

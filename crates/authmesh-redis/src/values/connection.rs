@@ -1,5 +1,5 @@
 //! The connection for cached values to a node of a Redis Cluster. It is separate from the shared connection, so that
-//! large values do not delay the reads that prove that a node is current.
+//! large values do not delay the reads that prove that a node has every revocation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +16,14 @@ use crate::link::{CommandConnection, RedisServer, pipeline};
 const CLIENT_NAME: &str = "authmesh-values";
 
 impl RedisServer {
-    /// Sends a pipeline. `importing`: the server is still importing its slot.
+    /// Sends a pipeline, skips `offset` replies and returns the next `count`. `is_importing`: the server is still
+    /// importing the pipeline's slot.
     pub(super) async fn send_values(
         &self,
         commands: &Pipeline,
         offset: usize,
         count: usize,
-        importing: bool,
+        is_importing: bool,
     ) -> Result<Vec<Value>, Failure> {
         let mut connection = self.connect_for_values().await?;
         let _guard = TimeoutGuard {
@@ -30,7 +31,7 @@ impl RedisServer {
             started_at: Instant::now(),
             timeout: self.config().response_timeout,
         };
-        let replies = match importing {
+        let replies = match is_importing {
             false => connection.redis.req_packed_commands(commands, offset, count).await,
             true => {
                 pipeline(commands.cmd_iter(), true)

@@ -1,5 +1,5 @@
-//! Sends the requests whose failure does not make a node blind, such as those for cached values. They use the `redis`
-//! crate's cluster client on a Redis Cluster, and the shared connection on a single server.
+//! Sends the requests that a node can do without, such as those for cached values. They use the `redis` crate's cluster
+//! client on a Redis Cluster, and the connection for all other commands on a single server.
 
 mod connection;
 mod node;
@@ -19,7 +19,7 @@ use crate::answer::unreadable;
 use crate::error::{self, CallError};
 use crate::link::map::SlotMap;
 use crate::link::{Call, Link, Replies, RouteError, SlotId};
-use node::{Node, Registration};
+use node::{LinkRegistration, NodeConnection};
 
 /// How many times the library resends a request that was not executed, after a redirection or during a slot migration.
 const MAX_RETRIES: u32 = 3;
@@ -29,14 +29,14 @@ const RETRY_DELAY_MILLIS: (u64, u64) = (5, 50);
 /// Sends requests, and never retries a request that may have been executed.
 pub(crate) struct Values {
     link: Link,
-    registration: Registration,
+    registration: LinkRegistration,
     client: Mutex<Option<Client>>,
 }
 
 /// The cluster client, and the slot map that it began with.
 struct Client {
     map: Arc<SlotMap>,
-    connection: ClusterConnection<Node>,
+    connection: ClusterConnection<NodeConnection>,
     /// Holds a dummy request that is never sent. When the library's task has polled all of its requests, it wakes
     /// itself once more, which makes a hit a fifth slower. The dummy ensures that one request always stays unpolled.
     #[expect(dead_code, reason = "only dropped")]
@@ -47,11 +47,12 @@ impl Values {
     pub(crate) fn new(link: &Link) -> Self {
         Self {
             link: link.clone(),
-            registration: Registration::new(link),
+            registration: LinkRegistration::new(link),
             client: Mutex::default(),
         }
     }
 
+    /// Runs a script.
     pub(crate) async fn invoke(&self, slot: SlotId, call: &Call<'_>) -> Result<Value, PortError> {
         match self.send_one(slot, &call.by_hash()).await? {
             Err(CallError::NoScript) => self.command(slot, &call.by_code()).await,
@@ -142,7 +143,7 @@ impl Values {
     /// Returns the cluster client for this slot map. The library learns a new map only from redirections, which a hung
     /// server does not send, so each map gets a new client. This opens no connection, because each `RedisServer` keeps
     /// its own.
-    async fn client(&self, map: &Arc<SlotMap>) -> Result<ClusterConnection<Node>, PortError> {
+    async fn client(&self, map: &Arc<SlotMap>) -> Result<ClusterConnection<NodeConnection>, PortError> {
         if let Some(client) = &mut *self.client.lock()
             && client.map == *map
         {
@@ -161,7 +162,7 @@ impl Values {
             .build();
         let to_error = |error: RedisError| error::from_connect(self.link.peer(), &error);
         let connection = client.map_err(to_error)?.get_async_generic_connection().await;
-        let connection: ClusterConnection<Node> = connection.map_err(to_error)?;
+        let connection: ClusterConnection<NodeConnection> = connection.map_err(to_error)?;
         let (mut dummy, mut dummy_request) = (connection.clone(), JoinSet::new());
         dummy_request.spawn(async move {
             let _ = dummy

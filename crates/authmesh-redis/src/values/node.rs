@@ -1,8 +1,8 @@
 //! The connection type that the `redis` crate's cluster client uses for a node of a Redis Cluster.
 //!
 //! The library's own connections never reload passwords and certificates, and accept only one name in a certificate.
-//! The library also keeps querying a hung node after a failover. So [`Node`] wraps a [`RedisServer`], which connects
-//! lazily, and serves the library's topology queries from the slot map of the [`Link`].
+//! The library also keeps querying a hung node after a failover. So [`NodeConnection`] wraps a [`RedisServer`], which
+//! connects lazily, and serves the library's topology queries from the slot map of the [`Link`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,14 +20,14 @@ use crate::address::Address;
 use crate::link::map::SlotMap;
 use crate::link::{Link, RedisServer, RouteError, SlotId};
 
-/// The links, by the numbers of their [`Registration`]s.
+/// The links, by the numbers of their [`LinkRegistration`]s.
 static LINKS: Mutex<BTreeMap<i64, Link>> = Mutex::new(BTreeMap::new());
 
-/// Makes a link available to [`Node::connect_with_config`], which receives only the cluster client's settings. The
-/// link's number is passed as the database number, which a Redis Cluster does not use.
-pub(super) struct Registration(i64);
+/// Makes a link available to [`NodeConnection::connect_with_config`], which receives only the cluster client's
+/// settings. The link's number is passed as the database number, which a Redis Cluster does not use.
+pub(super) struct LinkRegistration(i64);
 
-impl Registration {
+impl LinkRegistration {
     pub(super) fn new(link: &Link) -> Self {
         static NEXT: AtomicI64 = AtomicI64::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -40,21 +40,21 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for LinkRegistration {
     fn drop(&mut self) {
         LINKS.lock().remove(&self.0);
     }
 }
 
 #[derive(Clone)]
-pub(super) struct Node {
+pub(super) struct NodeConnection {
     link: Link,
     server: RedisServer,
     /// The next request follows a redirection to this node, which does not serve the slot yet.
-    importing: bool,
+    is_importing: bool,
 }
 
-impl Connect for Node {
+impl Connect for NodeConnection {
     fn connect_with_config<'a, T>(info: T, _: AsyncConnectionConfig) -> RedisFuture<'a, Self>
     where
         T: IntoConnectionInfo + Send + 'a,
@@ -69,13 +69,13 @@ impl Connect for Node {
             Ok(Self {
                 link,
                 server,
-                importing: false,
+                is_importing: false,
             })
         })
     }
 }
 
-impl ConnectionLike for Node {
+impl ConnectionLike for NodeConnection {
     /// Handles the library's own commands: `PING`, `CLUSTER SLOTS`, and `ASKING` before a redirected request.
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(async move {
@@ -86,7 +86,7 @@ impl ConnectionLike for Node {
                         .map(|map| slots_reply(&map))
                         .map_err(|error| final_error(error.into()));
                 }
-                Some(Arg::Simple(b"ASKING")) => self.importing = true,
+                Some(Arg::Simple(b"ASKING")) => self.is_importing = true,
                 _ => {}
             }
             Ok(Value::Okay)
@@ -104,8 +104,8 @@ impl ConnectionLike for Node {
             if pipeline.is_empty() {
                 return std::future::pending().await;
             }
-            let importing = std::mem::take(&mut self.importing);
-            let replies = self.server.send_values(pipeline, offset, count, importing).await;
+            let is_importing = std::mem::take(&mut self.is_importing);
+            let replies = self.server.send_values(pipeline, offset, count, is_importing).await;
             let replies = replies.map_err(|failure| final_error(self.link.handle_failure(failure).into()))?;
             let redirections = replies.iter().filter(|reply| is_redirection(reply)).count();
             if redirections > 0 {
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_dropped_adapter_leaves_no_link() {
         let link = Link::new(&RedisConfig::new("redis://127.0.0.1:1").unwrap()).unwrap();
-        let registration = Registration::new(&link);
+        let registration = LinkRegistration::new(&link);
         let number = registration.number();
         assert!(LINKS.lock().contains_key(&number));
         drop(registration);
