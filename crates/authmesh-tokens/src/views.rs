@@ -85,12 +85,9 @@ pub(crate) async fn is_announced(mesh: &AuthMesh, issuer: &str, now: Unix) -> bo
     let Ok(locks) = job_locks(mesh) else {
         return false;
     };
-    for at in [now, now.saturating_sub(DAY.as_secs() / 2)] {
-        if locks.exists(announcement_key(issuer, at)).await {
-            return true;
-        }
-    }
-    false
+    let exists = |at| locks.exists(announcement_key(issuer, at));
+    let (current, previous) = tokio::join!(exists(now), exists(now.saturating_sub(DAY.as_secs() / 2)));
+    current || previous
 }
 
 impl Views {

@@ -25,6 +25,7 @@ mod redis_cluster;
 mod replaced;
 mod revocation;
 mod rotation;
+mod round_trips;
 mod stalled_logs;
 mod state_directory;
 mod status_page;

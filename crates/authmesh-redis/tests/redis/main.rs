@@ -14,7 +14,6 @@ mod nodes;
 mod receipts;
 mod refusals;
 mod rotation;
-mod round_trips;
 mod server;
 mod survey;
 mod together;

@@ -123,8 +123,15 @@ impl SignOutService {
         let requests: Arc<[SignOutRequest]> = requests.into();
         let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
         let cluster_time = self.mesh.cluster_time();
-        let receipts = wait.apply(self.mesh.revoke_all(orders)).await;
-        let receipts = receipts.map_err(|error| locate_error(&requests, error))?;
+        // A node without the database only looks up in L2 who has it. That changes nothing, and need not wait.
+        let lookups = async {
+            Ok(match self.tokens {
+                None => Some(self.revoke_all_records(&requests).await),
+                Some(_) => None,
+            })
+        };
+        let outcome = tokio::try_join!(wait.apply(self.mesh.revoke_all(orders)).into_future(), lookups);
+        let (receipts, records) = outcome.map_err(|error| locate_error(&requests, error))?;
         let results = requests.iter().zip(receipts);
         let mut results: Vec<_> = results
             .map(|(request, receipt)| self.new_result(request, receipt, cluster_time))
@@ -132,16 +139,30 @@ impl SignOutService {
         if requests.iter().any(|request| request.sessions.is_some()) {
             self.terminate_all_sessions(&requests, &mut results, wait).await;
         }
-        let deadline = Instant::now() + RECORDS_TIMEOUT;
-        for (request, result) in requests.iter().zip(&mut results) {
-            if let Some(records) = &request.records {
-                result.records = self.revoke_records(records, deadline).await;
-            }
+        let records = match records {
+            Some(records) => records,
+            None => self.revoke_all_records(&requests).await,
+        };
+        for (result, records) in results.iter_mut().zip(records) {
+            result.records = records;
         }
         let results = requests.iter().zip(results);
         Ok(results
             .map(|(request, result)| self.complete(request, result))
             .collect())
+    }
+
+    /// Revokes the token records of each request, and returns one outcome for each.
+    async fn revoke_all_records(&self, requests: &[SignOutRequest]) -> Vec<RecordsOutcome> {
+        let deadline = Instant::now() + RECORDS_TIMEOUT;
+        let mut outcomes = Vec::with_capacity(requests.len());
+        for request in requests {
+            outcomes.push(match &request.records {
+                Some(records) => self.revoke_records(records, deadline).await,
+                None => RecordsOutcome::default(),
+            });
+        }
+        outcomes
     }
 
     /// Returns what to revoke for a token that is given by its value. A refresh token from the token records stands

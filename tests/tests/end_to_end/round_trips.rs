@@ -1,20 +1,19 @@
-//! How many round trips to Redis a receipt takes.
+//! Counts the round trips to Redis that a receipt takes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use authmesh::Subject;
-use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_testkit::{ISSUER, TestIssuer};
+use authmesh_tests::authmesh::{Authmesh, NodeSettings};
+use authmesh_tests::eventually;
+use authmesh_tests::fleet::key_ring;
+use authmesh_tests::idp_double::IdpDouble;
+use authmesh_tests::redis_server::RedisServer;
+use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::fixture::eventually;
-use crate::nodes::node;
-use crate::server::Server;
-
-const ROUND: Duration = Duration::from_millis(30);
+const ROUND: Duration = Duration::from_millis(50);
 
 /// Starts a relay that holds back what Redis sends until the next round begins, so that each round trip takes at least
 /// one round. Returns its URL and the number of the current round.
@@ -53,18 +52,27 @@ async fn relay_in_rounds(redis: SocketAddr) -> (String, watch::Receiver<u64>) {
 }
 
 /// A busy machine can only add rounds, so one receipt in two rounds shows that the protocol needs no more.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_complete_receipt_takes_two_round_trips() {
-    let (server, issuer) = (Server::start().await, TestIssuer::new());
-    let (url, mut round) = relay_in_rounds(server.address()).await;
-    let adapter = || RedisAdapter::lazy(RedisConfig::new(&url).unwrap()).unwrap();
-    let (origin, _other) = (node("a", adapter(), &issuer).await, node("b", adapter(), &issuer).await);
+    let (redis, idp) = (RedisServer::start(&[]).await, IdpDouble::start().await);
+    let (url, mut round) = relay_in_rounds(redis.address()).await;
+    let folder = tempfile::tempdir().unwrap();
+    let (urls, ring, issuer) = ([url], key_ring(folder.path()), idp.issuer());
+    let settings = |node| NodeSettings {
+        node,
+        redis: &urls,
+        key_ring: ring.to_str().unwrap(),
+        ..NodeSettings::default()
+    };
+    let start = |node| Authmesh::start_shared(&issuer, settings(node));
+    let (origin, _other) = tokio::join!(start("a"), start("b"));
     eventually("a complete receipt takes two rounds", async || {
         round.mark_unchanged();
         round.changed().await.unwrap();
         let first = *round.borrow();
-        let receipt = origin.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-        receipt.missing.is_empty() && receipt.confirmed_by.len() == 1 && *round.borrow() - first <= 2
+        let receipt = origin.revoke(&json!({ "subject": "alice" })).await;
+        let rounds = *round.borrow() - first;
+        receipt["missing"] == json!([]) && receipt["confirmed_by"][0]["node"] == "b" && rounds <= 2
     })
     .await;
 }
