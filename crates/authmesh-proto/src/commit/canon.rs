@@ -1,4 +1,4 @@
-//! The canonical form of [`Commits`], for the model checker.
+//! Hashes [`Commits`] for the model checker, so that states that will behave alike get the same hash.
 
 use core::hash::{Hash, Hasher};
 

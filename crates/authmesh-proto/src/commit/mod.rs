@@ -1,4 +1,6 @@
-//! Commits: how this node writes statements to the log, mainly its own.
+//! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
+//! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
+//! log of its *channel* (shard).
 //!
 //! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's follower has *passed*
 //! (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone does not
@@ -40,7 +42,7 @@ mod tests;
 const ACTIVE_WINDOW: Duration = Duration::from_secs(1);
 const MAX_DEFERRALS: u8 = 10;
 
-/// Without this limit, the last commits of a burst would time out, and each would be retried.
+/// How many of this node's statements are committed at once. The last commits of a larger burst would time out.
 const MAX_OWN_IN_FLIGHT: usize = 512;
 
 /// Waits and limits of [`Commits`].
@@ -156,11 +158,13 @@ pub struct Commits {
     pending: BTreeMap<StatementName, PendingCommit>,
     foreign_in_flight: usize,
     own_in_flight: usize,
+    /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
     queued: VecDeque<StatementName>,
     /// When the follower last passed a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
     /// Statements whose commit succeeded, but which the follower has not passed.
     unpassed: BTreeMap<ChannelId, BTreeSet<StatementName>>,
+    /// The next attempt of each statement that waits for one, earliest first.
     due: BTreeSet<(Moment, StatementName)>,
     /// Completed key and tag invalidations with their completion times, oldest first.
     completed: VecDeque<(Moment, Statement)>,
@@ -178,14 +182,18 @@ struct PendingCommit {
     passed: bool,
     /// The follower has read the statement in a log entry that also updated the table or L2.
     is_stored: bool,
+    /// An attempt ended with [`Attempt::Announced`].
     announced: bool,
+    /// Another node made the statement.
     foreign: bool,
     /// The statement may predate this node's start, and the log has not been searched for it yet.
     needs_search: bool,
+    /// How often the commit was left to the statement's origin.
     deferrals: u8,
     /// When the next attempt is due; `None` while an attempt is in flight.
     due: Option<Moment>,
     in_flight: bool,
+    /// The number of failed attempts.
     attempts: u32,
 }
 
@@ -409,7 +417,7 @@ impl Commits {
                 let target = Voids::of(&commit.statement.body);
                 self.actions.extend(target.map(Action::Positioned));
             }
-            self.end(name);
+            self.remove_pending(name);
         }
     }
 
@@ -460,12 +468,12 @@ impl Commits {
             Attempt::Whole { replicas } => {
                 commit.replicas = Some(replicas);
                 self.unpassed.entry(name.channel).or_default().insert(name);
-                self.settle(now, name);
+                self.finish_if_done(now, name);
             }
             // Only the commit's response was lost.
             Attempt::Failed if commit.is_stored => {
                 commit.replicas = Some(0);
-                self.settle(now, name);
+                self.finish_if_done(now, name);
             }
             Attempt::Announced | Attempt::Failed => {
                 commit.announced |= attempt == Attempt::Announced;
@@ -497,7 +505,7 @@ impl Commits {
             // Either the attempt succeeded although it was reported as failed, or another node was faster.
             commit.replicas = Some(0);
         }
-        self.settle(now, name);
+        self.finish_if_done(now, name);
     }
 
     /// A settled channel has no more entries, so these statements were lost, or a load skipped them.
@@ -547,7 +555,8 @@ impl Commits {
         }
     }
 
-    fn settle(&mut self, now: Moment, name: StatementName) {
+    /// Reports the statement as done, if its commit has succeeded and the follower has read it.
+    fn finish_if_done(&mut self, now: Moment, name: StatementName) {
         let Some(commit) = self.pending.get(&name) else { return };
         let (Some(replicas), true) = (commit.replicas, commit.is_stored) else {
             return;
@@ -558,14 +567,14 @@ impl Commits {
             statement,
             foreign: false,
             ..
-        }) = self.end(name)
+        }) = self.remove_pending(name)
             && Voids::of(&statement.body).is_some()
         {
             self.remember(now, statement);
         }
     }
 
-    fn end(&mut self, name: StatementName) -> Option<PendingCommit> {
+    fn remove_pending(&mut self, name: StatementName) -> Option<PendingCommit> {
         let commit = self.pending.remove(&name)?;
         if commit.in_flight {
             self.end_attempt(commit.foreign);

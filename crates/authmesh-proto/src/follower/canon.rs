@@ -1,4 +1,4 @@
-//! The canonical form of a [`Follower`], for the model checker.
+//! Hashes a [`Follower`] for the model checker, so that states that will behave alike get the same hash.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};

@@ -1,6 +1,8 @@
-//! The follower's per-channel state.
+//! The follower's state for one channel (one of the 64 shards of the revocation log). The *watermark* is the last log
+//! entry that this node has applied, and an *epoch* identifies a stretch of the log without lost writes.
 
 use alloc::collections::VecDeque;
+use core::time::Duration;
 
 use super::{Action, FollowerConfig};
 use crate::ident::{ChannelId, Epoch, Position};
@@ -18,14 +20,15 @@ const MAX_PAST_EPOCHS: usize = 8;
 /// | state | meaning |
 /// | --- | --- |
 /// | current | nothing is known to be missing ([`Phase::Current`]) |
-/// | suspect | an entry may be missing; the log is read next ([`Phase::Suspect`], then [`Phase::Reading`]) |
+/// | suspect | an entry may be missing; the log is read next ([`Phase::Suspect`], then [`Phase::ReadingLog`]) |
 /// | rejected | this node cannot apply the entry after the watermark; the channel renews no lease until an entry is applied again |
 /// | dirty | something in the channel is invalid that no statement names; this node starts an epoch, which invalidates all of it |
 /// | settled | current and not dirty: the channel's L2 values may be used |
 #[derive(Debug, Clone)]
 pub(super) struct ChannelState {
+    /// `None` before the first load.
     pub(super) watermark: Option<Head>,
-    /// Oldest first.
+    /// The epochs that this node followed earlier, oldest first.
     pub(super) past_epochs: VecDeque<Epoch>,
     /// The most recently applied positions, each with the time when it was applied. The last one is the watermark.
     pub(super) recent: VecDeque<(Position, Moment)>,
@@ -36,13 +39,15 @@ pub(super) struct ChannelState {
     pub(super) table_read: bool,
     /// Whether the log existed at the last read. `None`: not read yet.
     pub(super) has_log: Option<bool>,
+    /// The earliest time for the next read of the log or table.
     pub(super) next_repair: Moment,
+    /// When this node last requested a new epoch.
     pub(super) last_epoch_start: Option<Moment>,
     pub(super) has_rejected: bool,
     pub(super) dirty: bool,
     /// The channel was dirty when this node last requested a new epoch.
     pub(super) dirty_before_new_epoch: bool,
-    /// Number of recommits in flight. The recommit after an adoption may overlap with the next one.
+    /// Number of recommits in flight. A recommit writes the revocations that the table in Redis lacks.
     pub(super) recommits: u32,
     pub(super) recommit_failed: bool,
     /// When to load again, since some revocations were not committed after an adoption.
@@ -112,6 +117,7 @@ impl ChannelState {
         }
     }
 
+    /// When the next repair begins. `None`: none is needed, or one is running.
     pub(super) fn due(&self, config: &FollowerConfig) -> Option<Moment> {
         match self.phase {
             Phase::Suspect { due } => Some(due),
@@ -183,7 +189,7 @@ impl ChannelState {
         self.recent.back().is_some_and(|(_, time)| *time >= sent_at)
     }
 
-    pub(super) fn prove(&mut self, sent_at: Moment) {
+    pub(super) fn record_proof(&mut self, sent_at: Moment) {
         self.proven_at = self.proven_at.max(Some(sent_at));
     }
 
@@ -205,6 +211,7 @@ impl ChannelState {
         self.follows(epoch) || self.past_epochs.contains(&epoch)
     }
 
+    /// Continues from `head` after a load of the table.
     pub(super) fn adopt(&mut self, now: Moment, head: Head) {
         if let Some(watermark) = self
             .watermark
@@ -250,13 +257,17 @@ impl ChannelState {
         Action::Load(id)
     }
 
-    pub(super) fn retry(&mut self, now: Moment, config: &FollowerConfig) {
-        self.phase = Phase::Suspect {
-            due: now.plus(config.retry_period),
-        };
+    pub(super) fn retry_after(&mut self, now: Moment, delay: Duration) {
+        self.phase = Phase::Suspect { due: now.plus(delay) };
     }
 
-    pub(super) fn repair(&mut self, id: ChannelId, now: Moment, config: &FollowerConfig) -> Action {
+    /// Schedules a repair as soon as the rate limit allows.
+    pub(super) fn suspect(&mut self, now: Moment) {
+        let due = self.next_repair.max(now);
+        self.phase = Phase::Suspect { due };
+    }
+
+    pub(super) fn start_repair(&mut self, id: ChannelId, now: Moment, config: &FollowerConfig) -> Action {
         self.next_repair = now.plus(config.repair_period);
         match self.watermark {
             None => self.load(id, LoadPurpose::Join),

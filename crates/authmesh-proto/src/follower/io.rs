@@ -1,4 +1,6 @@
-//! Inputs and actions of the follower.
+//! Inputs and actions of the follower, which applies the revocation logs. The [parent module](super) defines the terms.
+//!
+//! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it.
 
 use alloc::vec::Vec;
 use core::time::Duration;

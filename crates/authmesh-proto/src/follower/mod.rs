@@ -1,8 +1,11 @@
-//! The follower: whether this node has applied everything that the log holds.
+//! The follower: applies the revocation logs in Redis, and proves that this node has missed no entry.
 //!
-//! A pure state machine over the 64 channels, without I/O, clock or randomness. The driver opens the entries, gives
-//! them to [`Follower::handle`], carries out what [`Follower::poll`] asks for, and calls [`Follower::tick`] at
-//! [`Follower::poll_timeout`].
+//! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
+//! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
+//! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it.
+//!
+//! This is a pure state machine. The driver decrypts the entries, gives them to [`Follower::handle`], executes the
+//! actions of [`Follower::poll`], and calls [`Follower::tick`] at [`Follower::poll_timeout`].
 //!
 //! | what the log shows | what the follower does |
 //! | --- | --- |
@@ -14,7 +17,7 @@
 //! | the same epoch without the watermark | the log lost writes. The follower loads, commits the missing revocations, **starts an epoch**, and adopts it |
 //! | an epoch that this node followed earlier, or a lower generation of a log that is not new | the log lost the start of an epoch. The follower does the same |
 //! | another epoch, older than the watermark by more than a minute | an old log was restored. The follower does the same |
-//! | an entry that does not open | renews no lease, since the entry's content is unknown. The follower needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
+//! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The follower needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
 //!
 //! The follower also provides the coherence lease. For each channel, it records the instant *before* the newest read
@@ -45,6 +48,7 @@ pub struct Follower {
     config: FollowerConfig,
     channels: Vec<ChannelState>,
     actions: VecDeque<Action>,
+    /// When to read the heads again.
     next_heads: Moment,
     heads_in_flight: bool,
     /// Whether a channel that was never loaded and has no log waits for another node to create the log.
@@ -214,7 +218,7 @@ impl Follower {
         for id in self.ids() {
             let channel = &mut self.channels[id.index()];
             if channel.due(&self.config).is_some_and(|due| now >= due) {
-                let action = channel.repair(id, now, &self.config);
+                let action = channel.start_repair(id, now, &self.config);
                 self.actions.push_back(action);
             }
         }
@@ -275,7 +279,7 @@ impl Follower {
             channel.has_log = Some(head.is_some());
             let is_proof = head.is_some_and(|head| channel.proves(&head, sent_at));
             if is_proof && !channel.has_rejected {
-                channel.prove(sent_at);
+                channel.record_proof(sent_at);
                 if matches!(channel.phase, Phase::Suspect { .. }) {
                     channel.phase = Phase::Current;
                 }
@@ -291,7 +295,7 @@ impl Follower {
             return;
         }
         let (Some(slice), Some(watermark)) = (slice, channel.watermark) else {
-            channel.retry(now, &self.config);
+            channel.retry_after(now, self.config.retry_period);
             return;
         };
         let Some(head) = slice.head else {
@@ -343,7 +347,8 @@ impl Follower {
             }
             // Notifications have overtaken the read.
             None if self.channels[id.index()].proves(&head, sent_at) => self.on_caught_up(now, id, sent_at, &head),
-            None if self.channels[id.index()].moved_since(sent_at) => self.suspect_again(now, id),
+            // Too many notifications have overtaken the read, so it proves nothing.
+            None if self.channels[id.index()].moved_since(sent_at) => self.channels[id.index()].suspect(now),
             None if slice.first.is_some_and(|first| first.id > watermark.position.id) => {
                 self.load(id, LoadPurpose::Reload)
             }
@@ -355,7 +360,7 @@ impl Follower {
         let channel = &mut self.channels[id.index()];
         if channel.proves(head, sent_at) {
             channel.phase = Phase::Current;
-            channel.prove(sent_at);
+            channel.record_proof(sent_at);
             if channel.wants_new_epoch(now, &self.config) {
                 let (epoch, has_loss) = (Some(head.incarnation), false);
                 self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
@@ -368,14 +373,7 @@ impl Follower {
         }
     }
 
-    /// Too many notifications overtook the read, so it proves nothing.
-    fn suspect_again(&mut self, now: Moment, id: ChannelId) {
-        let channel = &mut self.channels[id.index()];
-        channel.phase = Phase::Suspect {
-            due: channel.next_repair.max(now),
-        };
-    }
-
+    /// `head` is `None` if the load failed, and `Some(None)` if the channel has no log.
     fn on_loaded(&mut self, now: Moment, id: ChannelId, sent_at: Moment, head: Option<Option<Head>>) {
         let channel = &mut self.channels[id.index()];
         let Phase::LoadingTable(purpose) = channel.phase else {
@@ -388,15 +386,11 @@ impl Follower {
             } else {
                 self.config.retry_period
             };
-            channel.phase = Phase::Suspect { due: now.plus(wait) };
-            return;
+            return channel.retry_after(now, wait);
         };
         channel.has_log = Some(head.is_some());
         if self.awaits_logs && head.is_none() && channel.watermark.is_none() {
-            channel.phase = Phase::Suspect {
-                due: now.plus(self.config.watermark_period),
-            };
-            return;
+            return channel.retry_after(now, self.config.watermark_period);
         }
         let purpose = match (purpose, head) {
             // The log is still in the epoch that lost writes.
@@ -409,10 +403,10 @@ impl Follower {
             }
             // The epoch changed again: two primaries respond, or one replaced the other. The next read decides.
             (LoadPurpose::BeforeNewEpoch { .. } | LoadPurpose::Adopt { .. }, Some(_)) => {
-                return channel.retry(now, &self.config);
+                return channel.retry_after(now, self.config.retry_period);
             }
             (LoadPurpose::Reload, Some(head)) if !channel.follows(head.incarnation) => {
-                return channel.retry(now, &self.config);
+                return channel.retry_after(now, self.config.retry_period);
             }
             (purpose, _) => purpose,
         };
@@ -426,8 +420,8 @@ impl Follower {
             }
             (purpose, Some(head)) => {
                 channel.adopt(now, head);
-                channel.prove(sent_at);
-                // Invalidates again after the merge, because fills may have begun between the first bump and the load.
+                channel.record_proof(sent_at);
+                // Invalidates the channel again, because values may have been cached while the table was loading.
                 self.actions.push_back(purpose.invalidation(id));
                 match purpose {
                     LoadPurpose::Join => {}
@@ -449,9 +443,7 @@ impl Follower {
         let channel = &mut self.channels[id.index()];
         let Phase::LoadingTable(_) = channel.phase else { return };
         if channel.watermark.is_none() {
-            channel.phase = Phase::Suspect {
-                due: now.plus(self.config.watermark_period),
-            };
+            channel.retry_after(now, self.config.watermark_period);
         } else if self.may_start_epoch(now, id) {
             self.actions.push_back(Action::Tell(Event::Damaged(id)));
             let channel = &mut self.channels[id.index()];
@@ -476,7 +468,7 @@ impl Follower {
                 channel.dirty_before_new_epoch = core::mem::take(&mut channel.dirty);
                 self.actions.push_back(Action::StartEpoch(id, expected));
             }
-            Phase::Recommitting { .. } => channel.retry(now, &self.config),
+            Phase::Recommitting { .. } => channel.retry_after(now, self.config.retry_period),
             // After an adoption, the next load finds what the table still lacks. That load is rate-limited like new
             // epochs: each load invalidates the channel, and the log may reject writes for a long time.
             _ if !has_succeeded => channel.schedule_reload(now.plus(self.config.mint_period)),
@@ -510,6 +502,7 @@ impl Follower {
         self.actions.push_back(load);
     }
 
+    /// Applies the entry after the watermark. Returns `false` if the entry is unreadable, so the watermark stays.
     fn apply(&mut self, now: Moment, entry: OpenedEntry) -> bool {
         let id = entry.channel;
         match entry.payload {
@@ -519,9 +512,7 @@ impl Follower {
                     self.actions.push_back(Action::Tell(Event::Refused(id, reason)));
                 }
                 channel.has_rejected = true;
-                channel.phase = Phase::Suspect {
-                    due: now.plus(self.config.watermark_period),
-                };
+                channel.retry_after(now, self.config.watermark_period);
                 let is_decrypted = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
                 if !is_decrypted && self.may_start_epoch(now, id) {
                     let (epoch, has_loss) = (Some(entry.head.incarnation), false);
@@ -553,9 +544,7 @@ impl Follower {
     fn suspect(&mut self, now: Moment, id: ChannelId) {
         let channel = &mut self.channels[id.index()];
         if channel.phase == Phase::Current {
-            channel.phase = Phase::Suspect {
-                due: channel.next_repair.max(now),
-            };
+            channel.suspect(now);
             self.actions.push_back(Action::Tell(Event::Suspect(id)));
         }
     }
