@@ -1,4 +1,5 @@
-//! Encrypts and decrypts the bytes that ports carry.
+//! Encrypts (*seals*) and decrypts (*opens*) what nodes exchange: *statements* (revocations and cache invalidations in
+//! the log), *marks* (revocations in a table of Redis) and *notices* (messages to one member).
 
 use std::sync::Arc;
 
@@ -19,10 +20,11 @@ use crate::ports::{Entropy, StoredMark};
 #[derive(Debug)]
 pub(crate) struct Codec {
     pub(crate) namer: Namer,
+    /// Identifies the key from which `namer` derives names. That key never changes.
     naming: NamingKeyId,
     /// Replaced when the key ring changes. Operations that have begun finish under the old one.
     sealer: ArcSwap<Sealer>,
-    /// Replaced together with the sealer.
+    /// Issues and checks the nonces that clients must put into proofs of possession. Replaced with the sealer.
     nonces: ArcSwap<ServerNonces>,
     cluster: Box<str>,
     entropy: Arc<dyn Entropy>,
@@ -58,6 +60,7 @@ impl Codec {
         has_same_naming_key
     }
 
+    /// Fills `bytes` with random bytes.
     pub(crate) fn fill(&self, bytes: &mut [u8]) {
         self.entropy.fill(bytes);
     }

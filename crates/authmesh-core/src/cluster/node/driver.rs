@@ -2,6 +2,9 @@
 //!
 //! Each call that the machine requests runs in its own task, with a timeout. Data is encrypted on the way out and
 //! decrypted on the way back. The machine's reports become log lines and counters.
+//!
+//! Each *channel* (shard) has a log of *statements* (revocations and cache invalidations), whose last entry is its
+//! *head*, and a *table* of revocations (*marks*). To *seal* is to encrypt, and to *open* is to decrypt.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
 use authmesh_proto::follower::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::gossip::{self, Peer};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
-use authmesh_proto::log::{Head, LogEntry};
+use authmesh_proto::log::LogEntry;
 use authmesh_proto::marks::Digests;
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{
@@ -50,6 +53,7 @@ const REPORT_PERIOD: Duration = Duration::from_millis(250);
 /// A starting node is not logged as blind during this time.
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
 
+/// The result of a background task of the driver. `None` means that the stream could not be opened.
 enum JobResult {
     Input(Box<Input>),
     Subscribed(Option<BusStream>),
@@ -112,7 +116,7 @@ impl Driver {
                 event = next(&mut self.gossip), if self.gossip.is_some() => self.on_gossip(event),
                 () = tokio::time::sleep(sleep) => self.tick(),
             }
-            self.drive();
+            self.execute_actions();
         }
         self.leave().await;
         self.jobs.shutdown().await;
@@ -154,7 +158,8 @@ impl Driver {
         machine.tick(node.now(), &*node);
     }
 
-    fn drive(&mut self) {
+    /// Executes the machine's pending actions.
+    fn execute_actions(&mut self) {
         let actions: Vec<Action> = {
             let mut machine = self.node.machine();
             std::iter::from_fn(|| machine.poll()).collect()
@@ -332,7 +337,7 @@ impl Driver {
     async fn leave(&mut self) {
         let node = Arc::clone(&self.node);
         node.machine().leave(node.now(), &*node);
-        self.drive();
+        self.execute_actions();
         let forget = tokio::time::timeout(
             Duration::from_secs(1),
             node.ports.members.forget(node.origin.0.to_vec()),
@@ -363,6 +368,7 @@ fn repair_span(step: &'static str, channel: ChannelId) -> Span {
     )
 }
 
+/// As [`try_call_log`], for callers that do not need the error.
 pub(super) async fn call_log<T>(
     node: &Node,
     operation: &'static str,
@@ -371,7 +377,7 @@ pub(super) async fn call_log<T>(
     try_call_log(node, operation, call).await.ok()
 }
 
-/// Makes a call with a timeout, and records it for logs, metrics and traces.
+/// Calls Redis with a timeout, and records it for logs, metrics and traces.
 async fn try_call_log<T>(
     node: &Node,
     operation: &'static str,
@@ -400,8 +406,8 @@ async fn try_call_log<T>(
 
 async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
     match call {
-        Call::Heads => heads(node).await,
-        Call::Log(channel, from) => read(node, channel, from).await.map(Answer::Log),
+        Call::Heads => read_heads(node).await,
+        Call::Log(channel, from) => read_log(node, channel, from).await.map(Answer::Log),
         Call::Table(channel, digests) => {
             let digests = digests.map(|digests| *digests);
             // Boxed, since only this arm is large and thousands of commits can run at once.
@@ -424,8 +430,7 @@ async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
         }
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
-            let list = node.ports.members.list_current();
-            let registry = call_log(node, "list", list).await?;
+            let registry = call_log(node, "list", node.ports.members.list_current()).await?;
             let members = node.open_members(&registry.members);
             let server = registry.server;
             Some(Answer::Members(Members { server, ..members }))
@@ -451,7 +456,8 @@ fn warn_of_new_cluster(node: &Node) {
     }
 }
 
-async fn heads(node: &Node) -> Option<Answer> {
+/// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
+async fn read_heads(node: &Node) -> Option<Answer> {
     let (mut has_response, sent_at) = (false, node.boot());
     let call = async {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
@@ -471,7 +477,7 @@ async fn heads(node: &Node) -> Option<Answer> {
     has_response.then_some(Answer::Heads(heads))
 }
 
-async fn read(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
+async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
     let slice = call_log(node, "read", node.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
     let entries = slice.entries.into_iter().filter(|entry| entry.channel == channel);
     Some(Slice {
@@ -620,9 +626,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     let mut log_only = Vec::new();
     for entry in table.bare {
         other_keys.extend(key_of_log_only(&entry).filter(|key| Some(*key) != current_key));
-        let Head {
-            incarnation, position, ..
-        } = entry.head;
+        let (incarnation, position) = (entry.head.incarnation, entry.head.position);
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
                 if let Body::Mark(mark) = statement.body {
@@ -807,6 +811,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
     }
 }
 
+/// Logs changes of the node's coherence, failing commits and pending reports, until the node shuts down.
 pub(crate) async fn keep_reporting(node: Arc<Node>) {
     let mut changes = node.validity.wakes.coherence();
     let mut watch = CoherenceWatch::new(node.boot());

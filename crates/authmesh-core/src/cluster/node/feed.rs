@@ -22,7 +22,7 @@ pub(crate) struct RevocationFeed {
 #[derive(Debug, Default)]
 struct Recent {
     keys: VecDeque<MarkKey>,
-    /// The position of the next revocation.
+    /// The position of the next revocation. Positions count the revocations since the node started.
     end: u64,
 }
 

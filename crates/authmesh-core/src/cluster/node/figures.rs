@@ -15,6 +15,7 @@ use crate::ports::MemberEntry;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(10);
 const INTERVALS_PER_MINUTE: usize = 6;
+/// Timeout for writing or reading the statistics in Redis.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn keep_publishing(node: Arc<Node>) {
@@ -52,12 +53,12 @@ impl Node {
         let lease_end = self.validity.coherent_until();
         Figures {
             coherent: self.coherence_at(now).is_coherent(),
-            // A lease begins at the time of its proof. A node without a cluster needs no proof.
+            // The lease began when the node last proved that it has every revocation. A single node needs no proof.
             proof_age_ms: match lease_end.as_nanos() {
                 u64::MAX => 0,
                 _ => u64::try_from(now.plus(self.lease).since(lease_end).as_millis()).unwrap_or(u64::MAX),
             },
-            writes: self.joining.writes(),
+            writes: self.joining.is_writing(),
             ..*self.figures.lock()
         }
     }

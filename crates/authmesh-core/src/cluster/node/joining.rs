@@ -1,7 +1,8 @@
 //! Joining a Redis into which other nodes are still writing their revocations, after it was emptied or replaced.
 //!
 //! Such a Redis has only some of the revocations, and nothing in it shows that. So a node announces in its statistics
-//! that it is going to write. A node that joins without gossip takes no lease until all writers have finished.
+//! that it is going to write. A node that joins without gossip takes no *lease* (the time during which it counts as
+//! having every revocation) until all writers have finished.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,13 +25,14 @@ const UNDECIDED: u64 = u64::MAX;
 /// Tracks the nodes, including this one, that are still writing revocations into an empty Redis.
 #[derive(Debug, Default)]
 pub(crate) struct JoinState {
-    /// Only leases that end after this are valid. Zero: all are.
+    /// Only leases that end after this are valid, in nanoseconds of the monotonic clock. Zero: all are.
     min_lease_end: AtomicU64,
     /// Notified once the node has read all logs. The check for writers starts then.
     caught_up: Notify,
     /// Revocations were loaded from the snapshot, so the node may serve before it is coherent.
     restored: AtomicBool,
-    writes: AtomicBool,
+    /// This node is writing its revocations into an empty Redis.
+    is_writing: AtomicBool,
     /// Locked during an announcement, so that nothing is written before it.
     announcing: Mutex<()>,
     began_to_write: Notify,
@@ -42,8 +44,8 @@ impl JoinState {
         self.restored.store(true, Ordering::Release);
     }
 
-    /// Returns the `loaded` flag and the lease end to publish. Both are withheld while other nodes are still writing.
-    pub(super) fn admits(&self, loaded: bool, lease_end: u64) -> (bool, u64) {
+    /// Returns the `loaded` flag and the lease end to publish.
+    pub(super) fn withhold_while_others_write(&self, loaded: bool, lease_end: u64) -> (bool, u64) {
         let min_end = self.min_lease_end.load(Ordering::Acquire);
         if min_end == 0 {
             return (loaded, lease_end);
@@ -60,8 +62,8 @@ impl JoinState {
         (loaded && restored, 0)
     }
 
-    pub(super) fn writes(&self) -> bool {
-        self.writes.load(Ordering::Acquire)
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_writing.load(Ordering::Acquire)
     }
 }
 
@@ -71,7 +73,7 @@ pub(crate) fn start_join_tasks(node: &Arc<Node>) {
     if !node.ports.has_log {
         return;
     }
-    node.tasks.spawn(keep_announcing(Arc::clone(node)));
+    node.tasks.spawn(end_announcements(Arc::clone(node)));
     if node.gossip().is_none() {
         node.joining.min_lease_end.store(UNDECIDED, Ordering::Release);
         node.tasks.spawn(wait_for_writers(Arc::clone(node)));
@@ -130,14 +132,15 @@ impl Node {
     /// after the announcement.
     pub(super) async fn announce_writing(&self) {
         let _guard = self.joining.announcing.lock().await;
-        if !self.joining.writes.swap(true, Ordering::AcqRel) {
+        if !self.joining.is_writing.swap(true, Ordering::AcqRel) {
             self.publish_figures().await;
             self.joining.began_to_write.notify_one();
         }
     }
 }
 
-async fn keep_announcing(node: Arc<Node>) {
+/// Withdraws each announcement of [`Node::announce_writing`] when the writing has ended, or has taken too long.
+async fn end_announcements(node: Arc<Node>) {
     let announcements = async {
         loop {
             node.joining.began_to_write.notified().await;
@@ -148,7 +151,7 @@ async fn keep_announcing(node: Arc<Node>) {
                     break;
                 }
             }
-            node.joining.writes.store(false, Ordering::Release);
+            node.joining.is_writing.store(false, Ordering::Release);
             node.publish_figures().await;
         }
     };

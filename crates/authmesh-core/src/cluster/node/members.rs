@@ -1,4 +1,5 @@
-//! The members of the cluster, known by Redis or by gossip.
+//! Lists and removes the members of the cluster, as Redis and gossip know them. An *origin* is the random ID of one run
+//! of a node. A node's *view* is the set of members that it knows through gossip.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,6 +62,7 @@ pub struct Member {
 }
 
 impl Node {
+    /// Records the time that Redis reported for a request from `sent_at`. Logs changes of the clock skew.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
         // Skip if the other clock is this machine's too, or if the machine was suspended and the response is old.
         if !self.ports.has_log || self.boot().since(sent_at) > 2 * CALL_TIMEOUT {
@@ -191,11 +193,7 @@ impl Node {
                 node: peer.name.clone(),
                 incarnation: hex::encode(peer.origin.0),
                 address: if is_self { self.address.clone() } else { String::new() },
-                version: if is_self {
-                    env!("CARGO_PKG_VERSION").into()
-                } else {
-                    String::new()
-                },
+                version: if is_self { env!("CARGO_PKG_VERSION") } else { "" }.into(),
                 age_seconds: 0,
                 live: false,
                 this: is_self,
@@ -254,7 +252,7 @@ impl Node {
     }
 }
 
-/// The last bytes of an envelope. They are random, so they differ each time.
+/// The last bytes of an encrypted record. They change with every write, which shows that its writer is alive.
 fn envelope_tail(sealed: &[u8]) -> [u8; 8] {
     sealed.last_chunk().copied().unwrap_or_default()
 }

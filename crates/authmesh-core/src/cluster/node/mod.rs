@@ -2,6 +2,9 @@
 //!
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
+//!
+//! A node is *coherent* while it holds a *lease*: a recent proof that it has every revocation. Otherwise it is *blind*.
+//! A *statement* is a revocation (a *mark*) or a cache invalidation, as nodes exchange it.
 
 mod codec;
 mod driver;
@@ -74,6 +77,7 @@ pub(crate) struct Node {
     pub(crate) address: String,
     /// Identifies this run of the node.
     pub(crate) origin: Origin,
+    /// The tolerated difference between clocks.
     pub(crate) max_skew: Duration,
     /// How long a proof of coherence is valid.
     lease: Duration,
@@ -127,7 +131,7 @@ pub(crate) struct Tasks {
     /// to become invalid.
     pub(crate) stopping: CancellationToken,
     /// When the node started, by the runtime's clock.
-    began: tokio::time::Instant,
+    started_at: tokio::time::Instant,
 }
 
 impl Deref for Tasks {
@@ -146,6 +150,7 @@ pub(crate) struct NodeParts {
     pub(crate) ports: Ports,
     pub(crate) codec: Codec,
     pub(crate) follower: FollowerConfig,
+    /// The maximum number of revocations.
     pub(crate) mark_cap: usize,
     pub(crate) max_skew: Duration,
     /// The maximum token lifetime that the node's policies accept.
@@ -195,7 +200,7 @@ impl Node {
                 tracker: TaskTracker::new(),
                 shutdown: CancellationToken::new(),
                 stopping: CancellationToken::new(),
-                began: tokio::time::Instant::now(),
+                started_at: tokio::time::Instant::now(),
             },
         })
     }
@@ -279,8 +284,8 @@ impl Node {
         limits
     }
 
-    /// Services that follow this node can drop revocations that expired before this full hour. All clocks agree that it
-    /// is at least an hour ago.
+    /// A full hour that all clocks agree is at least an hour ago. Services that follow this node can drop revocations
+    /// that expired before it.
     pub(crate) fn past(&self) -> Unix {
         let now = self.now();
         let cutoff = match self.machine().past_before(now) {
@@ -322,7 +327,7 @@ impl Node {
         let _ = self.ports.gossip.set(port);
     }
 
-    /// The adapter's current error, which keeps the log from proving coherence.
+    /// Why the last periodic read of the revocation logs failed. `None` if it succeeded.
     pub(crate) fn log_error(&self) -> Option<String> {
         self.ports.log_error.lock().clone()
     }
@@ -431,10 +436,13 @@ pub(crate) struct Validity {
     clears: AtomicU64,
     pub(crate) revocation_counter: RevocationCounter,
     revocations: RwLock<Revocations>,
+    /// The end of the lease, in nanoseconds of the monotonic clock. 0: there never was one.
     coherent_until: AtomicU64,
+    /// The cluster's revocations were loaded since the start.
     loaded: AtomicBool,
     /// Neither Redis nor a coherent member has responded since the start.
     cut_off: AtomicBool,
+    /// The other members have removed this node from the cluster.
     forgotten: AtomicBool,
     /// Wakes callers that wait for their token to become invalid.
     pub(crate) wakes: Arc<Wakes>,
@@ -504,7 +512,7 @@ pub enum Coherence {
     /// The node has proven that it has every revocation that is older than one lease.
     Coherent,
     /// The node has had no such proof for this long, counted from its start if it never had one. It has loaded the
-    /// revocations, or an outage began before it could load them.
+    /// revocations, or an outage started_at before it could load them.
     Blind(Duration),
     /// The node serves nothing. It has not loaded the revocations yet, cannot read them, or was removed from the
     /// cluster.
@@ -663,7 +671,8 @@ impl SharedState for Node {
             false => standing,
         };
         // Store the flags before the lease, because callers that the lease change wakes read them.
-        let (loaded, lease_end) = self.joining.admits(standing.loaded, standing.coherent_until.as_nanos());
+        let lease_end = standing.coherent_until.as_nanos();
+        let (loaded, lease_end) = self.joining.withhold_while_others_write(standing.loaded, lease_end);
         validity.loaded.store(loaded, Ordering::Release);
         validity.forgotten.store(standing.forgotten, Ordering::Release);
         if validity.cut_off.swap(standing.cut_off, Ordering::AcqRel) != standing.cut_off && !standing.loaded {
@@ -692,7 +701,7 @@ impl SharedState for Node {
     }
 
     fn elapsed(&self, _now: Now) -> Moment {
-        Moment::ORIGIN.plus(self.tasks.began.elapsed())
+        Moment::ORIGIN.plus(self.tasks.started_at.elapsed())
     }
 
     fn other_clock(&self, now: Now) -> Option<Unix> {

@@ -19,14 +19,14 @@ pub(crate) struct Ports {
     pub(crate) members: Arc<dyn Members>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// Whether the node shares a log and L2 with others.
+    /// Whether the node shares a revocation log and an L2 cache with other nodes, normally in Redis.
     pub(crate) has_log: bool,
     /// Set before the driver runs, if this node has gossip.
     pub(super) gossip: OnceLock<Arc<dyn Gossip>>,
     pub(crate) shared_clock: SharedClock,
-    /// The error of the last read of the log's heads.
+    /// Why the last periodic read of the revocation logs failed. `None` if it succeeded.
     pub(super) log_error: Mutex<Option<String>>,
-    /// When L2 last timed out. Zero if the log has responded since.
+    /// When L2 last timed out, in nanoseconds of the monotonic clock. Zero if the log has responded since.
     pub(super) l2_timed_out_at: AtomicU64,
 }
 

@@ -1,6 +1,7 @@
 //! Re-encrypts the revocation tables when the key ring changes, so that only the ring's first key is needed.
 //!
-//! A running node has every revocation, so it can re-encrypt even elements whose key was removed. See
+//! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations (*marks*). A
+//! running node has every revocation, so it can re-encrypt even elements whose key was removed. See
 //! `docs/decisions/0061-key-rotation-re-encrypts-revocations.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ const MAX_RETIRED_KEYS: usize = 32;
 const RESEAL_BATCH_SIZE: usize = 128;
 /// The size of a table at the default limit of 1,000,000 revocations. The pause after it is a whole audit period.
 const FULL_TABLE_LEN: u32 = 16_000;
+/// The pause after a small table is the audit period divided by this.
 const MIN_PAUSE_DIVISOR: u32 = 100;
 
 /// A node that loads a table reads log-only entries from up to ten minutes before the newest epoch. One minute is added
@@ -52,7 +54,7 @@ struct RotationState {
 
 impl RotationState {
     /// Removes and returns the next outdated channel after `last`, wrapping around.
-    fn take(&mut self, last: ChannelId) -> Option<ChannelId> {
+    fn take_next_outdated(&mut self, last: ChannelId) -> Option<ChannelId> {
         let after_last = self.outdated.iter().find(|channel| **channel > last);
         let next = after_last.or(self.outdated.first()).copied()?;
         self.outdated.remove(&next);
@@ -155,11 +157,11 @@ impl Node {
 pub(crate) async fn keep_sealed(node: Arc<Node>) {
     tokio::select! {
         () = node.tasks.shutdown.cancelled() => {}
-        () = seal_tables(&node) => {}
+        () = reencrypt_tables(&node) => {}
     }
 }
 
-async fn seal_tables(node: &Node) {
+async fn reencrypt_tables(node: &Node) {
     let period = node.machine().config().follower.audit_period;
     // Each node starts with a different channel, to share the work.
     let mut last_channel = ChannelId::all().nth(usize::from(node.origin.0[0]) % 64);
@@ -167,9 +169,9 @@ async fn seal_tables(node: &Node) {
         node.rotation.changed.notified().await;
         // Give the other nodes time to load the same key ring.
         tokio::time::sleep(period).await;
-        while let Some(channel) = last_channel.and_then(|last| node.rotation.state.lock().take(last)) {
+        while let Some(channel) = last_channel.and_then(|last| node.rotation.state.lock().take_next_outdated(last)) {
             last_channel = Some(channel);
-            let pause = match seal_table(node, channel).await {
+            let pause = match reencrypt_table(node, channel).await {
                 Some(table_len) => pause_after(table_len, period),
                 None => {
                     node.rotation.state.lock().outdated.insert(channel);
@@ -191,7 +193,7 @@ fn pause_after(table_len: usize, audit_period: Duration) -> Duration {
 
 /// Re-encrypts a table's elements with the ring's first key. Returns the number of elements in the table, or `None` if
 /// a call failed or an element has to be retried later.
-async fn seal_table(node: &Node, channel: ChannelId) -> Option<usize> {
+async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     let (table, _) = call_log(node, "load", node.ports.log.load_unproven(channel, None)).await?;
     let table_len = table.marks.len();
     let current_key = node.codec.sealer().key_ids().next();
@@ -230,6 +232,7 @@ async fn seal_table(node: &Node, channel: ChannelId) -> Option<usize> {
     (!needs_retry).then_some(table_len)
 }
 
+/// The key of a *log-only* entry: one whose revocation could not be added to the table, because its slot was migrating.
 pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
     match &entry.payload {
         Payload::Bare(sealed) => key_of(Kind::Statement, sealed).ok(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::Mutex;
 
-/// In seconds. Rounding and slow responses cause smaller offsets.
+/// The smallest difference between the clocks that is logged, in seconds. Rounding causes smaller ones.
 const MIN_REPORTED_OFFSET: u64 = 5;
 
 /// The last reading of the shared clock, extrapolated with the monotonic clock.
@@ -15,7 +15,7 @@ pub(crate) struct SharedClock(Mutex<ClockState>);
 #[derive(Debug, Default)]
 struct ClockState {
     reading: Option<Reading>,
-    /// Whether it was reported that the clocks differ.
+    /// Whether the clocks differed at the last reading.
     is_skewed: bool,
 }
 

@@ -27,7 +27,7 @@ impl SnapshotState {
     }
 }
 
-/// Why a node waits for the revocations.
+/// Why a starting node does not serve until it has the revocations. Unset if it has no such reason.
 #[derive(Debug, Default)]
 pub(super) struct Startup(OnceLock<StartupHold>);
 
@@ -35,7 +35,7 @@ pub(super) struct Startup(OnceLock<StartupHold>);
 struct StartupHold {
     /// The evidence that revocations exist, and how to start without them.
     cause: String,
-    /// Loading revocations from Redis or a member does not end the hold.
+    /// The node keeps waiting even after it has loaded revocations from Redis or a member.
     is_permanent: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Submits statements (revocations and key invalidations) to the state machine, and lets callers wait for the commit.
+//! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
+//! are committed to the cluster. In the protocol, a revocation is a `Mark`, and a key invalidation is a `Drop`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
+    /// A ticket that never reports progress.
     fn unnamed() -> Self {
         Self {
             name: None,
@@ -86,6 +88,7 @@ impl Deduplication {
 
 #[derive(Debug)]
 struct AwaitedStatement {
+    /// The label for metrics; see [`kind_label`].
     kind: &'static str,
     timer: Timer,
     /// Closed when the statement is committed.
@@ -115,6 +118,7 @@ impl Statements {
             .map_or_else(Span::none, |awaited| awaited.span.clone())
     }
 
+    /// Removes and returns the statements whose callers have dropped their tickets.
     pub(super) fn take_unawaited(&self) -> Vec<StatementName> {
         let mut closed = Vec::new();
         self.awaited.lock().retain(|name, awaited| {
@@ -215,12 +219,8 @@ impl Node {
                 false => Deduplication::Pending(pending),
             });
         }
-        let tickets = self.submit_to(&mut machine, vec![Body::Mark(mark)])?;
-        tickets
-            .into_iter()
-            .next()
-            .map(Deduplication::Submitted)
-            .ok_or(RevokeError::Busy)
+        let ticket = self.submit_to(&mut machine, vec![Body::Mark(mark)])?.pop();
+        ticket.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
     /// Registers a write to a cache source. During shutdown, the node briefly waits for the write's final
@@ -247,15 +247,13 @@ impl Node {
         let tickets = names.into_iter().zip(kinds).map(|(name, kind)| {
             let (progress, receiver) = watch::channel(Progress::default());
             let (timer, span) = (self.start_timer(), span!("authmesh.commit", authmesh.kind = kind));
-            awaited.insert(
-                name,
-                AwaitedStatement {
-                    kind,
-                    timer,
-                    span,
-                    progress,
-                },
-            );
+            let statement = AwaitedStatement {
+                kind,
+                timer,
+                span,
+                progress,
+            };
+            awaited.insert(name, statement);
             Ticket {
                 name: Some(name),
                 progress: receiver,
@@ -375,6 +373,7 @@ impl PendingCommits {
         let Some(channel) = ChannelId::new(0) else {
             return Vec::new();
         };
+        // The smallest name, at which the range of `key` begins.
         let first = StatementName {
             origin: Origin([0; 16]),
             channel,

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::base::text::claim_values;
 
-/// A token's scopes, issuer and claims.
+/// What a revocation can match in a token. A *scope* is the keyed hash of a subject, session, client or claim value.
 #[derive(Clone, Copy)]
 pub(crate) struct Revocable<'a> {
     pub(crate) scopes: &'a TokenScopes,
@@ -25,6 +25,7 @@ pub(crate) fn other_spelling(issuer: &str) -> String {
 }
 
 impl Revocable<'_> {
+    /// The scopes of the claim values at these JSON pointers.
     pub(crate) fn claim_scopes(&self, namer: &Namer, pointers: &[&str]) -> Vec<ScopeId> {
         // The claims are known to be valid JSON.
         let claims: Value = serde_json::from_slice(self.claims).unwrap_or_default();

@@ -12,13 +12,13 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::marks::TokenScopes;
 use tokio::sync::{Notify, futures::Notified, watch};
 
-/// A token is in at most seven shards.
+/// Waiters are sharded by *scope*: the hashed subject, session or other value that a revocation names.
 const SHARDS: usize = 512;
 
 #[derive(Debug)]
 pub(crate) struct Wakes {
     shards: Box<[Notify]>,
-    /// Whether the node was coherent when the driver last looked.
+    /// Whether the node could prove that it has every revocation, at the driver's last step.
     coherent: watch::Sender<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! The revocations that wait to be written to the snapshot. Without Redis, a receipt waits for that write.
+//! The revocations (*marks*) that wait to be written to the snapshot file. Without Redis, a revoke call waits for that.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,6 +22,7 @@ pub(crate) struct WriteQueue {
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) marks: Vec<Mark>,
+    /// Counts the additions to the queue, up to and including those of this batch.
     number: u64,
 }
 
@@ -44,7 +45,7 @@ impl WriteQueue {
         self.is_enabled.store(true, Ordering::Relaxed);
     }
 
-    /// Copies the revocations among these statements.
+    /// Copies those of these statements that belong in the snapshot. Returns none unless the queue is enabled.
     pub(super) fn select(&self, bodies: &[Body]) -> Vec<Mark> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Vec::new();
@@ -56,7 +57,7 @@ impl WriteQueue {
         marks.collect()
     }
 
-    /// Queues revocations that are in effect. `None`: there is nothing to wait for.
+    /// Queues revocations that are in effect. Returns the batch number to wait for, or `None` if `marks` is empty.
     pub(super) fn add(&self, marks: Vec<Mark>) -> Option<u64> {
         if marks.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! Gossip: passes events between its port, the machine, and the modules above the node.
+//! Passes events between the gossip adapter (the *port*), the node's state machine, and the modules above the node.
 
 mod rejections;
 mod report;
@@ -71,6 +71,7 @@ pub(crate) fn port_peer(peer: &Peer) -> Option<GossipPeer> {
     })
 }
 
+/// What the gossip adapter needs to know about this node.
 pub(crate) fn gossip_node(node: &Node) -> GossipNode {
     GossipNode {
         origin: node.origin,

@@ -19,6 +19,7 @@ pub(crate) struct RejectionLogger {
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct RejectionCounts {
+    /// Datagrams that could not be decrypted.
     unopened: u64,
     replayed: u64,
     malformed: u64,
@@ -40,6 +41,7 @@ impl RejectionLogger {
         }
     }
 
+    /// The counts since the last line. `None` if there are none, or the last line is too recent.
     fn take_new(&mut self, now: Moment, counts: &GossipCounts) -> Option<RejectionCounts> {
         let totals = RejectionCounts {
             unopened: counts.unopened,
@@ -65,19 +67,19 @@ mod tests {
 
     #[test]
     fn a_flood_is_logged_once_in_a_period_and_completely() {
-        let mut strangers = RejectionLogger::default();
+        let mut logger = RejectionLogger::default();
         let mut counts = GossipCounts::default();
         let at = |seconds| Moment::ORIGIN.plus(Duration::from_secs(seconds));
-        assert_eq!(strangers.take_new(at(1), &counts), None, "nothing has come");
+        assert_eq!(logger.take_new(at(1), &counts), None, "nothing has come");
         counts.unopened = 3;
-        let first = strangers.take_new(at(1), &counts).unwrap();
+        let first = logger.take_new(at(1), &counts).unwrap();
         assert_eq!((first.unopened, first.replayed, first.malformed), (3, 0, 0), "at once");
         counts.unopened = 1000;
         counts.replayed = 7;
-        assert_eq!(strangers.take_new(at(10), &counts), None, "not so soon");
+        assert_eq!(logger.take_new(at(10), &counts), None, "not so soon");
         counts.malformed = 2;
-        let second = strangers.take_new(at(11), &counts).unwrap();
+        let second = logger.take_new(at(11), &counts).unwrap();
         assert_eq!((second.unopened, second.replayed, second.malformed), (997, 7, 2));
-        assert_eq!(strangers.take_new(at(60), &counts), None, "no news");
+        assert_eq!(logger.take_new(at(60), &counts), None, "no news");
     }
 }

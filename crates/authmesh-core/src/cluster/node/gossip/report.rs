@@ -1,4 +1,5 @@
-//! The state of gossip, for operators.
+//! The state of gossip, for operators. A node's *view* is the set of members that it knows. A *lease* is the time for
+//! which a *proof*, from Redis or from gossip, shows that the node has every revocation.
 
 use authmesh_proto::gossip::Gossip;
 use serde::Serialize;
