@@ -1,4 +1,4 @@
-//! Key names. All keys of a channel share a hash tag, and so a slot of a Redis Cluster.
+//! Key names. The keys of a channel (one of 64 shards of the data) share a hash tag, and so a slot of a Redis Cluster.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
 use authmesh_proto::marks::{BUCKETS, bucket_of_hour};
@@ -45,10 +45,17 @@ impl Keys {
         self.key(channel, "log")
     }
 
+    /// The pub/sub channel that carries each new entry of the log.
     pub(crate) fn notification(&self, channel: ChannelId) -> String {
         self.key(channel, "bell")
     }
 
+    /// The key that a node writes and deletes to test `CLIENT TRACKING`.
+    pub(crate) fn tracking_test(&self, channel: ChannelId) -> String {
+        self.key(channel, "tracking")
+    }
+
+    /// The hash with the revocations that expire in `hour`, counted from the Unix epoch.
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))
     }
@@ -61,12 +68,13 @@ impl Keys {
         self.key(channel, &format!("marks:{bucket}"))
     }
 
+    /// The key of a value in the L2 cache.
     pub(crate) fn entry(&self, name: &EntryName) -> String {
-        self.key(name.slot().channel, &format!("e:{}", hex::encode(name.as_bytes())))
+        self.named_key("e:", name)
     }
 
     pub(crate) fn counter(&self, name: &EntryName) -> String {
-        self.key(name.slot().channel, &format!("c:{}", hex::encode(name.as_bytes())))
+        self.named_key("c:", name)
     }
 
     pub(crate) fn members(&self) -> String {
@@ -90,10 +98,8 @@ impl Keys {
         let mut name = [0; 32];
         name[..16].copy_from_slice(member.as_bytes());
         let channel = EntryName(name).slot().channel;
-        (
-            channel,
-            self.key(channel, &format!("to:{}", hex::encode(member.as_bytes()))),
-        )
+        let suffix = format!("to:{}", hex::encode(member.as_bytes()));
+        (channel, self.key(channel, &suffix))
     }
 
     /// The prefix of every key and every pub/sub channel.
@@ -113,9 +119,18 @@ impl Keys {
         Self { root }
     }
 
+    /// Every L2 read builds such a key, so this avoids `format!` and `hex::encode`, which goes character by character.
+    fn named_key(&self, kind: &str, name: &EntryName) -> String {
+        let mut digits = [0; 64];
+        // The buffer has two digits for each byte.
+        let _ = hex::encode_to_slice(name.as_bytes(), &mut digits);
+        let digits = str::from_utf8(&digits).unwrap_or_default();
+        self.key(name.slot().channel, &[kind, digits].concat())
+    }
+
     fn key(&self, channel: ChannelId, suffix: &str) -> String {
         let tag = TAGS.get(channel.index()).copied().unwrap_or_default();
-        format!("{}:{{{tag}}}:{suffix}", self.root)
+        [self.root.as_str(), ":{", tag, "}:", suffix].concat()
     }
 }
 
@@ -185,6 +200,7 @@ mod tests {
         ] {
             assert!(key.starts_with(&tag), "{key}");
         }
+        assert_eq!(keys.entry(&name), format!("{tag}e:{}", "fc".repeat(32)));
         assert_eq!(keys.buckets(channel).len(), 32);
         assert_eq!(keys.bucket(channel, 33), format!("{tag}marks:1"));
     }

@@ -1,4 +1,5 @@
-//! The L2 cache: one key for each entry and each counter.
+//! The L2 cache: one key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the lock
+//! of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is written).
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, fields, head, number, unreadable};
-use crate::link::{Call, Script, SlotId};
+use crate::answer::{array, bytes, head, number, only_value, unreadable};
+use crate::link::{Call, Script, SlotId, head_command};
 
 /// The protocol's encrypted values are far shorter than this limit.
 const MAX_VALUE_BYTES: usize = 1 << 20;
@@ -22,16 +23,28 @@ const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 impl Store for RedisAdapter {
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>> {
         Box::pin(async move {
+            let (channel, slot) = (name.slot().channel, entry_slot(&name));
+            // Unlike GET, MGET returns no error for a key of another type.
+            let mut mget = redis::cmd("MGET");
+            mget.arg(self.keys().entry(&name));
+            // In a Redis Cluster, values have their own connection, on which no heads are cached.
+            if self.link().map().await?.is_single {
+                let server = self.link().server_for(slot).await?;
+                let read = server.read_tracked_value(self.keys(), channel, &mget).await;
+                if let Some(read) = read.map_err(|failure| failure.error)? {
+                    return Ok(read);
+                }
+            }
             // Two commands with one key each, because Redis refuses a script with two keys while the slot is moving.
             // The value comes first, so that the head is not older than the value.
-            let channel = name.slot().channel;
-            // Unlike GET, MGET returns no error for a key of another type.
-            let mut value = redis::cmd("MGET");
-            value.arg(self.keys().entry(&name));
-            let commands = [value, self.read_head_command(channel)];
-            let replies = self.values().commands(SlotId::for_channel(channel), &commands).await?;
-            let [value, head_reply] = replies.try_into().map_err(|_| unreadable(self.link().peer()))?;
-            parse_read(&name, head_reply, value).ok_or_else(|| unreadable(self.link().peer()))
+            let commands = [mget, head_command(&self.keys().log(channel))];
+            let replies = self.values().commands(slot, &commands).await?;
+            let parse = || {
+                let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
+                let (value, head) = (only_value(value)?, head(channel, head_reply)?);
+                Some(StoreRead { head, value })
+            };
+            parse().ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -105,8 +118,7 @@ impl Store for RedisAdapter {
         })
     }
 
-    /// Waits until the lease is gone. Polls, at first after 5 ms, later every 50 ms. Each waiter costs the server about
-    /// 20 reads a second while the lease lives and the caller waits.
+    /// Polls until the lease is gone. Each waiter costs the server about 20 reads a second.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let mut pause = INITIAL_POLL_DELAY;
@@ -168,6 +180,7 @@ impl Store for RedisAdapter {
 }
 
 impl RedisAdapter {
+    /// Begins a call with what every script for an entry takes: the log's key, the entry's key and the channel.
     fn entry_call<'a>(&self, script: &'a Script, name: &EntryName) -> Call<'a> {
         let channel = name.slot().channel;
         let call = script.call().key(self.keys().log(channel));
@@ -213,17 +226,6 @@ fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
     Stored::decode(value).is_ok_and(|stored| {
         (stored.incarnation, stored.generation) == (head.incarnation, head.generation)
             && stored.content == Content::Lease(nonce)
-    })
-}
-
-fn parse_read(name: &EntryName, head_reply: Value, value: Value) -> Option<StoreRead> {
-    let [value] = fields(value)?;
-    Some(StoreRead {
-        head: head(name.slot().channel, head_reply)?,
-        value: match value {
-            Value::Nil => None,
-            value => Some(bytes(value)?),
-        },
     })
 }
 

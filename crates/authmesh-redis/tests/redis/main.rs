@@ -17,3 +17,4 @@ mod rotation;
 mod server;
 mod survey;
 mod together;
+mod tracking;
