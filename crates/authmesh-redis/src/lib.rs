@@ -43,8 +43,7 @@
 //! The adapter opens these connections to each primary:
 //!
 //! - one for commands;
-//! - one on which Redis reports changes of the logs (`CLIENT TRACKING`), which `CLIENT LIST` names `authmesh-heads`. On a
-//!   single server, it also carries the reads of cached values;
+//! - one on which Redis reports changes of the logs (`CLIENT TRACKING`), which `CLIENT LIST` names `authmesh-heads`;
 //! - on a Redis Cluster, one for cached values, which `CLIENT LIST` names `authmesh-values`;
 //! - if it has replicas, up to 8 for commits, each of which waits for one replica to confirm it (`WAIT`), at most
 //!   [`replica_wait`](RedisConfig::replica_wait);

@@ -27,14 +27,6 @@ impl Store for RedisAdapter {
             // Unlike GET, MGET returns no error for a key of another type.
             let mut mget = redis::cmd("MGET");
             mget.arg(self.keys().entry(&name));
-            // In a Redis Cluster, values have their own connection, on which no heads are cached.
-            if self.link().map().await?.is_single {
-                let server = self.link().server_for(slot).await?;
-                let read = server.read_tracked_value(self.keys(), channel, &mget).await;
-                if let Some(read) = read.map_err(|failure| failure.error)? {
-                    return Ok(read);
-                }
-            }
             // Two commands with one key each, because Redis refuses a script with two keys while the slot is moving.
             // The value comes first, so that the head is not older than the value.
             let commands = [mget, head_command(&self.keys().log(channel))];

@@ -9,12 +9,10 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::StoreRead;
 use authmesh_proto::ident::{CHANNELS, ChannelId};
 use authmesh_proto::log::Head;
 use parking_lot::Mutex;
-use redis::aio::ConnectionLike as _;
-use redis::{Cmd, Pipeline, Value};
+use redis::{Pipeline, Value};
 use tokio::time::Instant;
 
 use super::heads::head_command;
@@ -22,7 +20,7 @@ use super::probe::{self, ProbeOutcome};
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
 use crate::answer::{self, number};
 use crate::check::{self, RunId};
-use crate::error::{self, Failure};
+use crate::error::Failure;
 use crate::keys::Keys;
 
 const CLIENT_NAME: &str = "authmesh-heads";
@@ -189,12 +187,6 @@ impl RedisServer {
         state.tracker.take_if(|current| Arc::ptr_eq(current, tracker));
     }
 
-    /// Handles a failure of the tracker's connection. The shared connection has most likely failed too.
-    fn on_tracker_failure(&self, shared: &SharedConnection, tracker: &Arc<Tracker>, failure: &Failure) {
-        self.stop_tracking(tracker);
-        self.on_failure(shared, failure);
-    }
-
     async fn send_tracked(
         &self,
         shared: &SharedConnection,
@@ -202,7 +194,11 @@ impl RedisServer {
         pipeline: &mut Pipeline,
     ) -> Result<Replies, Failure> {
         let replies = self.exchange(&mut tracker.connection.clone(), pipeline).await;
-        replies.inspect_err(|failure| self.on_tracker_failure(shared, tracker, failure))
+        replies.inspect_err(|failure| {
+            self.stop_tracking(tracker);
+            // The shared connection has most likely failed too.
+            self.on_failure(shared, failure);
+        })
     }
 
     /// Returns the current heads of these channels, after a primary probe and in one round trip. Omits a channel
@@ -271,41 +267,5 @@ impl RedisServer {
             }
         }
         Ok(heads)
-    }
-
-    /// Sends `mget`, which reads one L2 value of `channel`, and adds a head that is not older than the value. While the
-    /// head is cached, that takes one command instead of two. `None`: the caller must read both in the usual way.
-    pub(crate) async fn read_tracked_value(
-        &self,
-        keys: &Keys,
-        channel: ChannelId,
-        mget: &Cmd,
-    ) -> Result<Option<StoreRead>, Failure> {
-        let shared = self.shared_connection().await?;
-        let Some(tracker) = self.tracker(&shared) else {
-            return Ok(None);
-        };
-        let before = tracker.entry(channel);
-        if before.head.is_some() {
-            let reply = tracker.connection.redis.clone().req_packed_command(mget).await;
-            let reply = reply.map_err(|error| error::from_no_reply(self.peer(), &error));
-            let reply = reply.inspect_err(|failure| self.on_tracker_failure(&shared, &tracker, failure))?;
-            // An invalidation may have arrived ahead of the reply.
-            let head = tracker.entry(channel).head;
-            let value = answer::only_value(reply).filter(|_| head.is_some());
-            return Ok(value.map(|value| StoreRead { head, value }));
-        }
-        let mut pipeline = redis::pipe();
-        pipeline.add_command(mget.clone());
-        track_next(&mut pipeline);
-        pipeline.add_command(head_command(&keys.log(channel)));
-        let mut replies = self.send_tracked(&shared, &tracker, &mut pipeline).await?.into_iter();
-        let mut parse = || {
-            let value = answer::only_value(next_value(&mut replies)?)?;
-            next_value(&mut replies)?;
-            let head = tracker.store(channel, before.version, next_value(&mut replies)?)?;
-            Some(StoreRead { head, value })
-        };
-        Ok(parse())
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{Log, Members, Store};
+use authmesh::ports::{Log, Members};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Incarnation};
 use authmesh_redis::{RedisAdapter, Secret};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::fixture::{channel, commits, dropping, entry, eventually, head, mark, marking, nonce, subscribe, unique};
+use crate::fixture::{channel, commits, dropping, eventually, head, mark, marking, nonce, subscribe, unique};
 use crate::server::{Proxy, Server, listed_permissions};
 
 /// The log of [`channel`].
@@ -95,23 +95,6 @@ async fn the_next_read_has_every_commit_and_reads_only_that_head() {
 }
 
 #[tokio::test]
-async fn an_l2_read_is_one_command_and_has_the_newest_head() {
-    let (server, reader, writer) = cached().await;
-    let key = format!("authmesh:1:authmesh:{{14}}:e:{}", hex::encode(entry(1).as_bytes()));
-    let mut raw = server.raw().await;
-    for n in 0..100 {
-        let newest = commits(&writer, dropping(2)).await;
-        let mut set = redis::cmd("SET");
-        set.arg(&key).arg(&[n][..]).exec_async(&mut raw).await.unwrap();
-        let read = Store::read(&*reader, entry(1)).await.unwrap();
-        assert_eq!((read.head, read.value), (Some(newest.head), Some(vec![n])));
-    }
-    let first = Store::read(&*reader, entry(1)).await.unwrap();
-    let second = async { assert_eq!(Store::read(&*reader, entry(1)).await.unwrap(), first) };
-    assert_eq!(count_commands(&server, "", second).await, 1);
-}
-
-#[tokio::test]
 async fn the_next_read_shows_every_kind_of_lost_write() {
     let (server, reader, writer) = cached().await;
     let mut raw = server.raw().await;
@@ -127,8 +110,8 @@ async fn the_next_read_shows_every_kind_of_lost_write() {
         }
         let id = commits(&writer, dropping(2)).await.head.position.id;
         match loss {
-            // An L2 read caches the head without looking at the other databases.
-            "swap" => drop(Store::read(&*reader, entry(1)).await.unwrap()),
+            // This read would cache the head, if the node ignored the other database.
+            "swap" => assert_ne!(head(&reader).await, Some(old)),
             _ => wait_until_cached(&server, &reader).await,
         }
         match loss {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use authmesh::VerifyError;
 use authmesh_tests::eventually;
 use authmesh_tests::postgres::Postgres;
-use authmesh_tokens::{EndedEarlier, Error, Imported, MemoryStore, NEVER, New, Row, SqlStore, Store as _, Table, TokenId};
+use authmesh_tokens::{
+    EndedEarlier, Error, Imported, MemoryStore, NEVER, New, Row, SqlStore, Store as _, Table, TokenId,
+};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
