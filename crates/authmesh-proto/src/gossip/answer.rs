@@ -61,14 +61,13 @@ impl Gossip {
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
         let speaks = self.speaks(now.wall);
         let now = now.boot;
-        let until = self.view.lease(now, self.follower_until, &self.config);
         State {
             origin: self.me.origin,
             version: self.recent.version(),
             said: self.made_count,
             yours: self.recent.applied_count(&requester),
             knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
-            coherent: now < until,
+            coherent: self.view.is_coherent(now, self.follower_until, &self.config),
             joined: self.view.joined,
             view: self.view.digest_for(&requester),
             redis_age: self.view.redis.and_then(|at| {

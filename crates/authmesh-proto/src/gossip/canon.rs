@@ -142,6 +142,7 @@ impl View {
             me: _,
             started: _,
             members,
+            members_digest: _,
             gone,
             dropped,
             removed,

@@ -79,6 +79,10 @@ fn origin_u64(origin: &Origin, from: usize) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
+pub(super) fn member_digest(origin: &Origin) -> u64 {
+    origin_u64(origin, 0)
+}
+
 fn gone_digest(origin: &Origin) -> u64 {
     origin_u64(origin, 8).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -94,11 +98,11 @@ pub(super) struct ViewDigests {
 impl ViewDigests {
     /// The digests of a view that another member has sent.
     pub(super) fn from_listing<'a>(members: impl Iterator<Item = &'a Origin>, gone: &[Origin]) -> Self {
-        Self::with(members, gone.iter().fold(0, |sum, origin| sum ^ gone_digest(origin)))
+        let members = members.fold(0, |sum, origin| sum ^ member_digest(origin));
+        Self::new(members, gone.iter().fold(0, |sum, origin| sum ^ gone_digest(origin)))
     }
 
-    fn with<'a>(members: impl Iterator<Item = &'a Origin>, gone: u64) -> Self {
-        let members = members.fold(0, |sum, origin| sum ^ origin_u64(origin, 0));
+    const fn new(members: u64, gone: u64) -> Self {
         Self {
             members,
             all: members ^ gone,
@@ -114,7 +118,7 @@ impl ViewDigests {
 impl View {
     pub(super) fn digests(&self) -> ViewDigests {
         let me = (!self.gone.contains(&self.me)).then_some(&self.me);
-        ViewDigests::with(self.members.keys().chain(me), self.gone.digest)
+        ViewDigests::new(self.members_digest ^ me.map_or(0, member_digest), self.gone.digest)
     }
 
     /// The digest to send to a member. If the member may be unaware of a removal, the digest includes the gone runs, so

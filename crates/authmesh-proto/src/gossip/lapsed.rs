@@ -15,7 +15,7 @@ use core::time::Duration;
 
 use super::gone::MAX_GONE;
 use super::io::GossipConfig;
-use super::view::{Member, View, ViewChange};
+use super::view::{Member, View};
 use crate::ident::Origin;
 use crate::time::Moment;
 
@@ -48,13 +48,11 @@ impl View {
     }
 
     pub(super) fn drop(&mut self, now: Moment, origin: Origin) {
-        self.members.remove(&origin);
-        self.removed.note_aware(&origin);
+        self.remove_member(origin);
         if self.dropped.len() >= MAX_GONE {
             self.dropped.pop_first();
         }
         self.dropped.insert(origin, now);
-        self.changes.push(ViewChange::Left(origin));
     }
 
     /// Whether the silent members lose their leases once their own registrations lapse. A member is silent if it has

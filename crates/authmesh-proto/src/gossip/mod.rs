@@ -139,7 +139,8 @@ impl Gossip {
     /// [`Moment::ORIGIN`]: it never was.
     #[must_use]
     pub fn coherent_until(&self, now: Moment, redis_end: Moment) -> Moment {
-        self.view.lease(now, redis_end, &self.config)
+        let (by_redis, by_gossip) = self.leases(now, redis_end);
+        by_redis.max(by_gossip)
     }
 
     /// Like [`Gossip::coherent_until`], for a node that has a lease until `old_end`. A larger view needs more evidence,
@@ -155,7 +156,8 @@ impl Gossip {
     /// The ends of the Redis lease and of the gossip lease. [`Gossip::coherent_until`] is the later of the two.
     #[must_use]
     pub fn leases(&self, now: Moment, redis_end: Moment) -> (Moment, Moment) {
-        self.view.leases(now, redis_end, &self.config)
+        let by_redis = self.view.redis_lease_end(redis_end, &self.config);
+        (by_redis, self.view.gossip_lease_end(now, &self.config))
     }
 
     /// Whether this node has joined: every member has it in its view.
@@ -541,7 +543,9 @@ impl Gossip {
                 continue;
             };
             if self.view.get(origin).is_some() && confirmers.insert(*origin) {
-                let whole = is_view_complete && self.view.iter().all(|(origin, _)| confirmers.contains(origin));
+                let whole = is_view_complete
+                    && confirmers.len() >= self.view.member_count()
+                    && self.view.iter().all(|(origin, _)| confirmers.contains(origin));
                 self.actions.push_back(Action::Confirmed { name: *name, whole });
             }
         }

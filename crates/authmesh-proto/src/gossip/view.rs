@@ -15,15 +15,15 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::founding::Seeds;
-use super::gone::{GoneRuns, ViewDigests};
+use super::gone::{GoneRuns, ViewDigests, member_digest};
 use super::io::GossipConfig;
 use super::message::Peer;
 use super::removed::RemovedMembers;
 use crate::ident::Origin;
 use crate::time::Moment;
 
-/// The unit of the ages in [`State::evidence`](super::State).
-const AGE_STEP: Duration = Duration::from_millis(20);
+/// The unit of the ages in [`State::evidence`](super::message::State::evidence): 20 ms.
+const AGE_STEP_NANOS: u64 = 20_000_000;
 
 #[derive(Debug, Clone)]
 pub(super) struct Member {
@@ -94,6 +94,8 @@ pub(super) struct View {
     pub(super) me: Origin,
     pub(super) started: Moment,
     pub(super) members: BTreeMap<Origin, Member>,
+    /// The digest of `members`, kept up to date because every poll needs it.
+    pub(super) members_digest: u64,
     pub(super) gone: GoneRuns,
     /// Members that this node has dropped because their registration lapsed, and when. They return when they send
     /// something.
@@ -133,6 +135,7 @@ impl View {
             me,
             started: Moment::ORIGIN,
             members: BTreeMap::new(),
+            members_digest: 0,
             gone: GoneRuns::default(),
             dropped: BTreeMap::new(),
             removed: RemovedMembers::default(),
@@ -238,6 +241,7 @@ impl View {
         self.dropped.remove(&peer.origin);
         let member = Member::new(peer.address.clone(), peer.name.clone(), !self.joined, now);
         self.members.insert(peer.origin, member);
+        self.members_digest ^= member_digest(&peer.origin);
         self.changes.push(ViewChange::Joined(peer.clone()));
         true
     }
@@ -256,11 +260,17 @@ impl View {
             self.leave();
             return;
         }
+        self.remove_member(origin);
+        self.gone.insert(origin);
+    }
+
+    /// Takes a member out of the view, without recording why.
+    pub(super) fn remove_member(&mut self, origin: Origin) {
         if self.members.remove(&origin).is_some() {
+            self.members_digest ^= member_digest(&origin);
             self.changes.push(ViewChange::Left(origin));
         }
         self.removed.note_aware(&origin);
-        self.gone.insert(origin);
     }
 
     /// Updates the view from the list of all registrations.
@@ -346,7 +356,7 @@ impl View {
             .is_some_and(|at| now.since(at) <= config.registration_life)
     }
 
-    /// Records evidence of `origin` at `sent_at`, and the evidence that `origin` relayed with its ages.
+    /// Records evidence of `origin` at `sent_at`, and the evidence that `origin` relayed. `ages` is sorted by origin.
     pub(super) fn record_evidence(
         &mut self,
         origin: Origin,
@@ -358,10 +368,11 @@ impl View {
             member.evidence = member.evidence.max(Some(sent_at));
             member.completed_at = member.completed_at.max(Some(sent_at));
         }
+        let mut members = self.members.iter_mut().peekable();
         for (subject, age) in ages {
-            let at = subtract_age(sent_at, *age);
-            if let Some(member) = self.members.get_mut(subject) {
-                member.evidence = member.evidence.max(at);
+            while members.next_if(|(origin, _)| *origin < subject).is_some() {}
+            if let Some((_, member)) = members.next_if(|(origin, _)| *origin == subject) {
+                member.evidence = member.evidence.max(subtract_age(sent_at, *age));
             }
         }
         if let Some(at) = redis_age.and_then(|age| subtract_age(sent_at, age)) {
@@ -377,35 +388,31 @@ impl View {
 
     /// The ages of this node's evidence, in the order of its view.
     pub(super) fn ages(&self, now: Moment) -> Vec<u8> {
-        let age = |at: Option<Moment>| {
-            let Some(at) = at else { return u8::MAX };
-            let steps = now.since(at).as_nanos().div_ceil(AGE_STEP.as_nanos());
-            u8::try_from(steps).unwrap_or(u8::MAX)
+        let age = |(_, member): (&Origin, &Member)| {
+            let Some(at) = member.evidence else { return u8::MAX };
+            let nanos = now.as_nanos().saturating_sub(at.as_nanos());
+            u8::try_from(nanos.div_ceil(AGE_STEP_NANOS)).unwrap_or(u8::MAX)
         };
-        self.in_order()
-            .map(|origin| match self.members.get(&origin) {
-                Some(member) => age(member.evidence),
-                None => 0,
-            })
-            .collect()
+        let (before, after) = (self.members.range(..self.me), self.members.range(self.me..));
+        before.map(age).chain([0]).chain(after.map(age)).collect()
     }
 
-    /// Decodes the evidence ages that a member with an equal view has sent.
+    /// Decodes the evidence ages that a member with an equal view has sent. The result is sorted by origin.
     pub(super) fn decode_ages(&self, ages: &[u8]) -> Vec<(Origin, Duration)> {
-        let ages = self.in_order().zip(ages).filter(|(_, age)| **age != u8::MAX);
-        ages.map(|(origin, age)| (origin, AGE_STEP.saturating_mul(u32::from(*age))))
+        let before = self.members.range(..self.me).map(|(origin, _)| *origin);
+        let after = self.members.range(self.me..).map(|(origin, _)| *origin);
+        let ages = before.chain([self.me]).chain(after).zip(ages);
+        ages.filter(|(_, age)| **age != u8::MAX)
+            .map(|(origin, age)| (origin, Duration::from_nanos(AGE_STEP_NANOS * u64::from(*age))))
             .collect()
-    }
-
-    fn in_order(&self) -> impl Iterator<Item = Origin> {
-        let (before, after): (Vec<Origin>, Vec<Origin>) =
-            self.members.keys().copied().partition(|origin| *origin < self.me);
-        before.into_iter().chain([self.me]).chain(after)
     }
 
     /// Joins if all others have this node in their views. `true`: it has just joined.
     pub(super) fn try_join(&mut self, now: Moment, config: &GossipConfig) -> bool {
-        if self.forgotten || !self.members.values().all(|member| member.knows_me) {
+        if self.forgotten || self.joined && (self.vouched || !config.has_log) {
+            return false;
+        }
+        if !self.members.values().all(|member| member.knows_me) {
             return false;
         }
         // If two nodes join at once, the one that reads the registrations last sees the other.
@@ -429,21 +436,18 @@ impl View {
         self.joined
     }
 
-    /// Until when the node is coherent. `redis_end`: the end of the lease by its own proofs from Redis.
-    pub(super) fn lease(&self, now: Moment, redis_end: Moment, config: &GossipConfig) -> Moment {
-        let (by_redis, by_gossip) = self.leases(now, redis_end, config);
-        by_redis.max(by_gossip)
+    /// Whether the node has a lease. `redis_end`: the end of the lease by its own proofs from Redis.
+    pub(super) fn is_coherent(&self, now: Moment, redis_end: Moment, config: &GossipConfig) -> bool {
+        now < self.redis_lease_end(redis_end, config) || now < self.gossip_lease_end(now, config)
     }
 
-    pub(super) fn leases(&self, now: Moment, redis_end: Moment, config: &GossipConfig) -> (Moment, Moment) {
-        if !self.joined || self.forgotten {
-            return (Moment::ORIGIN, Moment::ORIGIN);
-        }
-        let by_redis = match self.registered_at {
-            Some(at) if config.has_log && self.vouched => redis_end.min(at.plus(config.registration_life)),
+    /// `redis_end`, as far as this node's registration and its members' confirmations let it count.
+    pub(super) fn redis_lease_end(&self, redis_end: Moment, config: &GossipConfig) -> Moment {
+        let counts = config.has_log && self.joined && self.vouched && !self.forgotten;
+        match self.registered_at {
+            Some(at) if counts => redis_end.min(at.plus(config.registration_life)),
             _ => Moment::ORIGIN,
-        };
-        (by_redis, self.gossip_lease_end(now, config))
+        }
     }
 
     /// Whether confirmation by the whole view means confirmation by all nodes. That requires that no node can have
@@ -455,7 +459,10 @@ impl View {
         self.joined && !self.forgotten && by_log && self.removed.have_ended()
     }
 
-    fn gossip_lease_end(&self, now: Moment, config: &GossipConfig) -> Moment {
+    pub(super) fn gossip_lease_end(&self, now: Moment, config: &GossipConfig) -> Moment {
+        if !self.joined || self.forgotten {
+            return Moment::ORIGIN;
+        }
         let mut evidence: Vec<Option<Moment>> = self.members.values().map(|member| member.evidence).collect();
         if !config.has_log {
             // A node that is alone depends on no one.
@@ -466,10 +473,10 @@ impl View {
         let (Some(redis), false) = (self.redis, evidence.is_empty()) else {
             return Moment::ORIGIN;
         };
-        evidence.sort_unstable_by(|a, b| b.cmp(a));
         // Evidence of every member; or of a majority including this node, if the newest Redis proof is part of it.
-        let full_at = evidence.last().copied().flatten();
-        let quorum_at = evidence[evidence.len().div_ceil(2) - 1].map(|at| at.min(redis));
+        let full_at = evidence.iter().min().copied().flatten();
+        let middle = evidence.len() / 2;
+        let quorum_at = evidence.select_nth_unstable(middle).1.map(|at| at.min(redis));
         let expiry = |at: Option<Moment>| at.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
         expiry(full_at)
             .max(expiry(quorum_at))
