@@ -106,6 +106,8 @@ pub(crate) struct Mesh {
     pub(crate) cut: BTreeSet<(SocketAddr, SocketAddr)>,
     /// All datagrams that were sent.
     pub(crate) recorded: Vec<Packet>,
+    /// How often a timer woke a node.
+    pub(crate) wakeups: usize,
 }
 
 impl Mesh {
@@ -123,6 +125,7 @@ impl Mesh {
             duplicate_percent: 0,
             cut: BTreeSet::new(),
             recorded: Vec::new(),
+            wakeups: 0,
         }
     }
 
@@ -228,6 +231,7 @@ impl Mesh {
                 let now = self.now;
                 if let Some(node) = self.nodes.get_mut(&at) {
                     node.run_timers(now);
+                    self.wakeups += 1;
                 }
                 self.collect(at);
             }

@@ -23,8 +23,11 @@ const MAX_CHALLENGES: usize = 4096;
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(5);
 /// Limit on inbound links and, separately, on outbound links.
 const MAX_PEERS: usize = 4096;
-/// After this much silence a source must answer a challenge again.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this much silence a source must answer a challenge again. Idle members of a large cluster meet only every few
+/// minutes, and their sessions must still be valid when a revocation goes to all of them at once.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The timeout in a table that is more than half full, so that former members leave room for new ones.
+const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many sent datagrams to keep per address, to resend them after a challenge.
 const MAX_RECENT: usize = 8;
 /// How long to keep a sent datagram. This is longer than any round trip.
@@ -235,10 +238,16 @@ impl Links {
     pub(crate) fn sweep(&mut self, now: Moment) {
         self.challenges
             .retain(|_, (_, since)| now.since(*since) < CHALLENGE_LIFETIME);
-        self.inbound.retain(|_, link| now.since(link.last_heard) < IDLE_TIMEOUT);
+        let timeout = |link_count: usize| match link_count > MAX_PEERS / 2 {
+            true => CROWDED_IDLE_TIMEOUT,
+            false => IDLE_TIMEOUT,
+        };
+        let (inbound_timeout, outbound_timeout) = (timeout(self.inbound.len()), timeout(self.outbound.len()));
+        self.inbound
+            .retain(|_, link| now.since(link.last_heard) < inbound_timeout);
         self.outbound.retain(|_, link| {
             link.recent.retain(|sent| now.since(sent.at) < RESEND_WINDOW);
-            now.since(link.last_sent) < IDLE_TIMEOUT
+            now.since(link.last_sent) < outbound_timeout
         });
     }
 }

@@ -156,14 +156,25 @@ fn a_restarted_receiver_accepts_no_earlier_datagram() {
 }
 
 #[test]
-fn after_a_minute_of_silence_a_source_must_prove_itself_again() {
+fn after_an_hour_of_silence_a_source_must_prove_itself_again() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
     proven(&mut a, &mut b, &mut random, second(0));
-    b.sweep(second(59));
+    b.sweep(second(3599));
     assert!(b.is_proven(&at(1)));
-    b.sweep(second(61));
+    b.sweep(second(3601));
     assert!(!b.is_proven(&at(1)));
-    proven(&mut a, &mut b, &mut random, second(61));
+    proven(&mut a, &mut b, &mut random, second(3601));
+}
+
+#[test]
+fn silent_addresses_make_room_in_a_full_table_after_a_minute() {
+    let (mut links, mut random) = (Links::new(A), numbers());
+    let mut send = |port: u16, now| {
+        let to = SocketAddr::from(([10, 0, 0, 2], port));
+        links.outgoing(to, Kind::Hello, &[], now, &mut random).is_some()
+    };
+    assert!((1..=4096).all(|port| send(port, second(0))));
+    assert!(!send(4097, second(59)) && send(4097, second(61)));
 }
 
 #[test]

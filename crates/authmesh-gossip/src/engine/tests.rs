@@ -551,6 +551,18 @@ fn an_idle_cluster_is_quiet() {
     assert!(per_node < 2_000, "{per_node}");
 }
 
+#[test]
+fn an_idle_node_sleeps_until_it_has_a_membership_update() {
+    let mut mesh = Mesh::joined(25, 16);
+    mesh.wakeups = 0;
+    mesh.run(SECOND * 30);
+    assert!(mesh.wakeups <= 3 * 16 * 30, "{}", mesh.wakeups);
+    // Probes alone, one a second, would not tell every node of the new one in this time.
+    mesh.start(16, 0);
+    mesh.run(SECOND);
+    assert!((0..16).all(|n| mesh.members(n) == 16));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 

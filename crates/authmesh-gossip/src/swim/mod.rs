@@ -35,6 +35,8 @@ const RETENTION: Duration = Duration::from_secs(3600);
 /// How long timeouts stay stretched after this node was slow.
 const STRETCH_DURATION: Duration = Duration::from_secs(30);
 const MAX_STRETCH: u32 = 8;
+/// How often foca sends membership updates, while it has any.
+const UPDATE_PERIOD: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
@@ -54,6 +56,8 @@ type FocaNode = Foca<Identity, codec::Codec, SmallRng, NoCustomBroadcast>;
 pub(crate) struct Swim {
     foca: FocaNode,
     runtime: SwimRuntime,
+    /// Timers for sending membership updates, held back while there are none, so that an idle node sleeps.
+    paused_timers: Vec<Timer<Identity>>,
 }
 
 /// Implements foca's [`Runtime`]: stores its timers and collects its output.
@@ -90,6 +94,7 @@ impl Swim {
                 members: BTreeMap::new(),
                 ex_members: BTreeMap::new(),
             },
+            paused_timers: Vec::new(),
         }
     }
 
@@ -169,7 +174,11 @@ impl Swim {
             .collect();
         due.sort();
         for (timer, _) in due {
-            self.with_foca(now, |foca, runtime| foca.handle_timer(timer, runtime));
+            if matches!(timer, Timer::PeriodicGossip(_)) && self.foca.updates_backlog() == 0 {
+                self.paused_timers.push(timer);
+            } else {
+                self.with_foca(now, |foca, runtime| foca.handle_timer(timer, runtime));
+            }
         }
         if self.runtime.stretch > 1 && now >= self.runtime.stretch_ends_at {
             self.runtime.stretch = 1;
@@ -217,7 +226,14 @@ impl Swim {
         f: impl FnOnce(&mut FocaNode, &mut SwimRuntime) -> Result<(), foca::Error>,
     ) -> bool {
         self.runtime.now = now;
-        match f(&mut self.foca, &mut self.runtime) {
+        let result = f(&mut self.foca, &mut self.runtime);
+        if self.foca.updates_backlog() > 0 {
+            for timer in self.paused_timers.drain(..) {
+                // A running timer would be halfway through its period, on average.
+                (&mut self.runtime).submit_after(timer, UPDATE_PERIOD / 2);
+            }
+        }
+        match result {
             Ok(()) => true,
             Err(error) => {
                 tracing::debug!(%error, "gossip: foca rejected a message");
@@ -301,7 +317,7 @@ fn config(timings: Timings) -> Config {
         notify_down_members: true,
         periodic_announce: periodic(Duration::from_secs(10), 1),
         periodic_announce_to_down_members: periodic(Duration::from_secs(3), 3),
-        periodic_gossip: periodic(Duration::from_millis(200), 3),
+        periodic_gossip: periodic(UPDATE_PERIOD, 3),
     }
 }
 
