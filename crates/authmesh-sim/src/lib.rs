@@ -13,7 +13,7 @@
 //! | [`checker`] | the true history, and the invariants that are checked after each step |
 //! | [`rules`] | negative controls: rules that can be disabled to test the checker |
 //! | [`issuers`] | a separate, smaller simulation: a month of JWKS refreshes |
-//! | [`spread`] | how fast gossip reaches 1,000 nodes, and how much data it takes |
+//! | [`spread`] | gossip among up to 1,024 nodes: whether it works, and how much traffic it takes |
 //! | [`trace`] | the events of a run, as a hash and as text |
 #![forbid(unsafe_code)]
 

@@ -20,7 +20,7 @@ Usage: authmesh-sim [OPTIONS]
 
   --seeds N           how many seeds to run (default: 200)
   --from SEED         the first seed (default: 0)
-  --nodes N           the size of each cluster, 1 to 1000 (default: the seed decides)
+  --nodes N           the size of each cluster, 1 to 1024 (default: the seed decides)
   --threads N         how many seeds to run in parallel, 1 to 64 (default: 1)
   --keep-going        do not stop at the first violation
   --transports WHICH  how statements travel: log, gossip or both (default: the seed decides)
@@ -36,7 +36,7 @@ Usage: authmesh-sim [OPTIONS]
   --announces         let a statement into the log while its slot moves, before it can take effect
   --trap TRAP         simulate one attack: RedisAlone, BlindMajority, ...
   --without RULE      leave out a rule of the nodes, to see which invariant it protects: NoBump, NoRetry, ...
-  --spread            do not run seeds, but measure how fast gossip reaches 16 to 1,000 nodes
+  --spread            do not run seeds, but check and measure gossip among 16 to 1,024 nodes, or as many as --nodes says
 
 Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments are invalid.";
 
@@ -122,7 +122,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
             "--help" | "-h" => return Ok(None),
             "--seeds" => options.seeds = number(1, u64::MAX)?,
             "--from" => options.from = number(0, u64::MAX)?,
-            "--nodes" => options.nodes = Some(number(1, 1000)? as usize),
+            "--nodes" => options.nodes = Some(number(1, 1024)? as usize),
             "--threads" => options.threads = number(1, 64)?,
             "--keep-going" => options.keep_going = true,
             "--without" => options.without = DisabledRule::from_name(&arguments.next().unwrap_or_default())?,
@@ -283,29 +283,23 @@ fn run<T: Default + Debug + Send>(
     failures == 0
 }
 
-fn print_spread() {
-    println!("with 5 % of the datagrams lost, no broadcasts and rounds of 200 ms; bytes are sent per node and round");
-    println!("nodes  rounds  goal  idle  without evidence  busy  coherent");
-    for nodes in [16, 64, 256, 1000] {
-        let spread = authmesh_sim::spread::measure(nodes, 50, 1);
-        println!(
-            "{nodes:>5}  {:>6.1}  {:>4.1}  {:>4.0}  {:>16.0}  {:>4.0}  {}",
-            spread.rounds,
-            (nodes as f64).log2() + 4.0,
-            spread.idle,
-            spread.without_evidence,
-            spread.busy,
-            spread.coherent
-        );
+/// Returns whether every cluster worked.
+fn print_spread(nodes: Option<usize>) -> bool {
+    println!("5 % of the datagrams are lost, and there are no broadcasts; traffic is per node and second");
+    let mut has_passed = true;
+    for nodes in nodes.map_or(vec![16, 64, 256, 1024], |nodes| vec![nodes.max(2)]) {
+        for has_redis in [true, false] {
+            let report = authmesh_sim::spread::measure(nodes, has_redis, 50, 1);
+            println!("{report}");
+            has_passed &= report.has_passed();
+        }
     }
+    has_passed
 }
 
 fn main() -> ExitCode {
     match parse_options(std::env::args().skip(1)) {
-        Ok(Some(options)) if options.spread => {
-            print_spread();
-            ExitCode::SUCCESS
-        }
+        Ok(Some(options)) if options.spread => ExitCode::from(u8::from(!print_spread(options.nodes))),
         Ok(Some(options)) => {
             let has_passed = if options.issuers {
                 let rules = issuers::rules::KeyRules {

@@ -1,80 +1,157 @@
-//! Measures how fast a statement reaches up to 1,000 nodes, and the traffic. Only the gossip state machines run.
+//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a statement
+//! spreads, and how much traffic that takes.
 //!
-//! There are no broadcasts, because only direct messages and polls are guaranteed to spread a statement.
-//!
-//! With 5 % of the datagrams lost a statement needs fewer than log2(N) + 4 rounds: below 0.1 with 16 nodes, 1.7 with
-//! 64, 2.4 with 256, 3.1 with 1,000. An idle node sends 138, 275, 826 and 2,951 bytes in a round; without the evidence,
-//! which takes a byte for each member, 92 to 98 bytes.
+//! Only the gossip state machines run. SWIM reports every member as up from the start, and Redis supplies proofs and
+//! registrations but no statements. There are no broadcasts, because only pushes and polls are guaranteed to spread a
+//! statement.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered};
+use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementName};
 use authmesh_proto::marks::Revocations;
-use authmesh_proto::statement::{Body, Statement};
+use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
+use authmesh_proto::{announced, wire};
 
 use crate::clock::{MS, Nanos, SECOND, START_TIME};
 use crate::rng::Rng;
 
-/// How long all nodes take to know each other.
-const WARM_UP: Nanos = 4 * SECOND;
-const IDLE_PERIOD: Nanos = 2 * SECOND;
-const SPREAD_TIMEOUT: Nanos = 30 * SECOND;
-/// The size limit of a response, by datagram and by stream.
-const MAX_BYTES: (usize, usize) = (1200, 1 << 20);
+const JOIN_TIMEOUT: Nanos = 60 * SECOND;
+/// Longer than a lease, so that a node that cannot renew its lease is found.
+const PHASE_DURATION: Nanos = 4 * SECOND;
+/// How long a statement may take until every member has confirmed it: the default wait for a receipt.
+const RECEIPT_TIMEOUT: Nanos = 2 * SECOND;
+/// How often the leases are checked.
+const CHECK_PERIOD: Nanos = 100 * MS;
+/// The size limit of a response in a datagram, as the UDP transport sets it.
+const MAX_DATAGRAM_BYTES: usize = 1198;
+const MAX_STREAM_BYTES: usize = 1 << 20;
+/// The nodes' monotonic clocks at the start.
+const BOOT_TIME: Nanos = 1000 * SECOND;
 
-/// The result of a measurement.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Spread {
-    /// How many nodes there are.
+/// The result for one cluster.
+#[derive(Debug, Clone)]
+pub struct Report {
+    /// The size of the cluster.
     pub nodes: usize,
-    /// How many polling rounds it took until the last node had applied the statement.
-    pub rounds: f64,
-    /// Bytes that a node sends per round while there are no new statements.
-    pub idle: f64,
-    /// `idle` without the evidence, which takes one byte per member in each response.
-    pub without_evidence: f64,
-    /// Bytes that a node sends per round while the statement spreads.
-    pub busy: f64,
-    /// Whether all nodes stayed coherent.
-    pub coherent: bool,
+    /// How long it took until every node had all others in its view and was coherent. `None`: that never happened.
+    pub join_time: Option<Duration>,
+    /// The size of the largest poll or response, before encryption.
+    pub max_datagram_bytes: usize,
+    /// How many polls got no response, because the response exceeded the size limit.
+    pub oversized: u64,
+    /// The phases after the join, in order.
+    pub phases: Vec<Phase>,
 }
 
-enum Message {
-    Request {
-        from: usize,
-        exchange: u64,
-        request: Vec<u8>,
-        by_stream: bool,
-    },
+/// Some idle seconds in one state of Redis, followed by one statement.
+#[derive(Debug, Clone)]
+pub struct Phase {
+    /// The state of Redis.
+    pub name: &'static str,
+    /// Polls and responses that an idle node sends per second.
+    pub datagrams: f64,
+    /// The size of those messages, before encryption.
+    pub bytes: f64,
+    /// How long the statement took to reach the last node. `None`: it did not arrive in time.
+    pub spread_time: Option<Duration>,
+    /// How long it took until every member had confirmed the statement. `None`: that did not happen in time.
+    pub receipt_time: Option<Duration>,
+    /// How many nodes were blind at any time.
+    pub blind: usize,
+}
+
+impl Report {
+    /// Whether all nodes joined, stayed coherent and confirmed each statement, with datagrams within the limit.
+    #[must_use]
+    pub fn has_passed(&self) -> bool {
+        let is_good = |phase: &Phase| phase.blind == 0 && phase.spread_time.is_some() && phase.receipt_time.is_some();
+        let fits = self.oversized == 0 && self.max_datagram_bytes <= MAX_DATAGRAM_BYTES;
+        self.join_time.is_some() && fits && self.phases.iter().all(is_good)
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let show = |time: Option<Duration>| time.map_or("never".to_owned(), |time| format!("{} ms", time.as_millis()));
+        write!(
+            f,
+            "{} nodes: joined after {}, largest message {} bytes, {} too large",
+            self.nodes,
+            show(self.join_time),
+            self.max_datagram_bytes,
+            self.oversized
+        )?;
+        for phase in &self.phases {
+            write!(
+                f,
+                "\n  {:<22} {:>5.1} datagrams {:>6.0} bytes   spread {:>7}   receipt {:>7}   {} blind",
+                phase.name,
+                phase.datagrams,
+                phase.bytes,
+                show(phase.spread_time),
+                show(phase.receipt_time),
+                phase.blind
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Where the response to a request goes.
+#[derive(Clone, Copy)]
+struct Requester {
+    node: usize,
+    exchange: u64,
+    by_stream: bool,
+}
+
+enum Event {
+    Request(Requester, Vec<u8>),
+    /// The ID of the exchange, and the response.
     Response(u64, Vec<u8>),
-    Wake,
+    Timer,
+    /// The node reads from Redis, as it does every second.
+    ReadRedis,
 }
 
-struct Net {
+struct Node {
+    machine: Gossip,
+    timer_at: Nanos,
+    has_redis: bool,
+    redis_lease_end: Moment,
+    /// The end of the lease at the last check.
+    lease_end: Moment,
+    was_blind: bool,
+    /// When the node applied the statement of the current phase.
+    applied_at: Option<Nanos>,
+}
+
+struct Cluster {
     now: Nanos,
-    machines: Vec<Gossip>,
+    nodes: Vec<Node>,
     marks: Revocations,
-    in_flight: BTreeMap<(Nanos, u64), (usize, Message)>,
+    /// Events by time and order of creation, each with its node.
+    queue: BTreeMap<(Nanos, u64), (usize, Event)>,
     sequence: u64,
     rng: Rng,
+    /// How many of 1,000 datagrams are lost.
     loss: u64,
-    /// Requests that await a response, by request ID (the state machine calls it `token`).
-    requests: BTreeMap<u64, (usize, u64, bool)>,
+    /// The sender of the request that is being handled, until it has its response.
+    requester: Option<Requester>,
+    datagrams: u64,
     bytes: u64,
-    evidence: u64,
-    applied_at: Vec<Option<Nanos>>,
-    wake_times: Vec<Nanos>,
+    /// When all members had confirmed the statement of the current phase.
+    confirmed_at: Option<Nanos>,
+    report: Report,
 }
 
 fn peer(number: usize) -> Peer {
-    let mut origin = [0x5e; 16];
-    // Spread like random origins, but the same each time.
-    origin[..8].copy_from_slice(&Rng::new(number as u64).next().to_be_bytes());
     Peer {
-        origin: Origin(origin),
+        origin: Origin(Rng::new(number as u64).bytes()),
         address: number.to_string(),
         name: String::new(),
     }
@@ -82,215 +159,285 @@ fn peer(number: usize) -> Peer {
 
 const fn local_time(now: Nanos) -> Now {
     Now {
-        boot: Moment::from_nanos(1000 * SECOND + now),
+        boot: Moment::from_nanos(BOOT_TIME + now),
         wall: START_TIME,
     }
 }
 
-impl Net {
-    fn send(&mut self, at: Nanos, to: usize, message: Message) {
+impl Cluster {
+    fn schedule(&mut self, at: Nanos, node: usize, event: Event) {
         self.sequence += 1;
-        self.in_flight.insert((at, self.sequence), (to, message));
+        self.queue.insert((at, self.sequence), (node, event));
     }
 
+    /// Gives a node an input, or with `None` runs its timers.
     fn input(&mut self, node: usize, input: Option<Input>) {
         let now = local_time(self.now);
         match input {
-            Some(input) => self.machines[node].handle(now, input, &self.marks),
-            None => self.machines[node].tick(now),
+            Some(input) => self.nodes[node].machine.handle(now, input, &self.marks),
+            None => self.nodes[node].machine.tick(now),
         }
-        while let Some(action) = self.machines[node].poll() {
+        while let Some(action) = self.nodes[node].machine.poll() {
             self.execute(node, action);
         }
-        let due = self.machines[node].poll_timeout().as_nanos();
-        let due = due.saturating_sub(1000 * SECOND).max(self.now + 1);
-        if due < self.wake_times[node] || self.wake_times[node] <= self.now {
-            self.wake_times[node] = due;
-            self.send(due, node, Message::Wake);
+        let Node { machine, timer_at, .. } = &mut self.nodes[node];
+        let due = machine
+            .poll_timeout()
+            .as_nanos()
+            .saturating_sub(BOOT_TIME)
+            .max(self.now + 1);
+        if due < *timer_at || *timer_at <= self.now {
+            *timer_at = due;
+            self.schedule(due, node, Event::Timer);
         }
     }
 
     fn execute(&mut self, node: usize, action: Action) {
+        let by_stream = matches!(action, Action::Pull { .. });
         match action {
-            Action::Ask { exchange, to, request } => self.ask(node, exchange, &to, request, false),
-            Action::Pull { exchange, to, request } => self.ask(node, exchange, &to, request, true),
-            Action::Answer { token, answer } => {
-                if let Some((to, exchange, by_stream)) = self.requests.remove(&token) {
-                    self.bytes += answer.len() as u64;
-                    self.evidence += if by_stream { 0 } else { self.machines.len() as u64 };
-                    self.transmit(to, by_stream, Message::Response(exchange, answer));
+            Action::Ask { exchange, to, request } | Action::Pull { exchange, to, request } => {
+                let Ok(to) = to.address.parse() else { return };
+                let requester = Requester {
+                    node,
+                    exchange,
+                    by_stream,
+                };
+                self.transmit(to, by_stream, request.len(), Event::Request(requester, request));
+            }
+            Action::Answer { answer, .. } => {
+                if let Some(to) = self.requester.take() {
+                    self.transmit(
+                        to.node,
+                        to.by_stream,
+                        answer.len(),
+                        Event::Response(to.exchange, answer),
+                    );
                 }
             }
-            Action::Apply(_) => {
-                self.applied_at[node].get_or_insert(self.now);
-            }
+            Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),
+            Action::Confirmed { whole: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
             _ => {}
         }
     }
 
-    fn ask(&mut self, node: usize, exchange: u64, to: &Peer, request: Vec<u8>, by_stream: bool) {
-        self.bytes += request.len() as u64;
-        let Ok(to) = to.address.parse() else { return };
-        let message = Message::Request {
-            from: node,
-            exchange,
-            request,
-            by_stream,
-        };
-        self.transmit(to, by_stream, message);
-    }
-
-    fn transmit(&mut self, to: usize, by_stream: bool, message: Message) {
+    fn transmit(&mut self, to: usize, by_stream: bool, bytes: usize, event: Event) {
+        self.bytes += bytes as u64;
+        if !by_stream {
+            self.datagrams += 1;
+            self.report.max_datagram_bytes = self.report.max_datagram_bytes.max(bytes);
+        }
         if by_stream || !self.rng.per_mille(self.loss) {
             let at = self.now + self.rng.between(MS / 5, 5 * MS);
-            self.send(at, to, message);
+            self.schedule(at, to, event);
         }
     }
 
-    fn run(&mut self, until: Nanos) {
-        while let Some(entry) = self.in_flight.first_entry()
-            && entry.key().0 <= until
-        {
-            let ((at, _), (node, message)) = entry.remove_entry();
-            self.now = at;
-            match message {
-                Message::Wake => {
-                    if self.wake_times[node] == at {
-                        self.input(node, None);
-                    }
-                }
-                Message::Response(exchange, answer) => {
-                    let answer = Some(answer);
-                    self.input(node, Some(Input::Answered { exchange, answer }));
-                }
-                Message::Request {
-                    from,
-                    exchange,
+    fn handle(&mut self, node: usize, event: Event) {
+        match event {
+            Event::Timer if self.nodes[node].timer_at == self.now => self.input(node, None),
+            Event::Timer => {}
+            Event::Response(exchange, answer) => {
+                let answer = Some(answer);
+                self.input(node, Some(Input::Answered { exchange, answer }));
+            }
+            Event::Request(requester, request) => {
+                self.requester = Some(requester);
+                let input = Input::Asked {
+                    token: 0,
+                    from: peer(requester.node),
                     request,
-                    by_stream,
-                } => {
-                    let token = self.sequence;
-                    self.sequence += 1;
-                    self.requests.insert(token, (from, exchange, by_stream));
-                    let input = Input::Asked {
-                        token,
-                        from: peer(from),
-                        request,
-                        limit: if by_stream { MAX_BYTES.1 } else { MAX_BYTES.0 },
-                    };
-                    self.input(node, Some(input));
+                    limit: if requester.by_stream {
+                        MAX_STREAM_BYTES
+                    } else {
+                        MAX_DATAGRAM_BYTES
+                    },
+                };
+                self.input(node, Some(input));
+                self.report.oversized += u64::from(self.requester.take().is_some());
+            }
+            Event::ReadRedis => {
+                if self.nodes[node].has_redis {
+                    let now = local_time(self.now).boot;
+                    self.nodes[node].redis_lease_end = now.plus(self.nodes[node].machine.config().lease);
+                    self.input(node, Some(Input::Announced(now)));
+                    self.input(node, Some(Input::Proven(now)));
                 }
+                self.schedule(self.now + SECOND, node, Event::ReadRedis);
             }
         }
-        self.now = until;
     }
 
-    fn all_coherent(&self) -> bool {
-        let now = local_time(self.now).boot;
-        self.machines
-            .iter()
-            .all(|machine| now < machine.coherent_until(now, Moment::ORIGIN))
+    /// Runs until `is_done` holds at a check of the leases, or for `timeout`. Returns whether it held.
+    fn run(&mut self, timeout: Nanos, is_done: impl Fn(&Self) -> bool) -> bool {
+        (0..timeout / CHECK_PERIOD).any(|_| {
+            let check_at = self.now + CHECK_PERIOD;
+            while let Some(entry) = self.queue.first_entry()
+                && entry.key().0 <= check_at
+            {
+                let ((at, _), (node, event)) = entry.remove_entry();
+                self.now = at;
+                self.handle(node, event);
+            }
+            self.now = check_at;
+            let now = local_time(check_at).boot;
+            for node in &mut self.nodes {
+                // The lease from the last check must have lasted until this one.
+                node.was_blind |= node.lease_end <= now;
+                node.lease_end = node.machine.renewed(node.lease_end, now, node.redis_lease_end);
+            }
+            is_done(self)
+        })
     }
-}
 
-/// Measures a cluster of this size that has just lost Redis. `loss`: how many of 1,000 datagrams are lost.
-#[must_use]
-pub fn measure(nodes: usize, loss: u64, seed: u64) -> Spread {
-    let mut rng = Rng::new(seed);
-    let config = GossipConfig::default();
-    let period = config.period.as_nanos() as u64;
-    let machine = |number: usize| {
-        let config = GossipConfig {
-            seed: number as u64 + 1,
-            ..config.clone()
-        };
-        Gossip::new(config, peer(number), local_time(0).boot)
-    };
-    let mut net = Net {
-        now: 0,
-        machines: (0..nodes).map(machine).collect(),
-        marks: Revocations::new(1),
-        in_flight: BTreeMap::new(),
-        sequence: 0,
-        loss,
-        requests: BTreeMap::new(),
-        bytes: 0,
-        evidence: 0,
-        applied_at: vec![None; nodes],
-        wake_times: vec![0; nodes],
-        rng: rng.fork(),
-    };
-    let registered: Vec<Registered> = (0..nodes)
-        .map(|number| Registered {
+    /// Starts all nodes, and runs until they have joined and have polled each other.
+    fn join(&mut self, has_redis: bool) {
+        let count = self.nodes.len();
+        let register = |number| Registered {
             peer: peer(number),
             still_for: Duration::ZERO,
             moves: true,
             knows_me: true,
-        })
-        .collect();
-    for node in 0..nodes {
-        // Stagger the nodes' polls.
-        net.now = node as u64 * period / nodes as u64;
-        let now = local_time(net.now).boot;
-        net.input(node, Some(Input::Announced(now)));
-        net.input(node, Some(Input::Registered(now, registered.clone())));
-        net.input(node, Some(Input::Proven(now)));
-        for (other, member) in registered.iter().enumerate() {
-            if other != node {
-                net.input(node, Some(Input::Up(member.peer.clone())));
+        };
+        let registered: Vec<Registered> = (0..count).map(register).collect();
+        for node in 0..count {
+            // Staggers the nodes' polls over one period.
+            self.now = node as u64 * 200 * MS / count as u64;
+            if has_redis {
+                let now = local_time(self.now).boot;
+                self.input(node, Some(Input::Announced(now)));
+                self.now += 1;
+                self.input(
+                    node,
+                    Some(Input::Registered(local_time(self.now).boot, registered.clone())),
+                );
+                self.input(node, Some(Input::Proven(now)));
+                let first_read = 200 * MS + self.rng.below(SECOND);
+                self.schedule(first_read, node, Event::ReadRedis);
+            }
+            for member in &registered {
+                self.input(node, Some(Input::Up(member.peer.clone())));
             }
         }
+        if has_redis {
+            // A node registers and reads the registrations again one second after its view has changed.
+            self.run(SECOND, |_| false);
+            for node in 0..count {
+                self.input(
+                    node,
+                    Some(Input::Registered(local_time(self.now).boot, registered.clone())),
+                );
+            }
+        }
+        let has_joined = self.run(JOIN_TIMEOUT, |cluster| {
+            let now = local_time(cluster.now).boot;
+            let mut nodes = cluster.nodes.iter();
+            nodes.all(|node| node.lease_end > now && node.machine.members().count() + 1 == count)
+        });
+        self.report.join_time = has_joined.then(|| Duration::from_nanos(self.now));
+        // With Redis, a node polls 80 new members a second, and slows down one lease after the last one.
+        let settle_time = if has_redis {
+            count as u64 * SECOND / 80 + PHASE_DURATION
+        } else {
+            SECOND
+        };
+        self.run(settle_time, |_| false);
     }
-    // A registration confirms other members only from the second list on, since it must be newer than the node's own.
-    for node in 0..nodes {
-        net.now = period + node as u64 * period / nodes as u64;
-        let now = local_time(net.now).boot;
-        net.input(node, Some(Input::Registered(now, registered.clone())));
+
+    /// Runs a phase in which the first `without_redis` nodes do not reach Redis.
+    fn run_phase(&mut self, name: &'static str, without_redis: usize) {
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            (node.has_redis, node.was_blind, node.applied_at) = (number >= without_redis, false, None);
+        }
+        (self.datagrams, self.bytes, self.confirmed_at) = (0, 0, None);
+        self.run(PHASE_DURATION, |_| false);
+        let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
+        let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
+
+        let (start, origin, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
+        let statement_name = StatementName {
+            origin: peer(origin).origin,
+            channel: entry.slot().channel,
+            counter: self.report.phases.len() as u64 + 1,
+        };
+        let statement = Statement {
+            name: statement_name,
+            body: Body::Drop(entry),
+        };
+        self.nodes[origin].applied_at = Some(start);
+        self.input(origin, Some(Input::Made(statement)));
+        self.input(origin, Some(Input::Await(statement_name)));
+        self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
+        self.input(origin, Some(Input::Unawait(statement_name)));
+        let last_applied = self
+            .nodes
+            .iter()
+            .try_fold(start, |last, node| Some(last.max(node.applied_at?)));
+        let elapsed = |at: Nanos| Duration::from_nanos(at - start);
+        self.report.phases.push(Phase {
+            name,
+            datagrams,
+            bytes,
+            spread_time: last_applied.map(elapsed),
+            receipt_time: self.confirmed_at.map(elapsed),
+            blind: self.nodes.iter().filter(|node| node.was_blind).count(),
+        });
     }
-    // All nodes join at once, and each one polls sixteen others per round until it has polled them all.
-    let warm_up = WARM_UP + nodes as u64 / 8 * period;
-    // Only nodes that all members have confirmed relay their proofs.
-    net.run(warm_up / 2);
-    for node in 0..nodes {
-        let now = local_time(net.now).boot;
-        net.input(node, Some(Input::Proven(now)));
-    }
-    net.run(warm_up);
-    let per_round = |bytes: u64, period_len: Nanos| bytes as f64 / nodes as f64 / (period_len as f64 / period as f64);
-    (net.bytes, net.evidence) = (0, 0);
-    net.run(warm_up + IDLE_PERIOD);
-    let (idle, evidence) = (per_round(net.bytes, IDLE_PERIOD), per_round(net.evidence, IDLE_PERIOD));
-    let mut is_coherent = net.all_coherent();
-    net.bytes = 0;
-    let start = net.now;
-    let name = EntryName([9; 32]);
-    net.applied_at[0] = Some(start);
-    let statement = Statement {
-        name: StatementName {
-            origin: peer(0).origin,
-            channel: name.slot().channel,
-            counter: 1,
-        },
-        body: Body::Drop(name),
+}
+
+/// Runs a cluster of at least two nodes. If it has Redis, first one node loses Redis, and then all do. `loss`: how many
+/// of 1,000 datagrams are lost.
+#[must_use]
+pub fn measure(nodes: usize, has_redis: bool, loss: u64, seed: u64) -> Report {
+    let mut rng = Rng::new(seed);
+    let start_node = |number: usize| {
+        let config = GossipConfig {
+            has_log: has_redis,
+            expect: nodes,
+            seed: rng.next(),
+            // What a real node announces, so that responses have their real size.
+            speaks: Speaks {
+                versions: wire::VERSIONS.to_vec(),
+                kinds: KINDS.into_iter().chain([announced::lifetime(24)]).collect(),
+            },
+            ..GossipConfig::default()
+        };
+        Node {
+            machine: Gossip::new(config, peer(number), local_time(0).boot),
+            timer_at: 0,
+            has_redis,
+            redis_lease_end: Moment::ORIGIN,
+            lease_end: Moment::ORIGIN,
+            was_blind: false,
+            applied_at: None,
+        }
     };
-    net.input(0, Some(Input::Made(statement)));
-    while net.applied_at.iter().any(Option::is_none) && net.now < start + SPREAD_TIMEOUT {
-        let next = net.now + period / 10;
-        net.run(next);
+    let mut cluster = Cluster {
+        now: 0,
+        nodes: (0..nodes).map(start_node).collect(),
+        marks: Revocations::new(1),
+        queue: BTreeMap::new(),
+        sequence: 0,
+        rng,
+        loss,
+        requester: None,
+        datagrams: 0,
+        bytes: 0,
+        confirmed_at: None,
+        report: Report {
+            nodes,
+            join_time: None,
+            max_datagram_bytes: 0,
+            oversized: 0,
+            phases: Vec::new(),
+        },
+    };
+    cluster.join(has_redis);
+    if has_redis {
+        cluster.run_phase("with Redis", 0);
+        cluster.run_phase("one node loses Redis", 1);
+        cluster.run_phase("all nodes lose Redis", nodes);
+    } else {
+        cluster.run_phase("without Redis", nodes);
     }
-    let busy = per_round(net.bytes, (net.now - start).max(period));
-    is_coherent &= net.all_coherent();
-    let end = net
-        .applied_at
-        .iter()
-        .map(|at| at.unwrap_or(start + SPREAD_TIMEOUT))
-        .max();
-    Spread {
-        nodes,
-        rounds: (end.unwrap_or(start) - start) as f64 / period as f64,
-        idle,
-        without_evidence: idle - evidence,
-        busy,
-        coherent: is_coherent,
-    }
+    cluster.report
 }

@@ -293,11 +293,13 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn a_statement_reaches_all_nodes_within_few_rounds() {
-    for nodes in [16, 64, 256] {
-        let spread = authmesh_sim::spread::measure(nodes, 50, 1);
-        assert!(spread.rounds <= (nodes as f64).log2() + 4.0, "{spread:?}");
-        assert!(spread.coherent, "{spread:?}");
+fn gossip_works_up_to_the_limit_of_members() {
+    for (nodes, has_redis) in [16, 256, 1024]
+        .into_iter()
+        .flat_map(|nodes| [(nodes, true), (nodes, false)])
+    {
+        let report = authmesh_sim::spread::measure(nodes, has_redis, 50, 1);
+        assert!(report.has_passed(), "{report}");
     }
 }
 
