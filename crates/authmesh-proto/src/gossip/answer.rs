@@ -84,6 +84,9 @@ impl Gossip {
 
     fn answer_poll(&mut self, now: Now, from: Origin, ask: &Ask, limit: usize) -> Tell {
         self.receive_all(now, Some(from), &ask.push);
+        if ask.evidence {
+            self.speed_up(now.boot);
+        }
         let mut confirmed = 0;
         for (bit, (channel, counter)) in ask.confirm.iter().enumerate().take(MAX_CONFIRM) {
             let name = ChannelId::new(*channel).map(|channel| StatementName {

@@ -47,6 +47,11 @@ impl Gossip {
             unsent,
             flush_at,
             last_flush,
+            // The model checker's leases are too short for a node to become calm, and its clusters too small for the
+            // budget to matter.
+            push_budget: _,
+            deferred_broadcasts: _,
+            pace: _,
             next_round,
             rounds: _,
             next_trim,

@@ -54,7 +54,10 @@ impl Gossip {
     pub(super) fn on_response(&mut self, now: Now, exchange: u64, answer: Option<&[u8]>, marks: &Revocations) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match answer.map(Answer::decode) {
-                Some(Ok(Answer::Tell(tell))) => self.on_poll_response(now, from, sent_at, &to_confirm, tell, marks),
+                Some(Ok(Answer::Tell(tell))) => {
+                    self.note_push_answered(exchange);
+                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, marks);
+                }
                 Some(_) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
                 None => {}
             }
@@ -170,6 +173,8 @@ impl Gossip {
         // Members of older versions do not list the revocations from their disks among their changes.
         if has_all_changes && (synced || self.view.loaded) {
             self.finish_pull(now, pending, marks);
+        } else if self.is_calm() && !to_confirm.is_empty() {
+            // A push goes to every member, and needs only confirmations. Routine polls catch up with one at a time.
         } else if since == 0 && !synced {
             self.full_sync(now.boot, pending, None, marks);
         } else {

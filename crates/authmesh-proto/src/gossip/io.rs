@@ -12,11 +12,12 @@ use crate::time::Moment;
 /// Periods and limits of gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipConfig {
-    /// How often a node polls other members. Default: 200 ms.
+    /// How often a node polls other members at full speed. While Redis renews its lease, it polls less. Default: 200 ms.
     pub period: Duration,
     /// How many members it polls each time. Default: 3.
     pub fanout: usize,
-    /// To how many members a new statement is sent directly. Default: 16.
+    /// To how many members a new statement is sent directly in any case. It goes to all members, as long as that takes
+    /// at most 64 times as many datagrams in one `period`. Default: 16.
     pub push_to: usize,
     /// How long a node stays coherent after its evidence. Default: 3 s.
     pub lease: Duration,

@@ -102,7 +102,8 @@ pub struct Ask {
     /// Statements of the requester (channel, counter), which the member should confirm if it has applied them.
     pub confirm: Vec<(u8, u64)>,
     /// Whether the requester needs evidence of the other members, because it has no fresh Redis proof. Evidence takes
-    /// one byte per member, which adds up in a large cluster.
+    /// one byte per member, which adds up in a large cluster. The responder then polls at full speed for one lease, so
+    /// the requester also sets this if it has news that the responder should fetch.
     pub evidence: bool,
 }
 

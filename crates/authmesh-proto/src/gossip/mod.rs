@@ -43,6 +43,7 @@ use exchange::PendingPull;
 use gone::COMPARES_MEMBERS;
 use message::{Item, Request};
 use recent::{OfferOutcome, RecentStatements};
+use round::{DeferredBroadcast, FETCHES_EVIDENCE, Pace, PushBudget};
 use view::{View, ViewChange};
 
 pub use founding::Seeds;
@@ -80,6 +81,9 @@ pub struct Gossip {
     unsent: Vec<StatementName>,
     flush_at: Moment,
     last_flush: Moment,
+    push_budget: PushBudget,
+    deferred_broadcasts: Vec<DeferredBroadcast>,
+    pace: Pace,
     next_round: Moment,
     rounds: u64,
     next_trim: Moment,
@@ -98,7 +102,7 @@ impl Gossip {
     /// A node that knows no members. It is not coherent until it has joined.
     #[must_use]
     pub fn new(mut config: GossipConfig, me: Peer, now: Moment) -> Self {
-        config.speaks.versions.push(COMPARES_MEMBERS);
+        config.speaks.versions.extend([COMPARES_MEMBERS, FETCHES_EVIDENCE]);
         Self {
             recent: RecentStatements::new(config.ring_life, config.ring_cap, config.origin_cap, config.has_log),
             view: View {
@@ -113,6 +117,12 @@ impl Gossip {
             unsent: Vec::new(),
             flush_at: Moment::NEVER,
             last_flush: Moment::ORIGIN,
+            push_budget: PushBudget::default(),
+            deferred_broadcasts: Vec::new(),
+            pace: Pace::FullSpeed {
+                until: now,
+                was_calm: false,
+            },
             next_round: now,
             rounds: config.seed,
             next_trim: now.plus(TRIM_PERIOD),
@@ -306,7 +316,11 @@ impl Gossip {
         if self.has_left {
             return Moment::NEVER;
         }
-        self.next_round.min(self.flush_at)
+        let due = self.next_round.min(self.flush_at).min(self.next_broadcast());
+        match self.is_calm() {
+            true => due.min(self.proof_deadline()),
+            false => due,
+        }
     }
 
     /// The next action. Call it until it returns `None`, and carry each action out before the next input, since leases
@@ -342,6 +356,7 @@ impl Gossip {
             Input::Proven(proven) => {
                 self.follower_until = proven.plus(self.config.lease);
                 self.view.record_proof(at, proven, &self.config);
+                self.poll_with_proof(at);
             }
             Input::Made(statement) => self.on_made(at, &statement),
             Input::Await(name) => {
@@ -383,15 +398,20 @@ impl Gossip {
             return;
         }
         let at = now.boot;
+        if !self.relies_on_redis(at) || !self.view.changes.is_empty() {
+            self.speed_up(at);
+        }
         if at >= self.flush_at {
             self.flush(at);
+        }
+        if at >= self.next_broadcast() {
+            self.send_due_broadcasts(at);
         }
         if at >= self.next_trim {
             self.next_trim = at.plus(TRIM_PERIOD);
             self.trim(at);
         }
         if at >= self.next_round {
-            self.next_round = at.plus(self.config.period);
             self.poll_round(at);
             self.give_up_lost(at);
         }
@@ -615,6 +635,7 @@ impl Gossip {
         if !core::mem::replace(&mut self.has_left, true) && !self.unsent.is_empty() {
             self.flush(now);
         }
+        self.send_due_broadcasts(Moment::NEVER);
         self.view.leave();
     }
 

@@ -162,6 +162,11 @@ impl RecentStatements {
         self.store.mark_positioned(name);
     }
 
+    /// Whether the log has a statement that is kept here.
+    pub(super) fn is_positioned(&self, name: &StatementName) -> bool {
+        self.store.is_positioned(name) == Some(true)
+    }
+
     pub(super) fn all_positioned(&self) -> bool {
         self.store.all_positioned()
     }

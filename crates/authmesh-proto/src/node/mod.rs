@@ -782,9 +782,10 @@ impl<S: Rules> NodeMachine<S> {
     /// Invalidates entries. An invalidation that is needed only if a statement was lost waits for the members.
     fn invalidate_if_missed(&mut self, now: Now, invalidation: Invalidation, shared: &impl SharedState) {
         let is_loss = matches!(invalidation, Invalidation::LostChannel(_) | Invalidation::LostTag(_));
-        if !is_loss || !self.gossip.as_ref().is_some_and(Gossip::asks_members) {
+        let Some(gossip) = self.gossip.as_mut().filter(|gossip| is_loss && gossip.asks_members()) else {
             return shared.invalidate(invalidation);
-        }
+        };
+        gossip.speed_up(now.boot);
         let proven = self.follower.proven();
         let deferred = self.deferred.get_or_insert_with(|| DeferredInvalidations {
             invalidations: Vec::new(),

@@ -150,9 +150,10 @@ impl TestMesh {
         eventually("all nodes are coherent and know each other", || async {
             running_nodes.iter().all(|node| {
                 let health = node.mesh().health();
-                // A single node has no members whose responses could make it coherent.
                 let knows_all = health.gossip.is_none_or(|gossip| {
-                    gossip.members + 1 == running_nodes.len() && (gossip.members == 0 || gossip.coherent_by_gossip)
+                    // A single node has no gossip lease. Nor have six or more nodes, while Redis renews their leases.
+                    let needs_gossip_lease = (1..5).contains(&gossip.members);
+                    gossip.members + 1 == running_nodes.len() && (gossip.coherent_by_gossip || !needs_gossip_lease)
                 });
                 health.coherent && knows_all
             })

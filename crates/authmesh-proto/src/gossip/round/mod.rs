@@ -1,82 +1,148 @@
-//! Polls: which members are polled, and which statements are sent along.
+//! Rounds of polls: which members a node polls, and which statements it sends along.
+
+mod pace;
+mod push;
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::message::{Ask, Item, MAX_CONFIRM, MAX_DATAGRAM_BYTES, Request};
+use super::message::{Ask, MAX_CONFIRM, MAX_DATAGRAM_BYTES, Request};
+use super::view::Member;
 use super::{Action, Gossip};
 use crate::ident::{Origin, StatementName};
 use crate::time::Moment;
 
+pub(super) use pace::{FETCHES_EVIDENCE, Pace};
+pub(super) use push::{DeferredBroadcast, PushBudget};
+
 /// The size of a request or item without its statements.
 const FRAME_BYTES: usize = 32;
+/// The size of a statement's length prefix.
 const LENGTH_BYTES: usize = 3;
+/// The size of an element of [`Ask::confirm`].
 const MAX_CONFIRMATION_BYTES: usize = 10;
+/// After this many periods, a poll counts as lost, and a member that SWIM does not reach is polled again.
+const RETRY_PERIODS: u32 = 5;
+/// A calm node polls every member within this many rounds, while the member still has the changes since the last poll.
+const MAX_CALM_ROUNDS: usize = 256;
+/// A node that lacks evidence polls every member within this many rounds, which is about half a lease.
+const MAX_EVIDENCE_ROUNDS: usize = 8;
 
 impl Gossip {
-    /// Polls some members. One member is chosen at doubling distances, so that evidence of every member reaches all
-    /// others within log2(N) rounds. The others are random, so that no pattern of broken links goes unnoticed.
+    /// Polls some members, and schedules the next round.
     pub(super) fn poll_round(&mut self, now: Moment) {
-        self.rounds = self.rounds.wrapping_add(1);
-        let reachable = self.view.up();
-        let mut targets = BTreeSet::new();
-        if reachable.len() <= self.config.fanout {
-            targets.extend(&reachable);
-        } else {
-            let own_index = reachable.partition_point(|origin| *origin < self.me.origin);
-            let strides = usize::BITS - reachable.len().leading_zeros();
-            let stride = 1usize << (self.rounds % u64::from(strides.max(1)));
-            // This node is not in the list, so index `own_index` is its successor.
-            targets.insert(reachable[(own_index + stride - 1) % reachable.len()]);
-            while targets.len() < self.config.fanout {
-                let index = self.next_random() % reachable.len() as u64;
-                targets.insert(reachable[index as usize]);
+        self.update_pace(now);
+        self.next_round = now.plus(self.config.period);
+        let mut targets = self.missing_confirmers(now);
+        match self.pace {
+            Pace::Calm { next_poll } => {
+                if targets.is_empty() {
+                    self.next_round = Moment::NEVER;
+                }
+                if now >= next_poll {
+                    let next_poll = now.plus(self.calm_interval());
+                    self.pace = Pace::Calm { next_poll };
+                    targets.extend(self.choose_in_turn());
+                    targets.extend(self.choose_unreachable(now));
+                }
             }
-        }
-        targets.extend(self.unaware_members(&reachable));
-        // A caller waits for their confirmation.
-        for origin in self.missing_confirmers(now) {
-            targets.insert(origin);
-        }
-        // A member that SWIM does not reach may still be running.
-        let retry_at = now.plus(self.config.period.saturating_mul(5));
-        let unreachable = self
-            .view
-            .iter()
-            .find(|(_, member)| !member.is_up && now >= member.next_poll && !member.address.is_empty());
-        if let Some(origin) = unreachable.map(|(origin, _)| *origin) {
-            targets.insert(origin);
-            if let Some(member) = self.view.get_mut(&origin) {
-                member.next_poll = retry_at;
+            Pace::FullSpeed { until, was_calm } => {
+                self.pace = Pace::FullSpeed { until, was_calm: false };
+                targets.extend(self.choose_fanout());
+                targets.extend(self.choose_unsettled());
+                targets.extend(self.choose_unreachable(now));
+                if was_calm || self.view.joined && self.view.needs_evidence(now, &self.config) {
+                    targets.extend(self.choose_stale(now));
+                }
             }
         }
         for origin in targets {
             self.poll_member(now, origin, &[]);
         }
-        let timeout = self.config.period.saturating_mul(5);
+        let timeout = self.config.period.saturating_mul(RETRY_PERIODS);
         self.polls.retain(|_, (_, sent_at, _)| now.since(*sent_at) < timeout);
     }
 
-    /// Members that have not confirmed this node yet, which keeps it from joining, or that may be unaware of a removal.
-    /// They are polled in turn and more often than others, so that a node joins even a large cluster within seconds.
-    fn unaware_members(&self, reachable: &[Origin]) -> Vec<Origin> {
-        let has_not_confirmed = |origin: &Origin| {
-            let member = self.view.get(origin);
-            member.is_some_and(|member| !member.knows_me || !self.view.joined && member.completed_at.is_none())
-                || self.view.removed.is_unaware(origin)
+    /// The next reachable member in a rotation, or the next few in a very large cluster.
+    fn choose_in_turn(&mut self) -> Vec<Origin> {
+        let reachable = self.view.up();
+        let next = |_| {
+            self.rounds = self.rounds.wrapping_add(1);
+            reachable[(self.rounds % reachable.len() as u64) as usize]
         };
-        let unaware: Vec<Origin> = reachable.iter().copied().filter(has_not_confirmed).collect();
-        let start = match unaware.len() {
-            0 => 0,
-            len => (self.rounds % len as u64) as usize,
-        };
-        let rotation = unaware.iter().cycle().skip(start).take(unaware.len());
-        rotation.take(self.config.push_to).copied().collect()
+        (0..reachable.len().div_ceil(MAX_CALM_ROUNDS)).map(next).collect()
     }
 
-    fn missing_confirmers(&self, now: Moment) -> Vec<Origin> {
+    /// `fanout` reachable members. One is chosen at doubling distances, so that evidence of every member reaches all
+    /// others within log2(N) rounds. The others are random, so that no pattern of broken links goes unnoticed.
+    fn choose_fanout(&mut self) -> BTreeSet<Origin> {
+        self.rounds = self.rounds.wrapping_add(1);
+        let reachable = self.view.up();
+        if reachable.len() <= self.config.fanout {
+            return reachable.into_iter().collect();
+        }
+        let own_index = reachable.partition_point(|origin| *origin < self.me.origin);
+        let strides = usize::BITS - reachable.len().leading_zeros();
+        let stride = 1usize << (self.rounds % u64::from(strides.max(1)));
+        // This node is not in the list, so index `own_index` is its successor.
+        let mut targets = BTreeSet::from([reachable[(own_index + stride - 1) % reachable.len()]]);
+        while targets.len() < self.config.fanout {
+            let index = self.next_random() % reachable.len() as u64;
+            targets.insert(reachable[index as usize]);
+        }
+        targets
+    }
+
+    /// Whether a member has not confirmed this node, has never responded, or may be unaware of a removal.
+    fn is_unsettled(&self, origin: &Origin, member: &Member) -> bool {
+        let is_unknown = match self.view.joined {
+            true => member.speaks.versions.is_empty(),
+            false => member.completed_at.is_none(),
+        };
+        !member.knows_me || is_unknown || self.view.removed.is_unaware(origin)
+    }
+
+    /// Unsettled members are polled more often than others, so that a node joins even a large cluster within seconds.
+    fn choose_unsettled(&mut self) -> Vec<Origin> {
+        let members = self.view.iter();
+        let unsettled = members.filter(|(origin, member)| member.is_up && self.is_unsettled(origin, member));
+        let unsettled = unsettled.map(|(origin, _)| *origin).collect();
+        self.choose_some(unsettled, self.config.push_to)
+    }
+
+    /// Members of which this node has no evidence from the last half lease. Calm members have little evidence to relay,
+    /// so a node that loses Redis on its own fetches the evidence at its source.
+    fn choose_stale(&mut self, now: Moment) -> Vec<Origin> {
+        let is_stale = |member: &Member| member.evidence.is_none_or(|at| now.since(at) > self.config.lease / 2);
+        let stale = self.view.iter().filter(|(_, member)| member.is_up && is_stale(member));
+        let stale = stale.map(|(origin, _)| *origin).collect();
+        let count = self.view.member_count().div_ceil(MAX_EVIDENCE_ROUNDS);
+        self.choose_some(stale, count.max(self.config.push_to))
+    }
+
+    /// The member that has waited longest among those that SWIM does not reach. It may still be running.
+    fn choose_unreachable(&mut self, now: Moment) -> Option<Origin> {
+        let members = self.view.members.iter_mut();
+        let due = members.filter(|(_, member)| !member.is_up && now >= member.next_poll && !member.address.is_empty());
+        let (origin, member) = due.min_by_key(|(_, member)| member.next_poll)?;
+        member.next_poll = now.plus(self.config.period.saturating_mul(RETRY_PERIODS));
+        Some(*origin)
+    }
+
+    /// At most `count` consecutive candidates, from a random start.
+    fn choose_some(&mut self, mut candidates: Vec<Origin>, count: usize) -> Vec<Origin> {
+        if candidates.len() > count {
+            let start = self.next_random() % candidates.len() as u64;
+            candidates.rotate_left(start as usize);
+            candidates.truncate(count);
+        }
+        candidates
+    }
+
+    /// The members that have not confirmed a statement for which a caller waits.
+    fn missing_confirmers(&self, now: Moment) -> BTreeSet<Origin> {
         if self.awaited.is_empty() {
-            return Vec::new();
+            return BTreeSet::new();
         }
         let is_missing = |origin: &Origin| self.awaited.values().any(|confirmed| !confirmed.contains(origin));
         let members = self.view.iter().filter(|(origin, member)| {
@@ -85,81 +151,49 @@ impl Gossip {
         members.map(|(origin, _)| *origin).collect()
     }
 
-    /// Polls one member, and pushes the statements that it may lack: `unsent`, and those that a caller waits for.
-    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementName]) {
-        let (Some(to), Some(member)) = (self.view.peer(&origin), self.view.get(&origin)) else {
-            return;
-        };
-        if to.address.is_empty() {
-            return;
-        }
-        let mut ask = Ask {
-            since: member.synced_version,
-            evidence: self.view.needs_evidence(now, &self.config),
-            ..Ask::default()
-        };
-        // New statements are sent alone. Awaited statements may be many, so they are sent in the regular rounds.
-        let limit = if unsent.is_empty() { MAX_CONFIRM } else { 0 };
-        let awaited_names = self
-            .awaited
-            .iter()
-            .filter(|(_, confirmed)| !confirmed.contains(&origin))
-            .map(|(name, _)| *name)
-            .take(limit);
-        let names: BTreeSet<StatementName> = unsent.iter().copied().chain(awaited_names).collect();
+    /// The first statements of `names` that fit one poll, each with its encoded form.
+    fn pushable(&self, names: &[StatementName]) -> Vec<(StatementName, &[u8])> {
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
-        let mut to_confirm = Vec::new();
-        for name in names.into_iter().take(MAX_CONFIRM) {
-            let Some(statement) = self.recent.statement(&name) else {
-                continue;
-            };
-            let size = statement.len() + LENGTH_BYTES + MAX_CONFIRMATION_BYTES;
-            if size > space {
-                break;
-            }
-            space -= size;
-            ask.push.push(statement.to_vec());
-            ask.confirm.push((name.channel.number(), name.counter));
-            to_confirm.push(name);
-        }
-        let exchange = self.allocate_exchange();
-        self.polls.insert(exchange, (origin, now, to_confirm));
-        let request = Request::Ask(ask).encode();
-        self.actions.push_back(Action::Ask { exchange, to, request });
+        let names = names.iter().take(MAX_CONFIRM);
+        let statements = names.filter_map(|name| Some((*name, self.recent.statement(name)?)));
+        let fitting = statements.map_while(|(name, statement)| {
+            space = space.checked_sub(statement.len() + LENGTH_BYTES + MAX_CONFIRMATION_BYTES)?;
+            Some((name, statement))
+        });
+        fitting.collect()
     }
 
-    /// Sends this node's new statements: to all as a broadcast, and directly to some members, which confirm them.
-    pub(super) fn flush(&mut self, now: Moment) {
-        self.flush_at = Moment::NEVER;
-        self.last_flush = now;
-        let unsent = core::mem::take(&mut self.unsent);
-        let mut item = Item { statements: Vec::new() };
-        let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
-        for name in &unsent {
-            let Some(statement) = self.recent.statement(name) else {
-                continue;
-            };
-            let size = statement.len() + LENGTH_BYTES;
-            if size > space && !item.statements.is_empty() {
-                let full_item = core::mem::replace(&mut item, Item { statements: Vec::new() });
-                self.actions.push_back(Action::Broadcast(full_item.encode()));
-                space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
+    /// Polls one member, and pushes statements to it: `unsent`, or else those whose confirmation a caller waits for.
+    /// Returns the ID of the exchange, or `None` if the member has no address.
+    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementName]) -> Option<u64> {
+        let to = self.view.peer(&origin).filter(|peer| !peer.address.is_empty())?;
+        // Awaited statements may be many, so only the regular rounds carry them.
+        let names: Vec<StatementName> = match unsent.is_empty() {
+            true => {
+                let awaited = self
+                    .awaited
+                    .iter()
+                    .filter(|(_, confirmed)| !confirmed.contains(&origin));
+                awaited.map(|(name, _)| *name).take(MAX_CONFIRM).collect()
             }
-            space = space.saturating_sub(size);
-            item.statements.push(statement.to_vec());
-        }
-        if !item.statements.is_empty() {
-            self.actions.push_back(Action::Broadcast(item.encode()));
-        }
-        let reachable = self.view.up();
-        if reachable.is_empty() {
-            return;
-        }
-        let first = (self.next_random() % reachable.len() as u64) as usize;
-        for index in 0..reachable.len().min(self.config.push_to) {
-            let origin = reachable[(first + index) % reachable.len()];
-            // Statements that do not fit this datagram arrive by broadcast, or when the member polls.
-            self.poll_member(now, origin, &unsent);
-        }
+            false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
+        };
+        let pushed = self.pushable(&names);
+        // A member learns of these things only by its own polls, and a request for evidence speeds those up.
+        let has_news = pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
+        let to_confirm: Vec<StatementName> = pushed.iter().map(|(name, _)| *name).collect();
+        let request = Request::Ask(Ask {
+            since: self.view.get(&origin)?.synced_version,
+            push: pushed.iter().map(|(_, statement)| statement.to_vec()).collect(),
+            confirm: to_confirm
+                .iter()
+                .map(|name| (name.channel.number(), name.counter))
+                .collect(),
+            evidence: has_news || self.view.needs_evidence(now, &self.config),
+        });
+        let (exchange, request) = (self.allocate_exchange(), request.encode());
+        self.polls.insert(exchange, (origin, now, to_confirm));
+        self.actions.push_back(Action::Ask { exchange, to, request });
+        Some(exchange)
     }
 }

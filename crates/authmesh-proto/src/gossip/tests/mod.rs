@@ -11,6 +11,7 @@ mod founding;
 mod histories;
 mod lapsed;
 mod net;
+mod pace;
 mod removed;
 
 fn with_log() -> GossipConfig {

@@ -109,6 +109,9 @@ pub(super) struct Net {
     proven: BTreeMap<u8, Moment>,
     /// Bytes that were sent.
     pub(super) bytes: usize,
+    /// How many polls and how many broadcasts were sent.
+    pub(super) polls: usize,
+    pub(super) items: usize,
     /// How many exchanges by stream there were.
     pub(super) pulls: usize,
     /// Whether nodes that start are of a version that compares views by their gone runs as well.
@@ -136,6 +139,8 @@ impl Net {
             random: 7,
             proven: BTreeMap::new(),
             bytes: 0,
+            polls: 0,
+            items: 0,
             pulls: 0,
             starts_old: false,
             gone_cap: None,
@@ -256,11 +261,13 @@ impl Net {
                     ));
                 }
                 Action::Broadcast(item) => {
+                    self.items += 1;
                     if self.broadcasts {
                         out.extend(self.nodes.keys().map(|to| (*to, Packet::Item(item.clone()))));
                     }
                 }
                 Action::Ask { exchange, to, request } => {
+                    self.polls += 1;
                     let to = self.number_of(&to);
                     let from = node.peer.clone();
                     out.extend(to.map(|to| {
@@ -510,26 +517,31 @@ impl Net {
     /// Redis is available to the nodes `with`: proofs and registrations every second, for this many seconds.
     pub(super) fn redis(&mut self, with: &[u8], secs: u64) {
         for _ in 0..secs {
-            let asked = self.now.boot;
-            let list: Vec<Registered> = with
-                .iter()
-                .filter_map(|number| self.nodes.get(number))
-                .map(|node| Registered {
-                    peer: node.peer.clone(),
-                    still_for: Duration::ZERO,
-                    moves: true,
-                    knows_me: false,
-                })
-                .collect();
-            for number in with {
-                self.input(*number, Input::Announced(asked));
-            }
-            for number in with {
-                self.input(*number, Input::Registered(asked, list.clone()));
-                self.input(*number, Input::Proven(asked));
-                self.proven.insert(*number, asked);
-            }
+            self.read_redis(with);
             self.secs(1);
+        }
+    }
+
+    /// The nodes `with` register, read the registrations and get a proof.
+    pub(super) fn read_redis(&mut self, with: &[u8]) {
+        let asked = self.now.boot;
+        let list: Vec<Registered> = with
+            .iter()
+            .filter_map(|number| self.nodes.get(number))
+            .map(|node| Registered {
+                peer: node.peer.clone(),
+                still_for: Duration::ZERO,
+                moves: true,
+                knows_me: false,
+            })
+            .collect();
+        for number in with {
+            self.input(*number, Input::Announced(asked));
+        }
+        for number in with {
+            self.input(*number, Input::Registered(asked, list.clone()));
+            self.input(*number, Input::Proven(asked));
+            self.proven.insert(*number, asked);
         }
     }
 }

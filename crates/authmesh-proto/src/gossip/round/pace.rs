@@ -1,0 +1,92 @@
+//! How often a node polls.
+//!
+//! Evidence from polls renews a lease only when Redis does not. So while Redis proofs arrive on time and the view is
+//! settled, a node is *calm*: it polls one member with each proof. Otherwise it polls at *full speed*, several members
+//! in every period. The pace never affects safety, because a lease rests only on the evidence that a node really has.
+
+use core::time::Duration;
+
+use crate::gossip::Gossip;
+use crate::time::Moment;
+
+/// A pseudo wire version, which a member announces if it fetches missing evidence itself when it loses Redis. An older
+/// member relies on the evidence that all others collect at full speed. No message has this version.
+pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
+/// A lease of fewer periods leaves too few rounds to collect evidence after a missed proof.
+const MIN_PERIODS_PER_LEASE: u32 = 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(in crate::gossip) enum Pace {
+    Calm {
+        /// From when a Redis proof triggers the next routine poll.
+        next_poll: Moment,
+    },
+    FullSpeed {
+        /// The node stays at full speed at least until then.
+        until: Moment,
+        /// The node was calm in its last round, so its next round makes up for the polls that it skipped.
+        was_calm: bool,
+    },
+}
+
+impl Gossip {
+    pub(in crate::gossip) const fn is_calm(&self) -> bool {
+        matches!(self.pace, Pace::Calm { .. })
+    }
+
+    /// Polls at full speed for the next lease. A calm node starts at once.
+    pub(crate) fn speed_up(&mut self, now: Moment) {
+        let was_calm = match self.pace {
+            Pace::Calm { .. } => {
+                self.next_round = now;
+                true
+            }
+            Pace::FullSpeed { was_calm, .. } => was_calm,
+        };
+        let until = now.plus(self.config.lease);
+        self.pace = Pace::FullSpeed { until, was_calm };
+    }
+
+    /// When the next Redis proof counts as missed: after 1.2 s by default, since a proof is due every second.
+    pub(in crate::gossip) fn proof_deadline(&self) -> Moment {
+        let max_age = self.config.lease / 5 * 2;
+        self.view.own_proof.map_or(Moment::ORIGIN, |at| at.plus(max_age))
+    }
+
+    /// Whether Redis renews this node's lease, and carries its invalidations to the members.
+    pub(in crate::gossip) fn relies_on_redis(&self, now: Moment) -> bool {
+        now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.dirty.is_empty()
+    }
+
+    /// Lets a calm node poll when a Redis proof arrives, so that the poll needs no wake-up of its own.
+    pub(in crate::gossip) fn poll_with_proof(&mut self, now: Moment) {
+        if matches!(self.pace, Pace::Calm { next_poll } if now >= next_poll) {
+            self.next_round = now;
+        }
+    }
+
+    /// The shortest time between two routine polls of a calm node. It is a bit less than the time between two proofs.
+    pub(super) fn calm_interval(&self) -> Duration {
+        self.config.lease / 4
+    }
+
+    /// Chooses the pace of a round.
+    pub(super) fn update_pace(&mut self, now: Moment) {
+        if !self.is_settled(now) {
+            self.speed_up(now);
+        } else if matches!(self.pace, Pace::FullSpeed { until, .. } if now >= until) {
+            self.pace = Pace::Calm { next_poll: now };
+        }
+    }
+
+    /// Whether neither this node nor an older member waits for the result of this node's polls.
+    fn is_settled(&self, now: Moment) -> bool {
+        let needs_polls = self.view.iter().any(|(origin, member)| {
+            let versions = &member.speaks.versions;
+            let is_older = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);
+            is_older || member.is_up && self.is_unsettled(origin, member)
+        });
+        let has_time = self.config.lease / MIN_PERIODS_PER_LEASE >= self.config.period;
+        has_time && !needs_polls && self.recent.gaps(now).is_empty()
+    }
+}

@@ -1,0 +1,133 @@
+//! Sends this node's new statements (revocations and invalidations) to the members.
+//!
+//! A *push* is a poll that carries statements, which the member confirms in its response. It costs two datagrams for
+//! each member. A broadcast costs about sixteen, because every member relays it, but it also gets around lost datagrams
+//! and broken links. So a calm node (see `pace`) pushes first, and broadcasts only if a member does not respond.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{FRAME_BYTES, LENGTH_BYTES};
+use crate::gossip::message::{Item, MAX_DATAGRAM_BYTES};
+use crate::gossip::{Action, Gossip};
+use crate::ident::{Origin, StatementName};
+use crate::time::Moment;
+
+/// How long a broadcast waits for the responses to a push, if the log does not have the statements by then.
+const BROADCAST_DELAY: Duration = Duration::from_millis(50);
+/// The budget for pushes to all members in one period, as a multiple of `push_to`: 1,024 datagrams by default.
+const PUSH_BUDGET_FACTOR: usize = 64;
+
+/// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their origin.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::gossip) struct PushBudget {
+    spent: usize,
+    resets_at: Moment,
+}
+
+/// A broadcast that is cancelled if every member responds to the push of its statements.
+#[derive(Debug, Clone)]
+pub(in crate::gossip) struct DeferredBroadcast {
+    names: Vec<StatementName>,
+    /// The exchange IDs of the pushes without a response.
+    unanswered: BTreeSet<u64>,
+    /// When to broadcast, unless the log has the statements and therefore delivers them.
+    due: Moment,
+    /// When to broadcast in any case.
+    deadline: Moment,
+}
+
+impl Gossip {
+    /// Sends the unsent statements.
+    pub(in crate::gossip) fn flush(&mut self, now: Moment) {
+        self.flush_at = Moment::NEVER;
+        self.last_flush = now;
+        let names = core::mem::take(&mut self.unsent);
+        // In a large cluster, SWIM takes a while to find members that are known from their registrations.
+        let members = self.view.iter().filter(|(_, member)| member.is_up || self.is_calm());
+        let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
+        let reaches_all = self.spend_push_budget(now, targets.len());
+        if !reaches_all {
+            targets = self.choose_some(self.view.up(), self.config.push_to);
+        }
+        let defers = reaches_all && self.is_calm() && !self.has_left && self.pushable(&names).len() == names.len();
+        if !defers {
+            self.broadcast(&names);
+        }
+        let mut unanswered = BTreeSet::new();
+        for origin in targets {
+            let exchange = self.poll_member(now, origin, &names);
+            // A broadcast does not reach a member that is down either.
+            unanswered.extend(exchange.filter(|_| self.hears(&origin)));
+        }
+        if defers && !unanswered.is_empty() {
+            self.deferred_broadcasts.push(DeferredBroadcast {
+                names,
+                unanswered,
+                due: now.plus(BROADCAST_DELAY),
+                deadline: now.plus(self.config.period),
+            });
+        }
+        // The next round repeats the pushes that were not confirmed.
+        self.next_round = self.next_round.min(now.plus(self.config.period));
+    }
+
+    /// Whether `count` members may get a push now.
+    fn spend_push_budget(&mut self, now: Moment, count: usize) -> bool {
+        let (budget, push_to) = (&mut self.push_budget, self.config.push_to);
+        if count <= push_to {
+            return true;
+        }
+        if now >= budget.resets_at {
+            (budget.spent, budget.resets_at) = (0, now.plus(self.config.period));
+        }
+        budget.spent += count;
+        budget.spent <= push_to.saturating_mul(PUSH_BUDGET_FACTOR)
+    }
+
+    /// Records a member's response to a poll, which may be a push.
+    pub(in crate::gossip) fn note_push_answered(&mut self, exchange: u64) {
+        self.deferred_broadcasts.retain_mut(|deferred| {
+            deferred.unanswered.remove(&exchange);
+            !deferred.unanswered.is_empty()
+        });
+    }
+
+    pub(in crate::gossip) fn next_broadcast(&self) -> Moment {
+        let due = self.deferred_broadcasts.iter().map(|deferred| deferred.due);
+        due.min().unwrap_or(Moment::NEVER)
+    }
+
+    /// Sends the deferred broadcasts that are due by `now`.
+    pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
+        for mut deferred in core::mem::take(&mut self.deferred_broadcasts) {
+            if now >= deferred.due && deferred.names.iter().all(|name| self.recent.is_positioned(name)) {
+                deferred.due = deferred.deadline;
+            }
+            match now >= deferred.due {
+                true => self.broadcast(&deferred.names),
+                false => self.deferred_broadcasts.push(deferred),
+            }
+        }
+    }
+
+    /// Broadcasts statements, in as few items as possible.
+    fn broadcast(&mut self, names: &[StatementName]) {
+        let mut item = Item { statements: Vec::new() };
+        let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
+        for statement in names.iter().filter_map(|name| self.recent.statement(name)) {
+            let size = statement.len() + LENGTH_BYTES;
+            if size > space && !item.statements.is_empty() {
+                self.actions.push_back(Action::Broadcast(item.encode()));
+                item.statements.clear();
+                space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
+            }
+            space = space.saturating_sub(size);
+            item.statements.push(statement.to_vec());
+        }
+        if !item.statements.is_empty() {
+            self.actions.push_back(Action::Broadcast(item.encode()));
+        }
+    }
+}
