@@ -1,4 +1,4 @@
-//! Implements the `Gossip` port.
+//! Implements the `Gossip` port: starts the driver task, and turns the node's calls into commands and streams.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,7 +43,9 @@ struct DriverHandle {
     commands: mpsc::Sender<Command>,
     task: JoinHandle<()>,
     me: Arc<Identity>,
+    /// The address that the sockets are bound to. `me` has the advertised one.
     local: SocketAddr,
+    /// Encrypts and decrypts with the node's key ring.
     seal: Arc<dyn DatagramSeal>,
     seed_status: watch::Receiver<GossipSeeds>,
 }
@@ -173,7 +175,7 @@ impl SwimGossip {
         is_sent
     }
 
-    async fn do_ask(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
+    async fn ask_by_datagram(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
         check_length(&request, MAX_SMALL)?;
         let (answer, receiver) = oneshot::channel();
         if !self.send_command(Command::Ask { to, request, answer }) {
@@ -183,7 +185,7 @@ impl SwimGossip {
         answer.map_err(|_| PortError::Unknown("no response arrived within a second".into()))
     }
 
-    async fn do_pull(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
+    async fn ask_by_stream(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
         check_length(&request, MAX_LARGE)?;
         let unavailable = |problem: String| PortError::Unavailable(format!("gossip: {}: {problem}", to.address));
         let (me, local, seal) = match &*self.handle.lock() {
@@ -241,11 +243,11 @@ impl Gossip for SwimGossip {
     }
 
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
-        Box::pin(self.do_ask(to.clone(), request))
+        Box::pin(self.ask_by_datagram(to.clone(), request))
     }
 
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
-        Box::pin(self.do_pull(to.clone(), request))
+        Box::pin(self.ask_by_stream(to.clone(), request))
     }
 
     fn suggest(&self, peers: Vec<GossipPeer>) {

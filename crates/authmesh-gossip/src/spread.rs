@@ -1,7 +1,7 @@
 //! Broadcasts items. Each new item, local or received, is forwarded a fixed number of times.
 //!
-//! foca's own broadcast did badly in measurements: adding an item takes time in proportion to the backlog, new items
-//! displace older ones, and items near the packet limit are accepted but never sent. This module sends every item.
+//! The SWIM library foca has its own broadcast, but there adding an item takes time in proportion to the backlog, new
+//! items displace older ones, and items near the packet limit are never sent. This module sends every item.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -43,16 +43,20 @@ struct PendingItem {
 #[derive(Debug)]
 pub(crate) struct Broadcaster {
     rng: SmallRng,
+    /// The digests of the items that were seen. `digest_order` has the same ones, oldest first.
     digests: BTreeSet<[u8; 16]>,
     digest_order: VecDeque<[u8; 16]>,
+    /// Items that wait for their first round.
     unsent_items: Vec<Arc<[u8]>>,
     /// Ordered by due time, then by arrival.
     pending: BTreeMap<(Moment, u64), PendingItem>,
+    /// Makes the keys of `pending` unique.
     schedule_count: u64,
     last_round: Moment,
     /// Members in random order, shuffled again after each pass and each change. So the rounds of an item go to
     /// different members, and in a small cluster to all of them.
     member_order: Vec<Origin>,
+    /// The index of the next target in `member_order`.
     cursor: usize,
 }
 
@@ -109,8 +113,8 @@ impl Broadcaster {
         self.cursor = 0;
     }
 
-    /// The members to send to now, and the bodies for each of them.
-    pub(crate) fn round(&mut self, now: Moment) -> Option<(Vec<Origin>, Vec<Vec<u8>>)> {
+    /// Returns the members to send to now, and the datagram bodies that each of them gets. `None`: nothing to send.
+    pub(crate) fn start_round(&mut self, now: Moment) -> Option<(Vec<Origin>, Vec<Vec<u8>>)> {
         let mut bodies = Bodies::default();
         let is_due = self.next_round() <= now;
         for item in std::mem::take(&mut self.unsent_items) {
@@ -137,7 +141,7 @@ impl Broadcaster {
                 }
             }
         }
-        let targets = self.targets();
+        let targets = self.choose_targets();
         (!targets.is_empty() && !bodies.0.is_empty()).then_some((targets, bodies.0))
     }
 
@@ -146,7 +150,7 @@ impl Broadcaster {
         self.pending.insert((due, self.schedule_count), pending);
     }
 
-    fn targets(&mut self) -> Vec<Origin> {
+    fn choose_targets(&mut self) -> Vec<Origin> {
         let count = FANOUT.min(self.member_order.len());
         let mut targets = Vec::with_capacity(count);
         while targets.len() < count {

@@ -162,7 +162,7 @@ impl Mesh {
     }
 
     pub(crate) fn members(&self, n: usize) -> usize {
-        self.nodes[&address(n)].members()
+        self.nodes[&address(n)].member_count()
     }
 
     pub(crate) fn heard(&self, n: usize, matches: impl Fn(&Event) -> bool) -> usize {

@@ -26,6 +26,7 @@ const UNPROVEN_RATE: Rate = per_second(16, 32);
 /// The limit for all unproven sources together. During a challenge's lifetime it admits fewer datagrams than the
 /// challenge table holds, so a flood cannot crowd out the challenge of a legitimate new node.
 const ALL_UNPROVEN_RATE: Rate = per_second(256, 512);
+/// The limit for each source that has answered a challenge.
 const PROVEN_RATE: Rate = per_second(5000, 5000);
 
 /// Capacity of each of the two tables of sources.
@@ -36,6 +37,7 @@ const MAX_SOURCES: usize = 4096;
 struct Bucket(Moment);
 
 impl Bucket {
+    /// Takes one token. Returns `false` if the bucket is empty.
     fn take(&mut self, rate: Rate, now: Moment) -> bool {
         let full_at = self.0.max(now);
         if full_at.since(now) > rate.interval * (rate.burst - 1) {
@@ -51,6 +53,7 @@ pub(crate) struct RateLimiter {
     unproven: BTreeMap<SocketAddr, Bucket>,
     proven: BTreeMap<SocketAddr, Bucket>,
     all_unproven: Bucket,
+    /// When a full table was last searched for buckets to evict.
     swept_at: Moment,
 }
 

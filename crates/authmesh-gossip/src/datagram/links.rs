@@ -29,7 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The timeout in a table that is more than half full, so that former members leave room for new ones.
 const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many sent datagrams to keep per address, to resend them after a challenge.
-const MAX_RECENT: usize = 8;
+const MAX_RESENT_DATAGRAMS: usize = 8;
 /// How long to keep a sent datagram. This is longer than any round trip.
 const RESEND_WINDOW: Duration = Duration::from_secs(1);
 
@@ -54,6 +54,7 @@ pub(crate) enum Action {
     Stale,
 }
 
+/// The session in which a proven source sends to this node.
 #[derive(Debug)]
 struct Inbound {
     origin: Origin,
@@ -72,6 +73,7 @@ struct SentDatagram {
     body: Vec<u8>,
 }
 
+/// The session in which this node sends to an address. All zeros until that address has sent a challenge.
 #[derive(Debug, Default)]
 struct Outbound {
     session: Session,
@@ -84,6 +86,7 @@ struct Outbound {
 #[derive(Debug)]
 pub(crate) struct Links {
     origin: Origin,
+    /// The sessions that were offered but not used yet, and when they were offered.
     challenges: BTreeMap<(SocketAddr, Origin), (Session, Moment)>,
     inbound: BTreeMap<SocketAddr, Inbound>,
     outbound: BTreeMap<SocketAddr, Outbound>,
@@ -121,12 +124,13 @@ impl Links {
         let origin = self.origin;
         let link = self.outbound.entry(to).or_default();
         link.recent.retain(|sent| now.since(sent.at) < RESEND_WINDOW);
-        if link.recent.len() == MAX_RECENT {
+        if link.recent.len() == MAX_RESENT_DATAGRAMS {
             link.recent.pop_front();
         }
         Some(link.encode_next(origin, kind, body.to_vec(), now, random))
     }
 
+    /// Decides what to do with the decrypted datagram `plain`.
     pub(crate) fn incoming(&mut self, from: SocketAddr, plain: &[u8], now: Moment, random: Random<'_>) -> Action {
         let Some(datagram) = Datagram::decode(plain) else {
             return Action::Malformed;

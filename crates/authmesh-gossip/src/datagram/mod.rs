@@ -90,8 +90,10 @@ impl Kind {
 /// The plaintext of a datagram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Datagram {
+    /// The ID of the sender's run.
     origin: Origin,
     session: Session,
+    /// Counts the datagrams of a session, so that replays are detected.
     sequence: u64,
     kind: Kind,
     body: Vec<u8>,

@@ -39,6 +39,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The time between the two messages that a leaving node sends.
 const LEAVE_REPEAT_DELAY: Duration = Duration::from_millis(50);
 
+/// What the adapter asks the driver to do.
 #[derive(Debug)]
 pub(crate) enum Command {
     Broadcast(Vec<u8>),
@@ -47,12 +48,15 @@ pub(crate) enum Command {
         request: Vec<u8>,
         answer: oneshot::Sender<Vec<u8>>,
     },
+    /// Contact these nodes, which the node has found in Redis.
     Suggest(Vec<GossipPeer>),
+    /// Leave the cluster, and signal when the members have been told.
     Leave(oneshot::Sender<()>),
 }
 
 #[derive(Debug)]
 enum TaskOutput {
+    /// The node's response to the request with this number.
     Response {
         to: SocketAddr,
         number: u64,
@@ -60,6 +64,7 @@ enum TaskOutput {
     },
     /// The addresses of each seed, by the seed's index.
     SeedAddresses(Vec<(usize, Vec<SocketAddr>)>),
+    /// It is time to send the second leave message.
     RepeatLeave(oneshot::Sender<()>),
     Nothing,
 }
@@ -80,9 +85,11 @@ enum Wakeup {
     Command(Option<Command>),
     Stream(std::io::Result<(tokio::net::TcpStream, SocketAddr)>),
     Task(TaskOutput),
+    /// The queue to the node has room again.
     EventQueue,
     Socket,
     Timer,
+    /// The node has dropped the event stream.
     Closed,
 }
 
@@ -105,7 +112,7 @@ impl Driver {
                 return;
             }
             self.transmit();
-            if let Some(addresses) = self.engine.seed_origins() {
+            if let Some(addresses) = self.engine.take_seed_origins() {
                 self.seed_status.send_modify(|status| status.addresses = addresses);
             }
             let mut wake_at = self.engine.next_timer();
@@ -140,7 +147,7 @@ impl Driver {
                 Wakeup::Task(TaskOutput::SeedAddresses(lookups)) => {
                     is_resolving = false;
                     let is_resolved = self.apply_lookup(lookups);
-                    look_up_at = now().plus(match (is_resolved, self.engine.members() <= FEW_MEMBERS) {
+                    look_up_at = now().plus(match (is_resolved, self.engine.member_count() <= FEW_MEMBERS) {
                         // Without Redis, the node does not bootstrap a cluster while a seed has no address, because
                         // that seed may still be starting.
                         (false, true) => LOOKUP_RETRY_DELAY,
@@ -176,7 +183,7 @@ impl Driver {
         }
         let is_resolved = resolved_count == self.seeds.len();
         // Publish both fields at once. A reader that saw only one change could bootstrap a separate cluster.
-        let addresses = self.engine.seed_origins();
+        let addresses = self.engine.take_seed_origins();
         self.seed_status.send_modify(|status| {
             status.resolved = is_resolved;
             if let Some(addresses) = addresses {

@@ -71,6 +71,7 @@ pub(crate) fn to_family(to: SocketAddr, local: SocketAddr) -> SocketAddr {
     }
 }
 
+/// Whether a socket that is bound to `local` supports the address family of `to`.
 pub(crate) fn can_reach(local: SocketAddr, to: SocketAddr) -> bool {
     match local.is_ipv4() {
         true => to.is_ipv4(),

@@ -33,10 +33,12 @@ const USUAL_LAG: Duration = Duration::from_millis(200);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
+    /// SWIM reaches a member, or with `Down`, no longer reaches it. An *origin* identifies one run of a node.
     Up(GossipPeer),
     Down(Origin),
     /// The member has left. It comes back only after a restart, with a new origin.
     Left(Origin),
+    /// A broadcast message that this node has not seen before.
     Item(Vec<u8>),
     /// A member's request. The response goes to the member's address and repeats `number`.
     Request {
@@ -59,16 +61,20 @@ struct PendingRequest {
 pub(crate) struct Engine {
     seal: Arc<dyn DatagramSeal>,
     counters: Arc<Counters>,
+    /// If timers run later than this, the node counts as slow.
     lag_threshold: Duration,
     links: Links,
     limits: RateLimiter,
     swim: Swim,
     broadcaster: Broadcaster,
-    join: AddressBook,
+    address_book: AddressBook,
+    /// This node's requests without a response, by their numbers, and so in the order of their deadlines.
     requests: BTreeMap<u64, PendingRequest>,
     last_request_number: u64,
+    /// When to forget old sessions and former members next.
     sweep_at: Moment,
     has_left: bool,
+    /// Encrypted datagrams to send.
     outbox: VecDeque<(SocketAddr, Vec<u8>)>,
     events: VecDeque<Event>,
 }
@@ -90,7 +96,7 @@ impl Engine {
             lag_threshold: USUAL_LAG.max(timings.probe_rtt / 2),
             links: Links::new(me.origin),
             limits: RateLimiter::default(),
-            join: AddressBook::new(me.address, now),
+            address_book: AddressBook::new(me.address, now),
             swim: Swim::new(me, timings, random()),
             broadcaster: Broadcaster::new(random()),
             requests: BTreeMap::new(),
@@ -118,7 +124,7 @@ impl Engine {
         match self.links.incoming(from, &plain, now, &mut |bytes| seal.random(bytes)) {
             Action::Accept { origin, kind, body } => {
                 self.counters.datagrams_taken.increment();
-                self.join.record_responder(from, origin);
+                self.address_book.record_responder(from, origin);
                 if !self.handle_body(from, origin, kind, &body, now) {
                     self.counters.malformed.increment();
                 }
@@ -132,12 +138,12 @@ impl Engine {
             Action::Replayed => self.counters.replayed.increment(),
             Action::Malformed => self.counters.malformed.increment(),
             Action::Limited => self.counters.limited.increment(),
-            Action::Own => self.join.mark_own(from),
+            Action::Own => self.address_book.mark_own(from),
             Action::Stale => {}
         }
     }
 
-    /// Processes a datagram from a proven source. Returns `false` if the body is malformed.
+    /// Processes a datagram from a source that has answered a challenge. Returns `false` if the body is malformed.
     fn handle_body(&mut self, from: SocketAddr, origin: Origin, kind: Kind, body: &[u8], now: Moment) -> bool {
         match kind {
             // `Links` handles challenges.
@@ -199,9 +205,9 @@ impl Engine {
                 self.swim.run_timers(now);
             }
         }
-        if !self.has_left && self.join.timer() <= now {
+        if !self.has_left && self.address_book.next_round() <= now {
             let members = self.swim.members().values().map(|peer| peer.address);
-            for to in self.join.round(members, self.swim.former_members(), now) {
+            for to in self.address_book.start_round(members, self.swim.former_members(), now) {
                 self.swim.announce(to, now);
             }
         }
@@ -221,20 +227,15 @@ impl Engine {
 
     /// When [`Self::run_timers`] must run next.
     pub(crate) fn next_timer(&self) -> Moment {
-        let join = if self.has_left {
-            Moment::NEVER
-        } else {
-            self.join.timer()
-        };
-        let call = self
-            .requests
-            .first_key_value()
-            .map_or(Moment::NEVER, |(_, call)| call.deadline);
-        let swim = self.swim.next_timer().unwrap_or(Moment::NEVER);
-        swim.min(self.broadcaster.next_round())
-            .min(join)
-            .min(call)
-            .min(self.sweep_at)
+        let announce = (!self.has_left).then(|| self.address_book.next_round());
+        let timeout = self.requests.first_key_value().map(|(_, request)| request.deadline);
+        let timers = [
+            announce,
+            timeout,
+            self.swim.next_timer(),
+            Some(self.broadcaster.next_round()),
+        ];
+        timers.into_iter().flatten().fold(self.sweep_at, Moment::min)
     }
 
     /// Sends an item to all members. Returns `false` if the item is a duplicate, empty or too long.
@@ -268,18 +269,20 @@ impl Engine {
 
     /// Replaces the addresses of the seed with this index.
     pub(crate) fn update_seed(&mut self, seed: usize, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
-        self.join.update_seed(seed, addresses, now);
+        self.address_book.update_seed(seed, addresses, now);
     }
 
     /// For each seed address, the node that responds there, if known. Returns `None` if nothing has changed since the
     /// last call.
-    pub(crate) fn seed_origins(&mut self) -> Option<Vec<Option<Origin>>> {
+    pub(crate) fn take_seed_origins(&mut self) -> Option<Vec<Option<Origin>>> {
         let me = self.swim.me().origin;
-        self.join.take_changed().then(|| self.join.seed_origins(me))
+        self.address_book
+            .take_changed()
+            .then(|| self.address_book.seed_origins(me))
     }
 
     pub(crate) fn suggest(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
-        self.join.suggest(addresses, now);
+        self.address_book.suggest(addresses, now);
     }
 
     /// Leaves the cluster. A second call only repeats the message, in case members missed the first one.
@@ -312,10 +315,11 @@ impl Engine {
         self.events.len() > 2 * MAX_EVENTS
     }
 
-    pub(crate) fn members(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.swim.members().len()
     }
 
+    /// Queues an event for the node. Only items and requests are dropped if the queue is full.
     fn emit(&mut self, event: Event) {
         let may_be_lost = matches!(event, Event::Item(_) | Event::Request { .. });
         if may_be_lost && self.events.len() >= MAX_EVENTS {
@@ -336,13 +340,13 @@ impl Engine {
         }
         if has_changed {
             self.broadcaster.members_changed(self.swim.members().keys().copied());
-            self.counters.members.set(self.members());
+            self.counters.members.set(self.member_count());
         }
         while let Some((to, message)) = self.swim.poll_send() {
             self.send(to, Kind::Swim, &message, now);
         }
         if (self.broadcaster.has_unsent() || self.broadcaster.next_round() <= now)
-            && let Some((targets, bodies)) = self.broadcaster.round(now)
+            && let Some((targets, bodies)) = self.broadcaster.start_round(now)
         {
             let members = self.swim.members();
             let addresses: Vec<_> = targets

@@ -262,7 +262,7 @@ fn a_node_that_left_does_not_rejoin_when_declared_down() {
 fn without_seeds_nodes_retry_the_addresses_of_lost_members() {
     let mut mesh = Mesh::joined(23, 2);
     for n in 0..2 {
-        mesh.at(n, |engine, now| engine.join = AddressBook::new(address(n), now));
+        mesh.at(n, |engine, now| engine.address_book = AddressBook::new(address(n), now));
         mesh.cut.insert((address(n), address(1 - n)));
     }
     mesh.run(SECOND * 20);

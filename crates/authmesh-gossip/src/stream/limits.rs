@@ -14,6 +14,7 @@ pub(crate) const MAX_UNPROVEN_PER_IP: usize = 8;
 #[derive(Debug, Default)]
 struct OpenStreams {
     total: usize,
+    /// For each address, the number of streams whose peer has not yet proven that it has the key ring.
     unproven: BTreeMap<IpAddr, usize>,
 }
 
@@ -25,10 +26,12 @@ pub(crate) struct StreamLimits(Arc<Mutex<OpenStreams>>);
 #[derive(Debug)]
 pub(crate) struct Permit {
     limits: StreamLimits,
+    /// The peer's address, while the stream counts as unproven.
     unproven: Option<IpAddr>,
 }
 
 impl StreamLimits {
+    /// Reserves a slot for a new stream. Returns `None` if a limit is reached.
     pub(crate) fn admit(&self, from: IpAddr) -> Option<Permit> {
         let mut streams = self.0.lock();
         let from_this_ip = streams.unproven.get(&from).copied().unwrap_or(0);

@@ -10,7 +10,7 @@
 //!
 //! Frames are numbered from 0 in each direction. The requester chooses its own nonce, and sends it in its first frame.
 //! So neither end accepts a replayed stream, and no frame can be reordered, omitted or truncated. A request begins with
-//! the requester's identity, in the format of `swim::put_identity`.
+//! the requester's identity, in the format of `swim::encode_identity`.
 
 mod limits;
 mod pull;
@@ -39,7 +39,7 @@ const HEADER_BYTES: usize = 1 + 16 + 16 + 1 + 4 + 1;
 /// The largest frame, after encryption.
 const MAX_FRAME_BYTES: usize = 64 << 10;
 /// The largest payload of one frame.
-const MAX_CHUNK: usize = MAX_FRAME_BYTES - ENVELOPE_OVERHEAD - HEADER_BYTES;
+const MAX_CHUNK_BYTES: usize = MAX_FRAME_BYTES - ENVELOPE_OVERHEAD - HEADER_BYTES;
 /// The largest request, plus room for its sender's identity.
 const MAX_MESSAGE_BYTES: usize = MAX_LARGE + 256;
 
@@ -64,7 +64,7 @@ pub(crate) enum StreamError {
 #[repr(u8)]
 enum Direction {
     Request = 0,
-    Answer = 1,
+    Response = 1,
 }
 
 /// The nonces that tie the frames of one exchange together.
@@ -84,7 +84,7 @@ struct Frames<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     async fn write(&mut self, direction: Direction, nonces: Nonces, message: &[u8]) -> Result<(), StreamError> {
-        let mut chunks = message.chunks(MAX_CHUNK).peekable();
+        let mut chunks = message.chunks(MAX_CHUNK_BYTES).peekable();
         let mut number = 0_u32;
         loop {
             // An empty message is one empty frame.
@@ -139,6 +139,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         Ok(())
     }
 
+    /// Appends the next frame to `message`. `adopt_requester_nonce`: take that nonce from the frame instead of checking
+    /// it.
     async fn read_frame(
         &mut self,
         direction: Direction,

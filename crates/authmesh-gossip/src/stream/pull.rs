@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use super::{Direction, Frames, Nonces, StreamError};
 use crate::counters::Counters;
-use crate::swim::{Identity, put_identity};
+use crate::swim::{Identity, encode_identity};
 
 /// Sends a request over a new stream, and reads the response. The caller sets a timeout.
 pub(crate) async fn pull(
@@ -21,13 +21,13 @@ pub(crate) async fn pull(
     stream.read_exact(&mut nonces.acceptor).await?;
     seal.random(&mut nonces.requester);
     let mut message = Vec::with_capacity(128 + request.len());
-    put_identity(me, &mut message);
+    encode_identity(me, &mut message);
     message.extend_from_slice(request);
     let mut frames = Frames { stream, seal, counters };
     frames.write(Direction::Request, nonces, &message).await?;
     let mut answer = frames
-        .read_first(Direction::Answer, nonces.acceptor, Some(nonces.requester))
+        .read_first(Direction::Response, nonces.acceptor, Some(nonces.requester))
         .await?;
-    frames.read_rest(Direction::Answer, &mut answer).await?;
+    frames.read_rest(Direction::Response, &mut answer).await?;
     Ok(answer.bytes)
 }

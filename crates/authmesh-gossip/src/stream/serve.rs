@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::limits::Permit;
 use super::{Direction, EXCHANGE_TIMEOUT, FIRST_FRAME_TIMEOUT, Frames, StreamError};
 use crate::counters::Counters;
-use crate::swim::get_identity;
+use crate::swim::decode_identity;
 
 /// The state that the tasks for incoming streams share.
 #[derive(Debug, Clone)]
@@ -30,18 +30,16 @@ pub(crate) async fn serve(
 ) {
     let counters = Arc::clone(&acceptor.counters);
     let result = timeout(EXCHANGE_TIMEOUT, exchange(stream, acceptor, permit)).await;
-    match result.unwrap_or(Err(StreamError::TimedOut)) {
-        Ok(()) => {}
-        Err(error) => {
-            match error {
-                StreamError::Undecryptable => counters.unopened.increment(),
-                StreamError::Malformed => counters.malformed.increment(),
-                StreamError::TimedOut => counters.limited.increment(),
-                StreamError::Io(_) | StreamError::NoResponse => {}
-            }
-            tracing::debug!(%from, %error, "gossip: a stream failed");
-        }
+    let Err(error) = result.unwrap_or(Err(StreamError::TimedOut)) else {
+        return;
+    };
+    match error {
+        StreamError::Undecryptable => counters.unopened.increment(),
+        StreamError::Malformed => counters.malformed.increment(),
+        StreamError::TimedOut => counters.limited.increment(),
+        StreamError::Io(_) | StreamError::NoResponse => {}
     }
+    tracing::debug!(%from, %error, "gossip: a stream failed");
 }
 
 async fn exchange(
@@ -65,7 +63,9 @@ async fn exchange(
     acceptor.counters.streams_taken.increment();
     frames.read_rest(Direction::Request, &mut message).await?;
     let mut request = message.bytes.as_slice();
-    let from = get_identity(&mut request).map_err(|_| StreamError::Malformed)?.peer();
+    let from = decode_identity(&mut request)
+        .map_err(|_| StreamError::Malformed)?
+        .peer();
     if request.len() > MAX_LARGE {
         return Err(StreamError::Malformed);
     }
@@ -83,7 +83,7 @@ async fn exchange(
     if answer.len() > MAX_LARGE {
         return Err(StreamError::NoResponse);
     }
-    frames.write(Direction::Answer, message.nonces, &answer).await?;
+    frames.write(Direction::Response, message.nonces, &answer).await?;
     frames.stream.shutdown().await?;
     Ok(())
 }

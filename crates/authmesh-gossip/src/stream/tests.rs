@@ -65,10 +65,10 @@ async fn requests_and_answers_of_every_size_arrive() {
     for length in [
         0,
         1,
-        MAX_CHUNK - 100,
-        MAX_CHUNK,
-        MAX_CHUNK + 1,
-        3 * MAX_CHUNK,
+        MAX_CHUNK_BYTES - 100,
+        MAX_CHUNK_BYTES,
+        MAX_CHUNK_BYTES + 1,
+        3 * MAX_CHUNK_BYTES,
         MAX_LARGE,
     ] {
         let (a, b) = duplex(100_000);

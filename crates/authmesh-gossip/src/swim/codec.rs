@@ -32,7 +32,7 @@ pub(crate) struct Codec {
     pub(crate) address: SocketAddr,
 }
 
-pub(crate) fn put_identity(identity: &Identity, bytes: &mut Vec<u8>) {
+pub(crate) fn encode_identity(identity: &Identity, bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(identity.origin.as_bytes());
     match identity.address.ip() {
         IpAddr::V4(ip) => {
@@ -53,27 +53,27 @@ pub(crate) fn put_identity(identity: &Identity, bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(name);
 }
 
-fn array<const N: usize>(bytes: &mut impl Buf) -> Result<[u8; N], CodecError> {
+fn read_array<const N: usize>(bytes: &mut impl Buf) -> Result<[u8; N], CodecError> {
     let mut array = [0; N];
     bytes.try_copy_to_slice(&mut array).map_err(|_| CodecError::Malformed)?;
     Ok(array)
 }
 
-fn byte(bytes: &mut impl Buf) -> Result<u8, CodecError> {
+fn read_byte(bytes: &mut impl Buf) -> Result<u8, CodecError> {
     bytes.try_get_u8().map_err(|_| CodecError::Malformed)
 }
 
-pub(crate) fn get_identity(bytes: &mut impl Buf) -> Result<Identity, CodecError> {
-    let origin = Origin(array(bytes)?);
-    let ip = match byte(bytes)? {
-        4 => IpAddr::from(array::<4>(bytes)?),
-        6 => IpAddr::from(array::<16>(bytes)?),
+pub(crate) fn decode_identity(bytes: &mut impl Buf) -> Result<Identity, CodecError> {
+    let origin = Origin(read_array(bytes)?);
+    let ip = match read_byte(bytes)? {
+        4 => IpAddr::from(read_array::<4>(bytes)?),
+        6 => IpAddr::from(read_array::<16>(bytes)?),
         _ => return Err(CodecError::Malformed),
     };
-    let port = u16::from_be_bytes(array(bytes)?);
-    let rank = u64::from_be_bytes(array(bytes)?);
-    let renewals = byte(bytes)?;
-    let length = usize::from(byte(bytes)?);
+    let port = u16::from_be_bytes(read_array(bytes)?);
+    let rank = u64::from_be_bytes(read_array(bytes)?);
+    let renewals = read_byte(bytes)?;
+    let length = usize::from(read_byte(bytes)?);
     if length > MAX_NAME_BYTES || bytes.remaining() < length {
         return Err(CodecError::Malformed);
     }
@@ -88,7 +88,7 @@ pub(crate) fn get_identity(bytes: &mut impl Buf) -> Result<Identity, CodecError>
     })
 }
 
-fn put_message(message: &Message<Identity>, bytes: &mut Vec<u8>) {
+fn encode_message(message: &Message<Identity>, bytes: &mut Vec<u8>) {
     let (kind, member, number) = match message {
         Message::Ping(number) => (0, None, Some(*number)),
         Message::Ack(number) => (1, None, Some(*number)),
@@ -104,30 +104,30 @@ fn put_message(message: &Message<Identity>, bytes: &mut Vec<u8>) {
     };
     bytes.push(kind);
     if let Some(member) = member {
-        put_identity(member, bytes);
+        encode_identity(member, bytes);
     }
     bytes.extend(number);
 }
 
-fn get_message(bytes: &mut impl Buf) -> Result<Message<Identity>, CodecError> {
-    Ok(match byte(bytes)? {
-        0 => Message::Ping(byte(bytes)?),
-        1 => Message::Ack(byte(bytes)?),
+fn decode_message(bytes: &mut impl Buf) -> Result<Message<Identity>, CodecError> {
+    Ok(match read_byte(bytes)? {
+        0 => Message::Ping(read_byte(bytes)?),
+        1 => Message::Ack(read_byte(bytes)?),
         2 => Message::PingReq {
-            target: get_identity(bytes)?,
-            probe_number: byte(bytes)?,
+            target: decode_identity(bytes)?,
+            probe_number: read_byte(bytes)?,
         },
         3 => Message::IndirectPing {
-            origin: get_identity(bytes)?,
-            probe_number: byte(bytes)?,
+            origin: decode_identity(bytes)?,
+            probe_number: read_byte(bytes)?,
         },
         4 => Message::IndirectAck {
-            target: get_identity(bytes)?,
-            probe_number: byte(bytes)?,
+            target: decode_identity(bytes)?,
+            probe_number: read_byte(bytes)?,
         },
         5 => Message::ForwardedAck {
-            origin: get_identity(bytes)?,
-            probe_number: byte(bytes)?,
+            origin: decode_identity(bytes)?,
+            probe_number: read_byte(bytes)?,
         },
         6 => Message::Announce,
         7 => Message::Feed,
@@ -138,7 +138,7 @@ fn get_message(bytes: &mut impl Buf) -> Result<Message<Identity>, CodecError> {
     })
 }
 
-fn put(bytes: &[u8], mut buf: impl BufMut) -> Result<(), CodecError> {
+fn write_whole(bytes: &[u8], mut buf: impl BufMut) -> Result<(), CodecError> {
     // All or nothing, because foca keeps what is in the buffer.
     if buf.remaining_mut() < bytes.len() {
         return Err(CodecError::Full);
@@ -157,7 +157,7 @@ impl Codec {
         let mut rest = message;
         foca::Codec::decode_header(self, &mut rest)?;
         let count_offset = message.len() - rest.len();
-        let count = u16::from_be_bytes(array(&mut rest)?);
+        let count = u16::from_be_bytes(read_array(&mut rest)?);
         let (mut kept_count, mut end, mut removed) = (0_u16, count_offset + 2, Vec::new());
         for _ in 0..count {
             let member = foca::Codec::decode_member(self, &mut rest)?;
@@ -182,22 +182,22 @@ impl foca::Codec<Identity> for Codec {
 
     fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
         let mut bytes = Vec::with_capacity(192);
-        put_identity(&header.src, &mut bytes);
+        encode_identity(&header.src, &mut bytes);
         bytes.extend_from_slice(&header.src_incarnation.to_be_bytes());
-        put_identity(&header.dst, &mut bytes);
-        put_message(&header.message, &mut bytes);
-        put(&bytes, buf)
+        encode_identity(&header.dst, &mut bytes);
+        encode_message(&header.message, &mut bytes);
+        write_whole(&bytes, buf)
     }
 
     fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
-        let src = get_identity(&mut buf)?;
-        let src_incarnation = u16::from_be_bytes(array(&mut buf)?);
-        let mut dst = get_identity(&mut buf)?;
+        let src = decode_identity(&mut buf)?;
+        let src_incarnation = u16::from_be_bytes(read_array(&mut buf)?);
+        let mut dst = decode_identity(&mut buf)?;
         if dst.is_unknown() {
             // The sender may use another address than this node advertises, such as that of a load balancer.
             dst.address = self.address;
         }
-        let message = get_message(&mut buf)?;
+        let message = decode_message(&mut buf)?;
         Ok(Header {
             src,
             src_incarnation,
@@ -208,20 +208,20 @@ impl foca::Codec<Identity> for Codec {
 
     fn encode_member(&mut self, member: &Member<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
         let mut bytes = Vec::with_capacity(96);
-        put_identity(member.id(), &mut bytes);
+        encode_identity(member.id(), &mut bytes);
         bytes.extend_from_slice(&member.incarnation().to_be_bytes());
         bytes.push(match member.state() {
             State::Alive => 0,
             State::Suspect => 1,
             State::Down => 2,
         });
-        put(&bytes, buf)
+        write_whole(&bytes, buf)
     }
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, CodecError> {
-        let identity = get_identity(&mut buf)?;
-        let incarnation = u16::from_be_bytes(array(&mut buf)?);
-        let state = match byte(&mut buf)? {
+        let identity = decode_identity(&mut buf)?;
+        let incarnation = u16::from_be_bytes(read_array(&mut buf)?);
+        let state = match read_byte(&mut buf)? {
             0 => State::Alive,
             1 => State::Suspect,
             2 => State::Down,

@@ -21,6 +21,7 @@ pub(crate) struct Identity {
     pub(crate) origin: Origin,
     pub(crate) address: SocketAddr,
     pub(crate) rank: u64,
+    /// How often the node has raised its rank, modulo 40. The next step is 2 to this power.
     pub(crate) renewals: u8,
     pub(crate) name: String,
 }

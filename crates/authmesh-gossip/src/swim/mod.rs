@@ -25,7 +25,7 @@ use crate::datagram::TARGET_BODY_BYTES;
 
 #[cfg(test)]
 pub(crate) use codec::Codec;
-pub(crate) use codec::{get_identity, put_identity};
+pub(crate) use codec::{decode_identity, encode_identity};
 pub(crate) use identity::{Identity, MAX_NAME_BYTES};
 
 /// Limit on members and, separately, on former members.
@@ -34,6 +34,7 @@ const MAX_MEMBERS: usize = 4096;
 const RETENTION: Duration = Duration::from_secs(3600);
 /// How long timeouts stay stretched after this node was slow.
 const STRETCH_DURATION: Duration = Duration::from_secs(30);
+/// The largest factor by which timeouts are stretched.
 const MAX_STRETCH: u32 = 8;
 /// How often foca sends membership updates, while it has any.
 const UPDATE_PERIOD: Duration = Duration::from_millis(200);
@@ -44,6 +45,7 @@ pub(crate) enum Change {
     Down(Origin),
 }
 
+/// See the fields of the same names in [`GossipConfig`](crate::GossipConfig).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timings {
     pub(crate) probe_period: Duration,
@@ -74,7 +76,7 @@ struct SwimRuntime {
     changes: VecDeque<Change>,
     members: BTreeMap<Origin, GossipPeer>,
     /// Addresses to contact again, with the time at which their member went down.
-    ex_members: BTreeMap<SocketAddr, Moment>,
+    former_members: BTreeMap<SocketAddr, Moment>,
 }
 
 impl Swim {
@@ -92,7 +94,7 @@ impl Swim {
                 outbox: VecDeque::new(),
                 changes: VecDeque::new(),
                 members: BTreeMap::new(),
-                ex_members: BTreeMap::new(),
+                former_members: BTreeMap::new(),
             },
             paused_timers: Vec::new(),
         }
@@ -120,7 +122,7 @@ impl Swim {
 
     /// Asks the node at an address for its members.
     pub(crate) fn announce(&mut self, to: SocketAddr, now: Moment) {
-        self.with_foca(now, |foca, runtime| foca.announce(Identity::unknown(to), runtime));
+        self.call_foca(now, |foca, runtime| foca.announce(Identity::unknown(to), runtime));
     }
 
     /// Handles a message from a member. Returns `false` if the message is malformed.
@@ -131,19 +133,19 @@ impl Swim {
         }
         // A member may send only in its own name.
         let mut header = message;
-        match get_identity(&mut header) {
+        match decode_identity(&mut header) {
             Ok(identity) if identity.origin == from => {}
             _ => return false,
         }
         if message.len() <= TARGET_BODY_BYTES {
-            return self.with_foca(now, |foca, runtime| foca.handle_data(message, runtime));
+            return self.call_foca(now, |foca, runtime| foca.handle_data(message, runtime));
         }
         // foca rejects messages above its own limit, but nodes of other releases may put more members into a message.
         let Ok((message, removed)) = self.codec().shorten(message, TARGET_BODY_BYTES) else {
             return false;
         };
-        self.with_foca(now, |foca, runtime| foca.handle_data(&message, runtime))
-            && self.with_foca(now, |foca, runtime| foca.apply_many(removed.into_iter(), true, runtime))
+        self.call_foca(now, |foca, runtime| foca.handle_data(&message, runtime))
+            && self.call_foca(now, |foca, runtime| foca.apply_many(removed.into_iter(), true, runtime))
     }
 
     fn codec(&self) -> codec::Codec {
@@ -159,11 +161,11 @@ impl Swim {
         else {
             return;
         };
-        self.with_foca(now, |foca, runtime| foca.apply_many([down].into_iter(), true, runtime));
+        self.call_foca(now, |foca, runtime| foca.apply_many([down].into_iter(), true, runtime));
     }
 
     pub(crate) fn leave(&mut self, now: Moment) {
-        self.with_foca(now, |foca, runtime| foca.leave_cluster(runtime));
+        self.call_foca(now, |foca, runtime| foca.leave_cluster(runtime));
     }
 
     /// Runs the timers that are due, in foca's order.
@@ -177,7 +179,7 @@ impl Swim {
             if matches!(timer, Timer::PeriodicGossip(_)) && self.foca.updates_backlog() == 0 {
                 self.paused_timers.push(timer);
             } else {
-                self.with_foca(now, |foca, runtime| foca.handle_timer(timer, runtime));
+                self.call_foca(now, |foca, runtime| foca.handle_timer(timer, runtime));
             }
         }
         if self.runtime.stretch > 1 && now >= self.runtime.stretch_ends_at {
@@ -212,15 +214,18 @@ impl Swim {
     }
 
     pub(crate) fn former_members(&self) -> impl Iterator<Item = SocketAddr> + '_ {
-        self.runtime.ex_members.keys().copied()
+        self.runtime.former_members.keys().copied()
     }
 
+    /// Forgets the addresses of members that went down long ago.
     pub(crate) fn sweep(&mut self, now: Moment) {
-        self.runtime.ex_members.retain(|_, since| now.since(*since) < RETENTION);
+        self.runtime
+            .former_members
+            .retain(|_, since| now.since(*since) < RETENTION);
     }
 
-    /// Returns `false` if foca reports malformed input.
-    fn with_foca(
+    /// Runs `f` on foca at the time `now`. Returns `false` if foca reports malformed input.
+    fn call_foca(
         &mut self,
         now: Moment,
         f: impl FnOnce(&mut FocaNode, &mut SwimRuntime) -> Result<(), foca::Error>,
@@ -249,14 +254,14 @@ impl Swim {
 impl Runtime<Identity> for &mut SwimRuntime {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         match notification {
-            Notification::MemberUp(member) => self.up(member),
-            Notification::MemberDown(member) => self.down(member),
+            Notification::MemberUp(member) => self.mark_up(member),
+            Notification::MemberDown(member) => self.mark_down(member),
             // If the old identity is no longer a member, foca reports the new one with `MemberUp`.
             Notification::Rename(old_identity, new_identity) if self.members.contains_key(&old_identity.origin) => {
                 if old_identity.origin != new_identity.origin {
-                    self.down(old_identity);
+                    self.mark_down(old_identity);
                 }
-                self.up(new_identity);
+                self.mark_up(new_identity);
             }
             _ => {}
         }
@@ -280,8 +285,8 @@ impl Runtime<Identity> for &mut SwimRuntime {
 }
 
 impl SwimRuntime {
-    fn up(&mut self, member: &Identity) {
-        self.ex_members.remove(&member.address);
+    fn mark_up(&mut self, member: &Identity) {
+        self.former_members.remove(&member.address);
         let peer = member.peer();
         if self.members.get(&member.origin) != Some(&peer) {
             self.members.insert(member.origin, peer.clone());
@@ -289,10 +294,10 @@ impl SwimRuntime {
         }
     }
 
-    fn down(&mut self, member: &Identity) {
+    fn mark_down(&mut self, member: &Identity) {
         if self.members.remove(&member.origin).is_some() {
-            if self.ex_members.len() < MAX_MEMBERS {
-                self.ex_members.insert(member.address, self.now);
+            if self.former_members.len() < MAX_MEMBERS {
+                self.former_members.insert(member.address, self.now);
             }
             self.changes.push_back(Change::Down(member.origin));
         }

@@ -76,7 +76,7 @@ fn the_bytes_of_an_identity_are_as_documented() {
         rank: 0x0102,
         ..identity(0, 0)
     };
-    put_identity(&me, &mut bytes);
+    encode_identity(&me, &mut bytes);
     let mut expected = me.origin.0.to_vec();
     expected.extend([4, 10, 0, 0, 1, 0x1f, 0x0a, 0, 0, 0, 0, 0, 0, 1, 2, 3, 2, b'n', b'1']);
     assert_eq!(bytes, expected);

@@ -1,7 +1,8 @@
 //! Addresses where other nodes may be, and when to contact them.
 //!
 //! The node keeps an address while a seed resolves to it, while it belongs to a member, and for a while after it was
-//! suggested. Pods behind a name come and go, and their old addresses must not crowd out new ones.
+//! *suggested*, which means found in a member's registration in Redis. Pods behind a name come and go, and their old
+//! addresses must not crowd out new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -45,8 +46,9 @@ pub(crate) struct AddressBook {
     responders: BTreeMap<SocketAddr, Origin>,
     /// The result of [`AddressBook::seed_origins`] may have changed.
     has_changed: bool,
+    /// Where the next round continues.
     last_contacted: Option<SocketAddr>,
-    timer: Moment,
+    next_round: Moment,
 }
 
 impl AddressBook {
@@ -58,7 +60,7 @@ impl AddressBook {
             responders: BTreeMap::new(),
             has_changed: true,
             last_contacted: None,
-            timer: now,
+            next_round: now,
         }
     }
 
@@ -101,7 +103,7 @@ impl AddressBook {
                     .map(|(address, _)| *address)?;
                 self.forget(victim);
             }
-            self.timer = self.timer.min(now);
+            self.next_round = self.next_round.min(now);
         }
         Some(self.addresses.entry(address).or_default())
     }
@@ -112,6 +114,7 @@ impl AddressBook {
         self.responders.remove(&address);
     }
 
+    /// Records that a datagram to `address` came back to this node.
     pub(crate) fn mark_own(&mut self, address: SocketAddr) {
         // Only addresses that the node would contact matter, and their number is bounded.
         if self.addresses.contains_key(&address) {
@@ -141,15 +144,15 @@ impl AddressBook {
             .collect()
     }
 
-    pub(crate) const fn timer(&self) -> Moment {
-        self.timer
+    pub(crate) const fn next_round(&self) -> Moment {
+        self.next_round
     }
 
     /// Returns the addresses to contact now, in round-robin order. Also forgets addresses that are not needed.
-    pub(crate) fn round(
+    pub(crate) fn start_round(
         &mut self,
         members: impl Iterator<Item = SocketAddr>,
-        ex_members: impl Iterator<Item = SocketAddr>,
+        former_members: impl Iterator<Item = SocketAddr>,
         now: Moment,
     ) -> Vec<SocketAddr> {
         let members: BTreeSet<_> = members.collect();
@@ -157,13 +160,13 @@ impl AddressBook {
             true => (ALONE_PERIOD, ALONE_BATCH),
             false => (JOINED_PERIOD, JOINED_BATCH),
         };
-        self.timer = now.plus(period);
+        self.next_round = now.plus(period);
         self.addresses
             .retain(|address, reasons| reasons.are_valid(now) || members.contains(address));
         let addresses = &self.addresses;
         self.aliases.retain(|address| addresses.contains_key(address));
         self.responders.retain(|address, _| addresses.contains_key(address));
-        let mut candidates: BTreeSet<_> = self.addresses.keys().copied().chain(ex_members).collect();
+        let mut candidates: BTreeSet<_> = self.addresses.keys().copied().chain(former_members).collect();
         candidates.retain(|to| !members.contains(to) && !self.aliases.contains(to) && *to != self.me);
         let is_after_last = |address: &&SocketAddr| self.last_contacted.is_none_or(|last| **address > last);
         let targets: Vec<_> = candidates

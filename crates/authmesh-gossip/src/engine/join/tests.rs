@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn contacted(join: &mut AddressBook, now: Moment) -> BTreeSet<SocketAddr> {
     let rounds = join.addresses.len() / ALONE_BATCH + 1;
     (0..rounds)
-        .flat_map(|_| join.round(std::iter::empty(), std::iter::empty(), now))
+        .flat_map(|_| join.start_round(std::iter::empty(), std::iter::empty(), now))
         .collect()
 }
 
@@ -57,7 +57,7 @@ fn a_failed_lookup_keeps_the_addresses() {
     join.update_seed(0, [at(1)], Moment::ORIGIN);
     let later = Moment::ORIGIN.plus(SECOND * 86_400);
     join.update_seed(0, [], later);
-    assert_eq!(join.round(std::iter::empty(), std::iter::empty(), later), [at(1)]);
+    assert_eq!(join.start_round(std::iter::empty(), std::iter::empty(), later), [at(1)]);
 }
 
 #[test]
@@ -66,14 +66,14 @@ fn a_node_does_not_contact_its_own_addresses() {
     join.update_seed(0, [at(1), at(2)], Moment::ORIGIN);
     join.mark_own(at(1));
     assert_eq!(
-        join.round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN),
+        join.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN),
         [at(2)]
     );
     // The address disappeared, and returned for another node.
     join.update_seed(0, [at(2)], Moment::ORIGIN);
-    join.round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
+    join.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
     join.update_seed(0, [at(1), at(2)], Moment::ORIGIN);
-    let contacted = join.round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
+    let contacted = join.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
     assert_eq!(contacted, [at(1), at(2)]);
 }
 
@@ -129,7 +129,7 @@ proptest! {
             }
             prop_assert!(join.addresses.len() <= MAX_ADDRESSES);
             was_full |= join.addresses.len() == MAX_ADDRESSES;
-            let contacted = join.round(members.iter().copied(), std::iter::empty(), now);
+            let contacted = join.start_round(members.iter().copied(), std::iter::empty(), now);
             prop_assert!(contacted.iter().all(|address| join.addresses.contains_key(address) && !members.contains(address)));
             for n in 0..3000 {
                 let is_kept = join.addresses.contains_key(&at(n));
