@@ -1,20 +1,23 @@
-//! Responses to the requests of other members.
+//! Responds to the requests of other members. `limit` is always the maximum size of the response, in bytes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::message::{Answer, Ask, Change, Counted, MAX_CONFIRM, Name, PAGE_BYTES, Peer, Request, State, Tell, bucket};
+use super::message::{
+    Answer, Ask, Change, Counted, MAX_CONFIRM, Name, PAGE_BYTES, Peer, Request, State, Tell, parse_bucket,
+};
+use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
-use crate::ident::{ChannelId, Digest, Origin, StatementName};
+use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
 use crate::marks::{BUCKETS, Revocations};
 use crate::statement::{Mark, MarkKey};
 use crate::time::Now;
 
-const MAX_BUCKETS: usize = 64 * BUCKETS;
+const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
 const MAX_CHANGE_BYTES: usize = 28;
 /// The size of a response without its evidence and statements.
 const FRAME_BYTES: usize = 120;
-/// Each revocation has a scope, a few timestamps and a note of up to 512 bytes.
+/// The revocations in one page. Each has a scope, a few timestamps and a note of up to 512 bytes.
 const MAX_PAGE_MARKS: usize = PAGE_BYTES / 640;
 
 impl Gossip {
@@ -45,7 +48,7 @@ impl Gossip {
             } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, marks),
             Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, marks),
             Request::View => {
-                let (members, gone) = self.view.list(self.me.clone());
+                let (members, gone) = self.view.members_and_gone(self.me.clone());
                 Answer::View { members, gone }
             }
         };
@@ -59,7 +62,7 @@ impl Gossip {
     }
 
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
-        let speaks = self.speaks(now.wall);
+        let speaks = self.announcement(now.wall);
         let now = now.boot;
         State {
             origin: self.me.origin,
@@ -70,7 +73,7 @@ impl Gossip {
             coherent: self.view.is_coherent(now, self.follower_until, &self.config),
             joined: self.view.joined,
             view: self.view.digest_for(&requester),
-            redis_age: self.view.redis.and_then(|at| {
+            redis_age: self.view.newest_proof.and_then(|at| {
                 let age = now.since(at).as_nanos().div_ceil(1_000_000);
                 u32::try_from(age).ok()
             }),
@@ -105,13 +108,13 @@ impl Gossip {
         let mut statements = Vec::new();
         for change in changes.iter().flatten() {
             let Change::Statement(name) = change else { continue };
-            let Some(statement) = name.get().and_then(|name| self.recent.statement(&name)) else {
+            let Some(statement) = name.parse().and_then(|name| self.recent.statement(&name)) else {
                 continue;
             };
-            if statement.len() + 3 > space {
+            if statement.len() + LENGTH_BYTES > space {
                 break;
             }
-            space -= statement.len() + 3;
+            space -= statement.len() + LENGTH_BYTES;
             statements.push(statement.to_vec());
         }
         Tell {
@@ -148,14 +151,14 @@ impl Gossip {
         let mut space = limit.min(PAGE_BYTES).saturating_sub(FRAME_BYTES);
         for (version, change) in recent_changes {
             let name = match &change {
-                Change::Statement(name) => name.get(),
+                Change::Statement(name) => name.parse(),
                 _ => None,
             };
             if is_made_by(&change, requester) || name.is_some_and(|name| applied.contains(&name)) {
                 continue;
             }
             let statement = name.and_then(|name| self.recent.statement(&name));
-            let size = MAX_CHANGE_BYTES + statement.map_or(0, |statement| statement.len() + 3);
+            let size = MAX_CHANGE_BYTES + statement.map_or(0, |statement| statement.len() + LENGTH_BYTES);
             if size > space {
                 reached = version - 1;
                 break;
@@ -199,13 +202,13 @@ impl Gossip {
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
         }
         let (mut statements, mut next, mut last) = (Vec::new(), None, after);
-        for (name, statement) in self.recent.iter_after(after.and_then(Name::get)) {
+        for (name, statement) in self.recent.store.after(after.and_then(Name::parse)) {
             if !applied.contains(&name) {
-                if statement.len() + 3 > space {
+                if statement.len() + LENGTH_BYTES > space {
                     next = last.or(Some(Name::FIRST));
                     break;
                 }
-                space -= statement.len() + 3;
+                space -= statement.len() + LENGTH_BYTES;
                 statements.push(statement.to_vec());
             }
             last = Some(name.into());
@@ -223,7 +226,7 @@ impl Gossip {
     fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Answer {
         let (mut page, mut after) = (Vec::new(), after);
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {
-            let Some((channel, number)) = bucket(*channel, *number) else {
+            let Some((channel, number)) = parse_bucket(*channel, *number) else {
                 continue;
             };
             if marks.digests(channel)[number] == *digest {
@@ -250,12 +253,13 @@ impl Gossip {
 
 fn is_made_by(change: &Change, requester: Origin) -> bool {
     match change {
-        Change::Statement(name) => name.get().is_some_and(|name| name.origin == requester),
+        Change::Statement(name) => name.parse().is_some_and(|name| name.origin == requester),
         _ => false,
     }
 }
 
-/// The statements that a requester has applied, indexed for lookups.
+/// The statements that a requester has applied. For each origin and channel: the counter up to which it has all, and
+/// the later counters that it has.
 struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 
 impl<'a> RequesterCounters<'a> {

@@ -22,10 +22,6 @@ const fn zero_if_unlimited(limit: Duration) -> Duration {
     }
 }
 
-const fn time_until(now: Moment, at: Moment) -> Duration {
-    at.since(now)
-}
-
 impl Gossip {
     /// Hashes everything that decides what this machine does from `now` on. Instants count as ages, and all ages beyond
     /// the limits are equal. The numbers of exchanges and the random choice of members are left out. So machines with
@@ -86,14 +82,10 @@ impl Gossip {
         }
         (awaited, unsent, made_count, dirty, is_view_complete, has_left).hash(hasher);
         (*flush_at != Moment::NEVER).hash(hasher);
-        (
-            time_until(now, *flush_at),
-            time_until(now, last_flush.plus(BATCH_DELAY)),
-        )
-            .hash(hasher);
-        time_until(now, *next_round).hash(hasher);
-        recent.if_trimming(time_until(now, *next_trim)).hash(hasher);
-        time_until(now, *follower_until).hash(hasher);
+        (flush_at.since(now), last_flush.plus(BATCH_DELAY).since(now)).hash(hasher);
+        next_round.since(now).hash(hasher);
+        recent.if_trimming(next_trim.since(now)).hash(hasher);
+        follower_until.since(now).hash(hasher);
     }
 }
 
@@ -159,12 +151,12 @@ impl View {
             // The model checker never starts a node that knows of earlier revocations.
             awaits_cluster: _,
             has_stored_marks: _,
-            redis,
+            newest_proof,
             own_proof,
             registered_at,
             reregistered_at,
             known_at,
-            listed,
+            listed_at,
             seeds,
         } = self;
         let (lease, has_joined) = (config.lease, *joined);
@@ -206,10 +198,10 @@ impl View {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);
             }
-            time_until(now, *next_poll).hash(hasher);
+            next_poll.since(now).hash(hasher);
         }
         removed.canonical(now).hash(hasher);
-        (gone.origins(), changes.len(), forgotten, joined, vouched, loaded).hash(hasher);
+        (&gone.origins, changes.len(), forgotten, joined, vouched, loaded).hash(hasher);
         for (origin, at) in dropped {
             (
                 origin,
@@ -223,8 +215,8 @@ impl View {
         let join_seeds = seeds.as_ref().filter(|_| !has_joined);
         join_seeds.map(|seeds| (seeds.resolved, &seeds.addresses)).hash(hasher);
         (
-            redis.is_some(),
-            age(now, *redis, zero_if_unlimited(config.redis_limit).max(lease)),
+            newest_proof.is_some(),
+            age(now, *newest_proof, zero_if_unlimited(config.redis_limit).max(lease)),
         )
             .hash(hasher);
         age(now, *own_proof, lease).hash(hasher);
@@ -233,7 +225,7 @@ impl View {
             age(now, *registered_at, zero_if_unlimited(config.registration_life)),
         )
             .hash(hasher);
-        (listed.is_some(), listed >= reregistered_at).hash(hasher);
+        (listed_at.is_some(), listed_at >= reregistered_at).hash(hasher);
     }
 }
 

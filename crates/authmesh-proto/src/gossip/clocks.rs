@@ -1,4 +1,5 @@
-//! What members announce: the statement kinds that they support, and their clocks, which replace the clock of Redis.
+//! What members announce in their responses: the kinds of statements that they support, and their wall clocks. Without
+//! Redis, those clocks are the second opinion on whether a revocation has expired.
 
 use alloc::vec::Vec;
 
@@ -9,7 +10,7 @@ use crate::time::{Moment, Unix};
 
 impl Gossip {
     /// What this node announces in each response.
-    pub(super) fn speaks(&self, wall: Unix) -> Speaks {
+    pub(super) fn announcement(&self, wall: Unix) -> Speaks {
         let mut speaks = self.config.speaks.clone();
         if announced::lifetime_in(&speaks.kinds).is_some() {
             speaks.kinds.extend(announced::clock(wall));

@@ -1,10 +1,11 @@
-//! Handles members' responses. A response claims what its sender has applied, and this node fetches what it lacks.
+//! Handles members' responses. A response claims what its sender has applied, and this node fetches what it lacks by
+//! stream (a *pull*). The claim then becomes *evidence*: this node has everything that the member had.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Answer, Change, Counted, Name, Request, State, Tell, bucket};
+use super::message::{Answer, Change, Counted, Name, Request, State, Tell, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{ChannelId, Digest, Origin, StatementName};
@@ -12,29 +13,36 @@ use crate::marks::{BUCKETS, Revocations};
 use crate::statement::MarkKey;
 use crate::time::{Moment, Now};
 
-/// How far a member's count of its own statements may lag behind other members' reports: the maximum in flight.
+/// How many more of a member's statements this node may have applied than the member says that it has made. The member
+/// may have made that many since it responded.
 const MAX_COUNT_LAG: u64 = 16_384;
 
 /// What a member's answer proves once this node has applied everything that the member had applied.
 #[derive(Debug, Clone)]
 pub(super) struct Claim {
     pub(super) sent_at: Moment,
+    /// The version of the member's newest change, and how many statements it has made.
     pub(super) version: u64,
     pub(super) made_count: u64,
+    /// The ages of the member's evidence of other members, and of its newest Redis proof.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
     /// Whether the member has confirmed, since this node last registered, that this node is in its view.
     pub(super) knows_me: bool,
     /// Whether the member is coherent and has joined, so that a full sync with it yields the cluster's revocations.
     pub(super) coherent: bool,
+    /// The digest of the member's view.
     pub(super) view: u64,
 }
 
+/// An exchange by stream with the member `from`, which may take several requests.
 #[derive(Debug, Clone)]
 pub(super) struct PendingPull {
     pub(super) from: Origin,
+    /// What the finished exchange proves. `None`: nothing, because it only fetches the member's view.
     pub(super) claim: Option<Claim>,
     pub(super) step: PullStep,
+    /// The buckets (channel, bucket) whose revocations are still to be fetched.
     pub(super) missing_buckets: Vec<(u8, u8)>,
     /// The member's counters, which this node adopts at the end of a full sync.
     pub(super) counters: Option<Vec<Counted>>,
@@ -42,6 +50,7 @@ pub(super) struct PendingPull {
     pub(super) is_full_sync: bool,
 }
 
+/// The request in flight. `baseline`: this node's counters when the full sync began.
 #[derive(Debug, Clone)]
 pub(super) enum PullStep {
     View,
@@ -164,7 +173,7 @@ impl Gossip {
         // The evidence of a member does not count while its view has members that this node lacks.
         if !self.view.covers(&from, claim.view) {
             pending.claim = None;
-            self.pull(pending, &Request::View);
+            self.start_pull(pending, &Request::View);
             return;
         }
         let has_all_changes = tell
@@ -187,7 +196,7 @@ impl Gossip {
         let mut all_applied = true;
         for change in changes {
             match change {
-                Change::Statement(name) => all_applied &= name.get().is_some_and(|name| self.recent.contains(&name)),
+                Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
                 Change::Marks { channel, bucket } => buckets.push((*channel, *bucket)),
                 Change::Void { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
@@ -201,6 +210,7 @@ impl Gossip {
         all_applied
     }
 
+    /// Requests a page of a full sync. `after`: the counters of the first request, and where the page begins.
     fn full_sync(
         &mut self,
         now: Moment,
@@ -222,7 +232,7 @@ impl Gossip {
             after,
         };
         pending.step = PullStep::Everything { sent_at: now, baseline };
-        self.pull(pending, &request);
+        self.start_pull(pending, &request);
     }
 
     fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, answer: Answer, marks: &Revocations) {
@@ -244,7 +254,7 @@ impl Gossip {
                     .get(&from)
                     .is_some_and(|member| member.joined && member.coherent);
                 if is_coherent {
-                    self.view.adopt(now.boot, &members, &self.config);
+                    self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
                 // If its view changes before its next answer, this node asks for it again.
                 if let Some(member) = self.view.get_mut(&from) {
@@ -329,7 +339,7 @@ impl Gossip {
     fn pull_changes(&mut self, mut pending: PendingPull, since: u64) {
         pending.step = PullStep::Changes { since };
         let counters = self.recent.counters();
-        self.pull(pending, &Request::Changes { since, counters });
+        self.start_pull(pending, &Request::Changes { since, counters });
     }
 
     fn pull_buckets(&mut self, mut pending: PendingPull, buckets: Vec<(u8, u8, Digest)>, after: Option<MarkKey>) {
@@ -338,7 +348,7 @@ impl Gossip {
             after,
         };
         pending.step = PullStep::Buckets { requested: buckets };
-        self.pull(pending, &request);
+        self.start_pull(pending, &request);
     }
 
     /// Fetches the revocations that have no statement, then completes the exchange. All statements are applied.
@@ -349,20 +359,20 @@ impl Gossip {
         let requests: Vec<_> = buckets
             .into_iter()
             .filter_map(|(channel, number)| {
-                let (id, index) = bucket(channel, number)?;
+                let (id, index) = parse_bucket(channel, number)?;
                 Some((channel, number, marks.digests(id)[index]))
             })
             .take(64 * BUCKETS)
             .collect();
         if requests.is_empty() {
-            self.complete(now, pending);
+            self.accept_claim(now, pending);
         } else {
             self.pull_buckets(pending, requests, None);
         }
     }
 
     /// Turns the claim into evidence, now that everything it covers is applied.
-    fn complete(&mut self, now: Now, pending: PendingPull) {
+    fn accept_claim(&mut self, now: Now, pending: PendingPull) {
         let PendingPull {
             from,
             claim,

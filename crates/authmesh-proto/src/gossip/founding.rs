@@ -1,4 +1,5 @@
-//! Decides which nodes may bootstrap (found) a cluster. Without a log, nothing else shows whether a cluster exists.
+//! Decides which nodes may bootstrap (found) a cluster that has no Redis. Without the log in Redis, nothing else shows
+//! whether a cluster already exists.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -9,6 +10,7 @@ use super::view::View;
 use crate::ident::Origin;
 use crate::time::Moment;
 
+/// How long a starting node waits for all seeds, before a majority of them is enough.
 const SEED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses that a node's seeds resolve to, and the nodes that respond there. The seeds point to the live cluster,

@@ -16,11 +16,13 @@ pub(super) const COMPARES_MEMBERS: u8 = 128;
 /// Runs that have left or were removed.
 #[derive(Debug, Clone)]
 pub(super) struct GoneRuns {
-    origins: BTreeSet<Origin>,
+    pub(super) origins: BTreeSet<Origin>,
+    /// The runs that can be evicted, oldest first.
     by_age: VecDeque<Origin>,
     pub(super) cap: usize,
     /// Whether the gone runs are part of the comparison of views, as in older versions.
     are_compared: bool,
+    /// The digest of `origins`.
     digest: u64,
 }
 
@@ -37,10 +39,6 @@ impl Default for GoneRuns {
 }
 
 impl GoneRuns {
-    pub(super) const fn origins(&self) -> &BTreeSet<Origin> {
-        &self.origins
-    }
-
     pub(super) fn contains(&self, origin: &Origin) -> bool {
         self.origins.contains(origin)
     }
@@ -59,7 +57,7 @@ impl GoneRuns {
         }
     }
 
-    /// Remembers a gone run that is never evicted.
+    /// Remembers a gone run that is never evicted. `false`: it was already known.
     pub(super) fn insert_permanently(&mut self, origin: Origin) -> bool {
         let is_new = self.origins.insert(origin);
         if is_new {
@@ -73,18 +71,18 @@ impl GoneRuns {
     }
 }
 
-fn origin_u64(origin: &Origin, from: usize) -> u64 {
+fn read_u64_at(origin: &Origin, offset: usize) -> u64 {
     let mut bytes = [0; 8];
-    bytes.copy_from_slice(&origin.as_bytes()[from..from + 8]);
+    bytes.copy_from_slice(&origin.as_bytes()[offset..offset + 8]);
     u64::from_le_bytes(bytes)
 }
 
 pub(super) fn member_digest(origin: &Origin) -> u64 {
-    origin_u64(origin, 0)
+    read_u64_at(origin, 0)
 }
 
 fn gone_digest(origin: &Origin) -> u64 {
-    origin_u64(origin, 8).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    read_u64_at(origin, 8).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -137,10 +135,10 @@ impl View {
     /// node must also know which runs that member considers gone.
     pub(super) fn covers(&self, from: &Origin, digest: u64) -> bool {
         let last_view = self.members.get(from).and_then(|member| member.merged_view);
-        last_view.is_some_and(|view| view.matches_digest(digest)) || self.equals(from, digest)
+        last_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
     }
 
-    fn equals(&self, from: &Origin, digest: u64) -> bool {
+    fn has_same_view(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
         digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
     }
@@ -148,13 +146,15 @@ impl View {
     /// If a member's view equals this node's, forgets the view last merged from that member. The member may return to
     /// that view after others have joined and left, and this node must then learn that they left.
     pub(super) fn note_digest(&mut self, from: &Origin, digest: u64) {
-        if self.equals(from, digest)
+        if self.has_same_view(from, digest)
             && let Some(member) = self.members.get_mut(from)
         {
             member.merged_view = None;
         }
     }
 
+    /// Whether the view that `from` identifies by `digest` has exactly this node's members, so that its list of
+    /// evidence ages can be decoded.
     pub(super) fn has_same_members(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
         if self.gone.are_compared {

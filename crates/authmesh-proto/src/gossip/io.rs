@@ -1,4 +1,5 @@
-//! Inputs and actions of gossip.
+//! Inputs and actions of gossip. A *statement* carries one revocation or invalidation, and has a *position* once this
+//! node has read it from the log. An *origin* identifies a run of a node. The *view* is the set of known members.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,7 +13,7 @@ use crate::time::Moment;
 /// Periods and limits of gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipConfig {
-    /// How often a node polls other members at full speed. While Redis renews its lease, it polls less. Default: 200 ms.
+    /// How often a node polls other members, unless Redis renews its lease. Default: 200 ms.
     pub period: Duration,
     /// How many members it polls each time. Default: 3.
     pub fanout: usize,

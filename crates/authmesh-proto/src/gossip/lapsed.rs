@@ -1,4 +1,5 @@
-//! Lapsed registrations. A member whose registration lapses is dropped, and the same can happen to this node.
+//! Lapsed registrations. A member that stops renewing its registration in Redis is *dropped* from the view, and the
+//! same can happen to this node.
 //!
 //! Two partitioned groups of nodes may drop each other: one group while it has Redis, and the other when it reaches
 //! Redis later. Both groups would then be coherent, because the first keeps its gossip lease up to the limit. A dropped
@@ -41,13 +42,14 @@ impl View {
         });
         let lapsed: Vec<Origin> = lapsed.map(|(origin, _)| *origin).collect();
         for origin in lapsed {
-            self.drop(now, origin);
+            self.drop_member(now, origin);
             // The member may have registered again just before its registration was removed.
             self.removed.note_lapsed(now.after_lease(config.lease));
         }
     }
 
-    pub(super) fn drop(&mut self, now: Moment, origin: Origin) {
+    /// Removes a member that may return, unlike one that is gone.
+    pub(super) fn drop_member(&mut self, now: Moment, origin: Origin) {
         self.remove_member(origin);
         if self.dropped.len() >= MAX_GONE {
             self.dropped.pop_first();
@@ -66,7 +68,7 @@ impl View {
     }
 
     /// For how long after a Redis proof this node may renew its lease by gossip alone.
-    pub(super) fn limit_after(&self, proof_at: Moment, config: &GossipConfig) -> Duration {
+    pub(super) fn gossip_only_limit(&self, proof_at: Moment, config: &GossipConfig) -> Duration {
         let recent_drops = self
             .dropped
             .values()
@@ -82,6 +84,7 @@ impl View {
         }
     }
 
+    /// Records that this node's registration was written by a call from `sent_at`.
     pub(super) fn on_registered(&mut self, now: Moment, sent_at: Moment) {
         // If the registration still existed, no member has dropped this node: a registration is removed first.
         if self.registered_at.is_none() {
@@ -103,6 +106,7 @@ impl View {
         self.vouched = false;
     }
 
+    /// Records that all members knew this node when it last registered, if all have confirmed that.
     pub(super) fn note_known(&mut self) {
         if self.vouched {
             self.known_at = self.known_at.max(self.registered_at);

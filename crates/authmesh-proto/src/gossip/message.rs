@@ -1,4 +1,5 @@
-//! The messages of gossip: requests, their responses, and broadcast items.
+//! The messages of gossip: requests, their responses, and broadcast items. A *statement* carries one revocation or
+//! invalidation, and is named by its *origin* (the run that made it), its channel and a counter.
 //!
 //! All messages are sealed, and sent between members that have proven that they have the key ring. Their sizes are
 //! limited all the same, since a member may be broken.
@@ -57,7 +58,8 @@ impl Name {
         counter: 0,
     };
 
-    pub(super) fn get(self) -> Option<StatementName> {
+    /// `None`: the channel does not exist.
+    pub(super) fn parse(self) -> Option<StatementName> {
         Some(StatementName {
             origin: self.origin,
             channel: ChannelId::new(self.channel)?,
@@ -246,6 +248,7 @@ pub enum Answer {
 
 /// The variant index of [`Answer::Buckets`] on the wire.
 const BUCKETS_ANSWER: u32 = 3;
+/// The field `next` of [`Answer::Buckets`].
 type BucketsCursor = Option<(u32, Option<MarkKey>)>;
 
 /// The lowest wire version that can express a pagination cursor.
@@ -360,7 +363,7 @@ impl Item {
 }
 
 /// Validates a channel number and a bucket number.
-pub(super) fn bucket(channel: u8, bucket: u8) -> Option<(ChannelId, usize)> {
+pub(super) fn parse_bucket(channel: u8, bucket: u8) -> Option<(ChannelId, usize)> {
     let bucket = usize::from(bucket);
     (bucket < BUCKETS).then_some((ChannelId::new(channel)?, bucket))
 }

@@ -4,6 +4,9 @@
 //! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
 //! revocations, but only the driver changes them.
 //!
+//! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
+//! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
+//!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
 //! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
 //! it has **evidence** of that member (`view.rs`). Responses that do not fit a datagram are sent by stream.
@@ -53,10 +56,11 @@ pub use message::{Peer, Speaks, VoidId};
 #[cfg(test)]
 mod tests;
 
-/// Longer than any origin lets a revocation live.
+/// In seconds. Longer than any node lets a revocation live.
 const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
-/// How far a `not_before` may be ahead of its origin's clock, which allows for skew of the issuer's clock.
+/// How many seconds a `not_before` may be ahead of its origin's clock, which allows for skew of the issuer's clock.
 const MAX_NOT_BEFORE_AHEAD: Unix = 3600;
+/// By how many seconds an origin's clock must be ahead to be reported.
 const CLOCK_WARNING_THRESHOLD: Unix = 300;
 const CLOCK_WARNING_PERIOD: Duration = Duration::from_secs(60);
 const TRIM_PERIOD: Duration = Duration::from_secs(5);
@@ -73,11 +77,12 @@ pub struct Gossip {
     actions: VecDeque<Action>,
     /// Polls in flight: the member, when the poll was sent, and the statements that the member should confirm.
     polls: BTreeMap<u64, (Origin, Moment, Vec<StatementName>)>,
-    /// Exchanges by stream, at most one for each member.
+    /// Exchanges by stream (*pulls*) by their IDs, at most one for each member.
     pulls: BTreeMap<u64, PendingPull>,
     next_exchange: u64,
     /// Own statements that a caller waits for, and the members that have confirmed them.
     awaited: BTreeMap<StatementName, BTreeSet<Origin>>,
+    /// Own statements that are sent together at `flush_at`.
     unsent: Vec<StatementName>,
     flush_at: Moment,
     last_flush: Moment,
@@ -85,12 +90,18 @@ pub struct Gossip {
     deferred_broadcasts: Vec<DeferredBroadcast>,
     pace: Pace,
     next_round: Moment,
+    /// Counts rounds of polls from a random start, and so decides whose turn it is.
     rounds: u64,
     next_trim: Moment,
+    /// The state of the random number generator.
     random: u64,
+    /// How many statements this node has made.
     made_count: u64,
+    /// The channels that this node has invalidated, and that wait for a new epoch in Redis.
     dirty: Vec<ChannelId>,
+    /// The last result of [`View::is_complete`].
     is_view_complete: bool,
+    /// When a member was last removed from the view.
     last_departure: Option<Moment>,
     /// The end of the follower's lease, as last reported.
     follower_until: Moment,
@@ -105,10 +116,7 @@ impl Gossip {
         config.speaks.versions.extend([COMPARES_MEMBERS, FETCHES_EVIDENCE]);
         Self {
             recent: RecentStatements::new(config.ring_life, config.ring_cap, config.origin_cap, config.has_log),
-            view: View {
-                started: now,
-                ..View::new(me.origin)
-            },
+            view: View::new(me.origin, now),
             actions: VecDeque::new(),
             polls: BTreeMap::new(),
             pulls: BTreeMap::new(),
@@ -194,7 +202,7 @@ impl Gossip {
         self.view.seeds = Some(seeds);
     }
 
-    /// Whether this node's Redis proofs and commits are valid, which requires that no member considers it gone.
+    /// Whether this node's Redis proofs and commits count: its registration is fresh, and no member considers it gone.
     #[must_use]
     pub fn vouched(&self, now: Moment) -> bool {
         self.view.joined && self.view.vouched && self.view.is_registered(now, &self.config)
@@ -207,7 +215,7 @@ impl Gossip {
         self.view.iter().filter_map(member)
     }
 
-    /// Whether this node has joined, and learns from the members what they have applied.
+    /// Whether this node has joined, and polls its members.
     #[must_use]
     pub fn asks_members(&self) -> bool {
         self.view.joined && self.config.period != Duration::MAX
@@ -238,7 +246,7 @@ impl Gossip {
     /// The instant of the newest Redis proof that is applied here, this node's own or a relayed one.
     #[must_use]
     pub const fn redis_proof(&self) -> Option<Moment> {
-        self.view.redis
+        self.view.newest_proof
     }
 
     /// The members that have not confirmed yet that they know this node. It joins once all of them have.
@@ -251,7 +259,7 @@ impl Gossip {
     /// lacks: a new node that is admitted by the registration alone knows only what the log has.
     #[must_use]
     pub fn vouches_for(&self) -> Vec<Origin> {
-        match self.config.has_log && !self.recent.all_positioned() {
+        match self.config.has_log && !self.recent.store.all_positioned() {
             true => Vec::new(),
             false => self.view.iter().map(|(origin, _)| *origin).collect(),
         }
@@ -372,7 +380,7 @@ impl Gossip {
             }
             Input::Logged(statement) => {
                 if self.recent.offer(at, &statement, true) == OfferOutcome::Duplicate {
-                    self.recent.note_positioned(&statement.name);
+                    self.recent.store.mark_positioned(&statement.name);
                 }
             }
             Input::Voided(channel, id) => {
@@ -419,10 +427,10 @@ impl Gossip {
             self.actions.push_back(Action::Tell(Event::TakenIn));
         }
         self.report_view_changes(at);
-        self.end_removed(at);
+        self.view.removed.tick(at, self.config.lease);
         let was_complete = core::mem::replace(&mut self.is_view_complete, self.view.is_complete(at, &self.config));
         if self.is_view_complete && !was_complete {
-            self.report_confirmed(at, self.awaited());
+            self.report_confirmed(at, self.awaited_names());
         }
     }
 
@@ -455,6 +463,7 @@ impl Gossip {
         self.remove_by(origin, View::forget);
     }
 
+    /// Removes a run with `remove`, and reports it if that run is this node.
     fn remove_by(&mut self, origin: Origin, remove: fn(&mut View, Origin)) {
         let was_forgotten = self.view.forgotten;
         remove(&mut self.view, origin);
@@ -464,7 +473,7 @@ impl Gossip {
     }
 
     fn report_view_changes(&mut self, now: Moment) {
-        let changes = self.view.take_view_changes();
+        let changes = core::mem::take(&mut self.view.changes);
         if changes.is_empty() {
             return;
         }
@@ -479,7 +488,7 @@ impl Gossip {
             };
             self.actions.push_back(Action::Tell(event));
         }
-        self.report_confirmed(now, self.awaited());
+        self.report_confirmed(now, self.awaited_names());
     }
 
     fn on_made(&mut self, now: Moment, statement: &Statement) {
@@ -505,6 +514,7 @@ impl Gossip {
         all_applied
     }
 
+    /// Applies one encoded statement. `from`: its sender, unless it was broadcast. `false`: it cannot be applied.
     fn receive(&mut self, now: Now, from: Option<Origin>, bytes: &[u8]) -> bool {
         let statement = match Statement::decode(bytes) {
             Ok(statement) => statement,
@@ -587,7 +597,7 @@ impl Gossip {
         }
     }
 
-    fn awaited(&self) -> Vec<StatementName> {
+    fn awaited_names(&self) -> Vec<StatementName> {
         self.awaited.keys().copied().collect()
     }
 
@@ -620,16 +630,6 @@ impl Gossip {
         }
     }
 
-    #[cfg(test)]
-    fn restart_changes(&mut self) {
-        self.recent.restart();
-    }
-
-    #[cfg(test)]
-    fn unawait_all(&mut self) {
-        self.awaited.clear();
-    }
-
     /// Leaves the cluster: sends the unsent statements, stops polling, and tells members that this node is gone.
     pub fn leave(&mut self, now: Moment) {
         if !core::mem::replace(&mut self.has_left, true) && !self.unsent.is_empty() {
@@ -645,7 +645,7 @@ impl Gossip {
         exchange
     }
 
-    fn pull(&mut self, pending: PendingPull, request: &Request) {
+    fn start_pull(&mut self, pending: PendingPull, request: &Request) {
         let exchange = self.allocate_exchange();
         let Some(to) = self.view.peer(&pending.from) else {
             return;
@@ -658,7 +658,7 @@ impl Gossip {
         self.actions.push_back(Action::Pull { exchange, to, request });
     }
 
-    /// SplitMix64. The choice of members need not be secret.
+    /// The next number from SplitMix64. The choice of members need not be secret.
     fn next_random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;

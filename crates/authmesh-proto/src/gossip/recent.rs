@@ -17,7 +17,8 @@ use crate::time::Moment;
 const MAX_AHEAD: usize = 1024;
 /// No origin runs long enough to reach this counter.
 const MAX_COUNTER: u64 = 1 << 48;
-const MAX_REASONS: usize = 8192;
+/// How many invalidations of whole channels are remembered, in order to ignore repeats.
+const MAX_INVALIDATION_REASONS: usize = 8192;
 
 /// Which statements of one origin in one channel were applied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -26,6 +27,7 @@ pub(super) struct CounterSet {
     pub(super) upto: u64,
     /// Later counters that were applied out of order.
     pub(super) ahead: BTreeSet<u64>,
+    /// Since when the statement after `upto` has been missing. `None`: there is no gap.
     pub(super) gap_since: Option<Moment>,
 }
 
@@ -76,13 +78,14 @@ pub(super) enum OfferOutcome {
 #[derive(Debug, Clone)]
 pub(super) struct RecentStatements {
     pub(super) retention: Duration,
+    /// The limit on changes and, separately, on statements.
     pub(super) cap: usize,
     pub(super) origin_cap: usize,
     pub(super) has_log: bool,
     /// The changes. `first` is the version of the first one.
     pub(super) changes: VecDeque<(Moment, Change)>,
     pub(super) first: u64,
-    /// The version of the newest change of each bucket. Older ones add nothing.
+    /// For each bucket of revocations (channel, bucket), the version of its newest change. Older ones add nothing.
     pub(super) buckets: BTreeMap<(u8, u8), u64>,
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
@@ -133,14 +136,11 @@ impl RecentStatements {
         })
     }
 
-    /// Counts a statement that is applied now or was already, and keeps it for other members.
+    /// Counts a statement as applied, and keeps it for other members. `positioned`: the log has it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
         let name = statement.name;
-        // A restatement repeats a known revocation, so it is not counted.
-        if name.counter == 0 {
-            return OfferOutcome::Duplicate;
-        }
-        if self.contains(&name) {
+        // A restatement only writes a known revocation back to Redis, so it is not counted.
+        if name.counter == StatementName::RESTATED || self.contains(&name) {
             return OfferOutcome::Duplicate;
         }
         if !self.origins.contains_key(&name.origin) && self.origins.len() >= self.origin_cap {
@@ -158,22 +158,13 @@ impl RecentStatements {
         OfferOutcome::New
     }
 
-    pub(super) fn note_positioned(&mut self, name: &StatementName) {
-        self.store.mark_positioned(name);
-    }
-
     /// Whether the log has a statement that is kept here.
     pub(super) fn is_positioned(&self, name: &StatementName) -> bool {
         self.store.is_positioned(name) == Some(true)
     }
 
-    pub(super) fn all_positioned(&self) -> bool {
-        self.store.all_positioned()
-    }
-
     pub(super) fn note_merged(&mut self, now: Moment, channel: ChannelId, bucket: usize) {
-        let bucket = bucket as u8;
-        let channel = channel.number();
+        let (channel, bucket) = (channel.number(), bucket as u8);
         self.push(now, Change::Marks { channel, bucket });
     }
 
@@ -183,7 +174,7 @@ impl RecentStatements {
             return false;
         }
         self.reasons_by_age.push_back(id);
-        if self.reasons_by_age.len() > MAX_REASONS
+        if self.reasons_by_age.len() > MAX_INVALIDATION_REASONS
             && let Some(oldest) = self.reasons_by_age.pop_front()
         {
             self.invalidation_reasons.remove(&oldest);
@@ -213,11 +204,6 @@ impl RecentStatements {
 
     pub(super) fn statement(&self, name: &StatementName) -> Option<&[u8]> {
         self.store.get(name)
-    }
-
-    /// The encoded statements that are kept, in the order of their names, after `after`.
-    pub(super) fn iter_after(&self, after: Option<StatementName>) -> impl Iterator<Item = (StatementName, &[u8])> {
-        self.store.after(after)
     }
 
     pub(super) fn applied_count(&self, origin: &Origin) -> u64 {
@@ -297,7 +283,7 @@ impl RecentStatements {
         self.restart();
     }
 
-    /// The first missing statement of each gap that was noticed at `at` or before.
+    /// The first missing statement of each gap that was noticed by `at`, and when it was noticed.
     pub(super) fn gaps(&self, at: Moment) -> Vec<(StatementName, Moment)> {
         let mut gaps = Vec::new();
         for (origin, entry) in &self.origins {
@@ -338,8 +324,8 @@ impl RecentStatements {
             let version = self.first;
             match change {
                 Change::Statement(name) => {
-                    if let Some(name) = name.get()
-                        && (!self.has_log || self.store.is_positioned(&name) == Some(true))
+                    if let Some(name) = name.parse()
+                        && (!self.has_log || self.is_positioned(&name))
                     {
                         self.store.remove(&name);
                     }
@@ -413,7 +399,7 @@ mod tests {
         assert!(recent.trim(at(600), |_| true).is_empty() && recent.len() == 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");
-        recent.note_positioned(&invalidation(2).name);
+        recent.store.mark_positioned(&invalidation(2).name);
         recent.trim(at(603), |_| true);
         assert_eq!(recent.len(), 0);
         assert!(recent.contains(&invalidation(1).name) && recent.contains(&invalidation(2).name));

@@ -53,7 +53,7 @@ impl RemovedMembers {
     }
 
     /// Whether no removed member can still be coherent.
-    pub(super) fn have_ended(&self) -> bool {
+    pub(super) fn have_leases_ended(&self) -> bool {
         self.origins.is_empty() && self.lapsed_leases_end.is_none()
     }
 
@@ -63,7 +63,8 @@ impl RemovedMembers {
         (&self.origins, &self.unaware, ends)
     }
 
-    fn tick(&mut self, now: Moment, lease: Duration) {
+    /// Forgets the members whose leases have ended.
+    pub(super) fn tick(&mut self, now: Moment, lease: Duration) {
         self.lapsed_leases_end = self.lapsed_leases_end.filter(|end| now < *end);
         if self.origins.is_empty() {
             self.unaware.clear();
@@ -99,10 +100,6 @@ impl View {
 }
 
 impl Gossip {
-    pub(super) fn end_removed(&mut self, now: Moment) {
-        self.view.removed.tick(now, self.config.lease);
-    }
-
     /// Whether SWIM reaches a member.
     #[must_use]
     pub fn hears(&self, origin: &Origin) -> bool {

@@ -8,6 +8,7 @@ use crate::ident::{ChannelId, Origin, StatementName};
 use crate::statement::Statement;
 use crate::time::Moment;
 
+/// Fewer unused bytes are not worth compacting.
 const MIN_RECLAIM_BYTES: usize = if cfg!(test) { 100 } else { 16 << 10 };
 
 #[derive(Debug, Clone, Default)]
@@ -19,11 +20,13 @@ pub(super) struct StatementStore {
     count: usize,
 }
 
+/// Where a statement is in the buffer.
 #[derive(Debug, Clone, Copy)]
 struct StatementSpan {
     counter: u64,
     offset: usize,
     length: u32,
+    /// Whether this node has read the statement from the log in Redis.
     positioned: bool,
     added_at: Moment,
 }

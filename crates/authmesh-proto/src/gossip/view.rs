@@ -1,4 +1,5 @@
 //! The view: the members of the cluster, what each of them is known to have applied, and which lease follows from that.
+//! Members are identified by their *origins*. A *Redis proof* shows that a node had read all logs at some instant.
 //!
 //! **Evidence** of a member: this node has applied everything that the member had applied at some instant. Evidence is
 //! transitive. If this node has applied everything that P had, and P everything that M had, then this node has applied
@@ -25,17 +26,20 @@ use crate::time::Moment;
 /// The unit of the ages in [`State::evidence`](super::message::State::evidence): 20 ms.
 const AGE_STEP_NANOS: u64 = 20_000_000;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Member {
+    /// The gossip address. Empty if the member has no gossip, or its address is not known yet.
     pub(super) address: String,
     pub(super) name: String,
     /// Whether SWIM reaches the member.
     pub(super) is_up: bool,
+    /// Whether the member was in the view before this node joined.
     pub(super) predates_join: bool,
     /// When SWIM found the member, or when it last sent a request or a response.
     pub(super) heard_at: Moment,
     /// When the member's registration was first seen or last changed, or when the member last sent a request.
     pub(super) last_active: Moment,
+    /// Whether this node has seen the member's registration change.
     pub(super) was_renewed: bool,
     /// Whether it has confirmed that this node is in its view, since this node's registration last lapsed.
     pub(super) knows_me: bool,
@@ -49,38 +53,17 @@ pub(super) struct Member {
     pub(super) completed_at: Option<Moment>,
     /// Whether the member was coherent, according to its last response.
     pub(super) coherent: bool,
+    /// Whether the member had joined, according to its last response.
     pub(super) joined: bool,
+    /// The digests of the member's view when this node last fetched it, if that view differs from this node's.
     pub(super) merged_view: Option<ViewDigests>,
+    /// What the member announced in its last response, to a poll from `announced_at`. Empty before the first one.
     pub(super) speaks: super::message::Speaks,
     pub(super) announced_at: Moment,
+    /// The ID of the running exchange by stream.
     pub(super) active_pull: Option<u64>,
+    /// When the member may be polled again while SWIM does not reach it.
     pub(super) next_poll: Moment,
-}
-
-impl Member {
-    fn new(address: String, name: String, predates_join: bool, now: Moment) -> Self {
-        Self {
-            address,
-            name,
-            is_up: false,
-            predates_join,
-            heard_at: now,
-            last_active: now,
-            was_renewed: false,
-            knows_me: false,
-            evidence: None,
-            synced_version: 0,
-            synced: false,
-            completed_at: None,
-            coherent: false,
-            joined: false,
-            merged_view: None,
-            speaks: super::message::Speaks::default(),
-            announced_at: now,
-            active_pull: None,
-            next_poll: now,
-        }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +84,7 @@ pub(super) struct View {
     /// something.
     pub(super) dropped: BTreeMap<Origin, Moment>,
     pub(super) removed: RemovedMembers,
+    /// The changes that are not reported yet.
     pub(super) changes: Vec<ViewChange>,
     /// This node has left, or was removed by an operator.
     pub(super) forgotten: bool,
@@ -115,7 +99,8 @@ pub(super) struct View {
     /// This node has revocations from its own disk, or from the table of a member.
     pub(super) has_stored_marks: bool,
     /// The instant of the newest Redis proof that is applied here, this node's own or a relayed one.
-    pub(super) redis: Option<Moment>,
+    pub(super) newest_proof: Option<Moment>,
+    /// The instant of this node's own newest Redis proof.
     pub(super) own_proof: Option<Moment>,
     /// The instant before this node's registration was last written.
     pub(super) registered_at: Option<Moment>,
@@ -124,16 +109,16 @@ pub(super) struct View {
     /// When all members were last known to have this node in their views.
     pub(super) known_at: Option<Moment>,
     /// The instant before the newest read of all registrations.
-    pub(super) listed: Option<Moment>,
+    pub(super) listed_at: Option<Moment>,
     /// `None` if the transport does not report its seeds.
     pub(super) seeds: Option<Seeds>,
 }
 
 impl View {
-    pub(super) fn new(me: Origin) -> Self {
+    pub(super) fn new(me: Origin, started: Moment) -> Self {
         Self {
             me,
-            started: Moment::ORIGIN,
+            started,
             members: BTreeMap::new(),
             members_digest: 0,
             gone: GoneRuns::default(),
@@ -146,18 +131,14 @@ impl View {
             loaded: false,
             awaits_cluster: false,
             has_stored_marks: false,
-            redis: None,
+            newest_proof: None,
             own_proof: None,
             registered_at: None,
             reregistered_at: None,
             known_at: None,
-            listed: None,
+            listed_at: None,
             seeds: None,
         }
-    }
-
-    pub(super) fn take_view_changes(&mut self) -> Vec<ViewChange> {
-        core::mem::take(&mut self.changes)
     }
 
     pub(super) fn get(&self, origin: &Origin) -> Option<&Member> {
@@ -177,7 +158,7 @@ impl View {
     }
 
     /// The members that SWIM reaches, in the order of their origins.
-    pub(super) fn up(&self) -> Vec<Origin> {
+    pub(super) fn reachable(&self) -> Vec<Origin> {
         let up = self.members.iter().filter(|(_, member)| member.is_up);
         up.map(|(origin, _)| *origin).collect()
     }
@@ -195,13 +176,13 @@ impl View {
         })
     }
 
-    /// All members with name and address, including this node, and those that have left.
-    pub(super) fn list(&self, me: Peer) -> (Vec<Peer>, Vec<Origin>) {
+    /// All members, including this node, and the runs that have left or were removed.
+    pub(super) fn members_and_gone(&self, me: Peer) -> (Vec<Peer>, Vec<Origin>) {
         let mut members: Vec<Peer> = self.members.keys().filter_map(|origin| self.peer(origin)).collect();
         if !self.gone.contains(&self.me) {
             members.push(me);
         }
-        (members, self.gone.origins().iter().copied().collect())
+        (members, self.gone.origins.iter().copied().collect())
     }
 
     /// Adds a member from another member's view.
@@ -239,7 +220,16 @@ impl View {
             return false;
         }
         self.dropped.remove(&peer.origin);
-        let member = Member::new(peer.address.clone(), peer.name.clone(), !self.joined, now);
+        let member = Member {
+            address: peer.address.clone(),
+            name: peer.name.clone(),
+            predates_join: !self.joined,
+            heard_at: now,
+            last_active: now,
+            announced_at: now,
+            next_poll: now,
+            ..Member::default()
+        };
         self.members.insert(peer.origin, member);
         self.members_digest ^= member_digest(&peer.origin);
         self.changes.push(ViewChange::Joined(peer.clone()));
@@ -281,7 +271,7 @@ impl View {
         list: Vec<super::io::Registered>,
         config: &GossipConfig,
     ) {
-        let listed_before = self.listed.filter(|at| self.is_after_registration(*at));
+        let listed_before = self.listed_at.filter(|at| self.is_after_registration(*at));
         let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.peer.origin).collect();
         for registered in list {
             let origin = registered.peer.origin;
@@ -306,7 +296,7 @@ impl View {
                 member.knows_me |= registered.knows_me && is_recent || registered.peer.address.is_empty();
             }
         }
-        self.listed = self.listed.max(Some(sent_at));
+        self.listed_at = self.listed_at.max(Some(sent_at));
         // Only a node with a fresh Redis proof can tell that the member stopped writing: other reads may be stale.
         let has_fresh_proof = self.own_proof.is_some_and(|at| now.since(at) < config.lease);
         if has_fresh_proof {
@@ -314,8 +304,8 @@ impl View {
         }
     }
 
-    /// While this node is joining, adopts a member's view: drops unreachable members that are not in that view.
-    pub(super) fn adopt(&mut self, now: Moment, members: &[Peer], config: &GossipConfig) {
+    /// While this node is joining, drops the unreachable members that `members`, another member's view, lacks.
+    pub(super) fn drop_unlisted(&mut self, now: Moment, members: &[Peer], config: &GossipConfig) {
         if self.joined {
             return;
         }
@@ -325,7 +315,7 @@ impl View {
         });
         let unreachable: Vec<Origin> = unreachable.map(|(origin, _)| *origin).collect();
         for origin in unreachable {
-            self.drop(now, origin);
+            self.drop_member(now, origin);
         }
     }
 
@@ -333,7 +323,7 @@ impl View {
         self.own_proof = self.own_proof.max(Some(at));
         self.loaded = true;
         if self.vouched && self.is_registered(now, config) {
-            self.redis = self.redis.max(Some(at));
+            self.newest_proof = self.newest_proof.max(Some(at));
         }
     }
 
@@ -376,7 +366,7 @@ impl View {
             }
         }
         if let Some(at) = redis_age.and_then(|age| subtract_age(sent_at, age)) {
-            self.redis = self.redis.max(Some(at));
+            self.newest_proof = self.newest_proof.max(Some(at));
         }
     }
 
@@ -416,7 +406,8 @@ impl View {
             return false;
         }
         // If two nodes join at once, the one that reads the registrations last sees the other.
-        let lists_all = self.is_registered(now, config) && self.listed.is_some() && self.listed >= self.reregistered_at;
+        let lists_all =
+            self.is_registered(now, config) && self.listed_at.is_some() && self.listed_at >= self.reregistered_at;
         self.vouched |= lists_all;
         self.note_known();
         if self.joined {
@@ -454,11 +445,12 @@ impl View {
     /// joined or hold a lease without this node's knowledge, and that no removed member still holds a lease. After the
     /// gossip lease's time limit this is uncertain, since others may have dropped this node and its whole view.
     pub(super) fn is_complete(&self, now: Moment, config: &GossipConfig) -> bool {
-        let is_within_limit = |at: Moment| now.since(at) <= self.limit_after(at, config);
-        let by_log = !config.has_log || self.redis.is_some_and(is_within_limit);
-        self.joined && !self.forgotten && by_log && self.removed.have_ended()
+        let is_within_limit = |at: Moment| now.since(at) <= self.gossip_only_limit(at, config);
+        let by_log = !config.has_log || self.newest_proof.is_some_and(is_within_limit);
+        self.joined && !self.forgotten && by_log && self.removed.have_leases_ended()
     }
 
+    /// The end of the lease that follows from the evidence. [`Moment::ORIGIN`]: there is none.
     pub(super) fn gossip_lease_end(&self, now: Moment, config: &GossipConfig) -> Moment {
         if !self.joined || self.forgotten {
             return Moment::ORIGIN;
@@ -470,7 +462,7 @@ impl View {
             return oldest.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
         }
         // A lone node without Redis gets no lease: other nodes may have joined and may consider it gone.
-        let (Some(redis), false) = (self.redis, evidence.is_empty()) else {
+        let (Some(redis), false) = (self.newest_proof, evidence.is_empty()) else {
             return Moment::ORIGIN;
         };
         // Evidence of every member; or of a majority including this node, if the newest Redis proof is part of it.
@@ -480,7 +472,7 @@ impl View {
         let expiry = |at: Option<Moment>| at.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
         expiry(full_at)
             .max(expiry(quorum_at))
-            .min(redis.plus(self.limit_after(redis, config)))
+            .min(redis.plus(self.gossip_only_limit(redis, config)))
     }
 }
 

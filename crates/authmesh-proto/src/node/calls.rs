@@ -1,4 +1,4 @@
-//! Calls to Redis that are in flight, and the dispatch of their responses.
+//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -16,13 +16,16 @@ use crate::time::{Moment, Now};
 /// the last read would time out.
 const MAX_CONCURRENT_READS: usize = 8;
 
+/// Why a call was made, which decides what happens with its response.
 #[derive(Debug, Clone, Hash)]
 pub(super) enum CallPurpose {
     Heads,
+    /// Read the log entries that the follower has missed.
     Follow(ChannelId),
     Table {
         channel: ChannelId,
         read_purpose: ReadPurpose,
+        /// Whether Redis omits the buckets whose digests equal this node's.
         skips_buckets: bool,
     },
     /// Search for statements that were logged before this node began to follow the log.
@@ -32,6 +35,7 @@ pub(super) enum CallPurpose {
     StartEpoch(ChannelId),
     Register,
     Members,
+    /// Remove the registration of a member that has lapsed or was removed.
     Forget,
     RemoveOldRun(Origin),
 }
@@ -47,17 +51,18 @@ pub(super) struct Calls {
     pub(super) last_id: u64,
     /// Calls in flight, each with the time when it was sent.
     pub(super) pending: BTreeMap<CallId, (CallPurpose, Moment)>,
+    /// Calls that are made at the end of the current step.
     pub(super) queue: VecDeque<(Call, CallPurpose)>,
     /// Reads that wait until fewer than [`MAX_CONCURRENT_READS`] are in flight.
-    pub(super) waiting: VecDeque<(Call, CallPurpose)>,
+    pub(super) waiting_reads: VecDeque<(Call, CallPurpose)>,
     /// How many calls in flight count towards [`MAX_CONCURRENT_READS`].
-    pub(super) reads: usize,
+    pub(super) reads_in_flight: usize,
 }
 
 impl<S: Rules> NodeMachine<S> {
     pub(super) fn call(&mut self, now: Now, call: Call, purpose: CallPurpose) {
         self.calls.last_id += 1;
-        self.calls.reads += usize::from(purpose.needs_read_slot());
+        self.calls.reads_in_flight += usize::from(purpose.needs_read_slot());
         let id = CallId(self.calls.last_id);
         self.calls.pending.insert(id, (purpose, now.boot));
         self.actions.push_back(Action::Call(id, call));
@@ -71,14 +76,14 @@ impl<S: Rules> NodeMachine<S> {
     pub(super) fn make_calls(&mut self, now: Now) {
         while let Some((call, purpose)) = take_first(&mut self.calls.queue) {
             match purpose.needs_read_slot() {
-                true => self.calls.waiting.push_back((call, purpose)),
+                true => self.calls.waiting_reads.push_back((call, purpose)),
                 false => self.call(now, call, purpose),
             }
         }
         // Reads from before this node is registered prove nothing.
-        while self.calls.reads < MAX_CONCURRENT_READS
+        while self.calls.reads_in_flight < MAX_CONCURRENT_READS
             && self.registration.has_tried
-            && let Some((call, purpose)) = take_first(&mut self.calls.waiting)
+            && let Some((call, purpose)) = take_first(&mut self.calls.waiting_reads)
         {
             self.call(now, call, purpose);
         }
@@ -96,7 +101,7 @@ impl<S: Rules> NodeMachine<S> {
         let Some((purpose, sent_at)) = self.calls.pending.remove(&id) else {
             return;
         };
-        self.calls.reads -= usize::from(purpose.needs_read_slot());
+        self.calls.reads_in_flight -= usize::from(purpose.needs_read_slot());
         match (purpose, answer) {
             (CallPurpose::Heads, answer) => {
                 if matches!(answer, Some(Answer::Heads(None))) {

@@ -93,10 +93,10 @@ impl Calls {
             last_id: _,
             pending,
             queue,
-            waiting,
-            reads,
+            waiting_reads,
+            reads_in_flight,
         } = self;
-        (pending.len(), queue.len(), waiting.len(), reads).hash(hasher);
+        (pending.len(), queue.len(), waiting_reads.len(), reads_in_flight).hash(hasher);
         for (purpose, _) in pending.values() {
             purpose.hash(hasher);
         }

@@ -19,7 +19,7 @@ const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_FOUNDING_SECS: u64 = 600;
 /// Earlier stream IDs are not wall-clock times, but counters that begin at 0.
 const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
-/// Limited because members reject revocations that live longer than 8 days.
+/// How many seconds the clock of Redis may extend a revocation. Members reject one that lives longer than 8 days.
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
 
 /// How often expired revocations are removed: from one channel at a time, so that no request waits long for the table.
@@ -36,13 +36,14 @@ pub(super) struct ConfirmedTime {
     backlog: usize,
 }
 
+/// What the two clocks have said since the first reading at `since`.
 #[derive(Debug, Clone, Copy)]
 struct Readings {
     since: Moment,
     hour_start: Moment,
     /// The smallest offset of the wall clock from the monotonic clock, in seconds, in this and the previous hour.
     min_offset: i64,
-    last_min: i64,
+    previous_min_offset: i64,
 }
 
 impl ConfirmedTime {
@@ -53,17 +54,19 @@ impl ConfirmedTime {
             since: now,
             hour_start: now,
             min_offset: offset,
-            last_min: offset,
+            previous_min_offset: offset,
         });
         if now.since(readings.hour_start) >= GRACE {
-            (readings.hour_start, readings.last_min, readings.min_offset) = (now, readings.min_offset, offset);
+            (readings.hour_start, readings.previous_min_offset, readings.min_offset) =
+                (now, readings.min_offset, offset);
         }
         readings.min_offset = readings.min_offset.min(offset);
     }
 
     /// The confirmed time now. 0: there is no second clock.
     fn at(&self, now: Moment) -> Unix {
-        let wall_time = |readings: Readings| seconds(now).saturating_add(readings.min_offset.min(readings.last_min));
+        let wall_time =
+            |readings: Readings| seconds(now).saturating_add(readings.min_offset.min(readings.previous_min_offset));
         self.readings
             .map_or(0, |readings| u64::try_from(wall_time(readings)).unwrap_or(0))
     }
@@ -130,7 +133,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Removes expired revocations from the channels whose turn it is.
-    pub(super) fn collect(&mut self, now: Now, shared: &impl SharedState) {
+    pub(super) fn remove_expired(&mut self, now: Now, shared: &impl SharedState) {
         if now.boot < self.next_collect {
             return;
         }
@@ -243,7 +246,7 @@ impl<S: Rules> NodeMachine<S> {
         let covers_own = |entry: &Guarantee| entry.hours >= own_hours && entry.until > now.wall;
         let is_new = !guarantees.is_empty() && !guarantees.iter().any(covers_own);
         let wait_start = self.unguaranteed_since;
-        if self.awaits_guarantee(now, has_old_data || is_new && self.is_being_written(now, scope, shared)) {
+        if self.wait_for_guarantee(now, has_old_data || is_new && self.is_being_written(now, scope, shared)) {
             return;
         }
         // The guarantee can be backdated by the wait, because any shorter revocation made since then has arrived.
@@ -281,8 +284,9 @@ impl<S: Rules> NodeMachine<S> {
         watermark.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }
 
-    /// Whether other members may still write back their guarantees, because Redis was emptied.
-    pub(super) fn awaits_guarantee(&mut self, now: Now, is_missing: bool) -> bool {
+    /// Starts or ends the wait for a missing guarantee, which other members may still write back into an emptied Redis.
+    /// Returns whether the node must keep waiting.
+    pub(super) fn wait_for_guarantee(&mut self, now: Now, is_missing: bool) -> bool {
         if !is_missing {
             self.unguaranteed_since = None;
             return false;
@@ -404,7 +408,7 @@ mod tests {
         }
     }
 
-    fn place() -> (Epoch, Position) {
+    fn log_position() -> (Epoch, Position) {
         let id = StreamId { millis: 1, sequence: 0 };
         (
             Epoch([4; 16]),
@@ -435,9 +439,11 @@ mod tests {
             let Body::Mark(mark) = &statement.body else { panic!() };
             let ways: [(&str, Delivery<'_>); 3] = [
                 ("the log", &|node, shared| {
-                    node.apply_from_log(at(0), &statement, true, place(), shared)
+                    node.apply_from_log(at(0), &statement, true, log_position(), shared)
                 }),
-                ("gossip", &|node, shared| node.receive(at(0), statement.clone(), shared)),
+                ("gossip", &|node, shared| {
+                    node.apply_from_gossip(at(0), statement.clone(), shared)
+                }),
                 ("a table", &|node, shared| {
                     let table = table(vec![(mark.clone(), element_digest(shared.namer(), mark))]);
                     let reading = (statement.name.channel, ReadPurpose::Load, true);
@@ -460,7 +466,7 @@ mod tests {
     fn a_late_joiner_neither_restates_nor_keeps_what_has_expired() {
         let (mut node, shared) = node();
         let statement = revocation(NOON + 5 * HOUR);
-        node.apply_from_log(at(0), &statement, true, place(), &shared);
+        node.apply_from_log(at(0), &statement, true, log_position(), &shared);
         let restated = |node: &mut NodeMachine<AllOn>, hours| {
             shared.other_clock.set(Some(at(hours).wall));
             node.read_clocks(at(hours), &shared);
@@ -473,11 +479,11 @@ mod tests {
                 .count()
         };
         assert_eq!((restated(&mut node, 4), restated(&mut node, 5)), (1, 0));
-        node.collect(at(6), &shared);
+        node.remove_expired(at(6), &shared);
         assert_eq!(shared.held.borrow().len(), 1, "an hour for clocks that differ");
         shared.other_clock.set(Some(at(7).wall));
         node.read_clocks(at(7), &shared);
-        node.collect(at(7), &shared);
+        node.remove_expired(at(7), &shared);
         assert_eq!(shared.held.borrow().len(), 0);
     }
 
@@ -496,9 +502,12 @@ mod tests {
             boot: at(0).boot.plus(Duration::from_secs(secs)),
             wall: NOON + secs,
         };
-        assert!(node.awaits_guarantee(after(0), true) && node.awaits_guarantee(after(9), true));
-        assert!(!node.awaits_guarantee(after(9), false), "a member has written it back");
-        assert!(node.awaits_guarantee(after(10), true) && !node.awaits_guarantee(after(20), true));
+        assert!(node.wait_for_guarantee(after(0), true) && node.wait_for_guarantee(after(9), true));
+        assert!(
+            !node.wait_for_guarantee(after(9), false),
+            "a member has written it back"
+        );
+        assert!(node.wait_for_guarantee(after(10), true) && !node.wait_for_guarantee(after(20), true));
     }
 
     /// A node that accepts tokens of 168 h. Its logs guarantee 24 h, and were written `written_before` seconds ago.
@@ -508,7 +517,7 @@ mod tests {
             ..NodeConfig::default()
         };
         let mut node = NodeMachine::new(config, Origin([1; 16]), AllOn, at(0).boot);
-        let (epoch, mut position) = place();
+        let (epoch, mut position) = log_position();
         position.id.millis = (NOON - written_before) * 1000;
         let head = Head {
             incarnation: epoch,
@@ -579,17 +588,17 @@ mod tests {
             if let Body::Mark(mark) = &mut statement.body {
                 mark.key.scope.0[1] = scope;
             }
-            node.apply_from_log(at(0), &statement, true, place(), &shared);
+            node.apply_from_log(at(0), &statement, true, log_position(), &shared);
         }
         let after = |secs: u64| Now {
             boot: at(0).boot.plus(Duration::from_secs(secs)),
             wall: NOON + secs,
         };
-        node.collect(after(70), &shared);
+        node.remove_expired(after(70), &shared);
         assert_eq!(shared.held.borrow().len(), 2, "one clock alone decides nothing");
         shared.other_clock.set(Some(NOON + 71));
         node.read_clocks(after(71), &shared);
-        node.collect(after(140), &shared);
+        node.remove_expired(after(140), &shared);
         assert_eq!(shared.held.borrow().len(), 1);
     }
 

@@ -1,4 +1,6 @@
-//! The inputs and actions of a node's machine.
+//! The inputs and actions of a node's machine. A *statement* carries one revocation or invalidation. In Redis, each
+//! channel has a *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a
+//! log invalidates the whole channel.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -48,7 +50,7 @@ pub enum Action {
     Notify(Origin, Notice),
     /// The progress of a statement of this node.
     Progress(StatementName, Progress),
-    /// A statement is done: it is committed, or its whole channel was invalidated instead.
+    /// A statement needs no more commits: it is committed, or its whole channel was invalidated instead.
     Ended(StatementName),
     /// A report for operators.
     Report(Report),

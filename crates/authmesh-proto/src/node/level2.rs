@@ -1,4 +1,6 @@
-//! Decides which L2 values are valid.
+//! Decides which L2 values are valid. A value is read together with the *head* (the last entry) of its channel's log.
+//! An invalidation has a *position* once this node has read it from that log, and a channel is *settled* while it needs
+//! no repair.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -17,7 +19,7 @@ use crate::wire::WireError;
 pub struct L2Read {
     /// The entry.
     pub name: EntryName,
-    /// The time before the read.
+    /// The instant before the read was sent.
     pub asked: Moment,
 }
 

@@ -3,6 +3,9 @@
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
+//! A *statement* carries one revocation or invalidation, and is appended to the Redis log of one of the 64 *channels*.
+//! A *run* lasts from a node's start until it stops, and its ID is its *origin*.
+//!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
 //!                                  │ SharedState
@@ -71,7 +74,8 @@ const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Periods and limits of a node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Whether other nodes share its log. Otherwise, the log proves nothing about them.
+    /// Whether the logs are in a Redis that other nodes use too. Otherwise they are in this node's memory, and prove
+    /// nothing about other nodes.
     pub shares_log: bool,
     /// The follower's periods.
     pub follower: FollowerConfig,
@@ -133,15 +137,18 @@ pub struct NodeMachine<S = AllOn> {
     calls: Calls,
     outage: Outage,
     standing: Standing,
+    /// Whether the node has applied revocations from its snapshot on disk.
     has_snapshot: bool,
     /// Whether the node must get the revocations from Redis or a member, and may not bootstrap without them.
     awaits_cluster: bool,
     /// What was last forwarded to gossip: the dirty channels, and the newest Redis proof.
     sent_to_gossip: (Vec<ChannelId>, Option<Moment>),
     confirmed_time: ConfirmedTime,
+    /// When to check whether this node must announce how long its revocations live (see `expiry`).
     next_guarantee: Moment,
     /// Since when the node has been waiting for a missing lifetime guarantee.
     unguaranteed_since: Option<Moment>,
+    /// When to remove expired revocations next, and from which channel.
     next_collect: Moment,
     collect_cursor: usize,
     next_audit: Moment,
@@ -304,7 +311,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Handles an input.
     pub fn handle(&mut self, now: Now, input: Input, shared: &impl SharedState) {
         self.read_clocks(now, shared);
-        self.collect(now, shared);
+        self.remove_expired(now, shared);
         match input {
             Input::Notification(entry) => self.tell_follower(follower::Input::Notification(entry)),
             Input::Disconnected => self.tell_follower(follower::Input::Disconnected),
@@ -328,14 +335,14 @@ impl<S: Rules> NodeMachine<S> {
     /// Starts all work that is due at `now`.
     pub fn tick(&mut self, now: Now, shared: &impl SharedState) {
         self.read_clocks(now, shared);
-        self.collect(now, shared);
+        self.remove_expired(now, shared);
         if now.boot >= self.next_audit {
             self.next_audit = now.boot.plus(self.config.follower.audit_period);
             self.audit(shared);
         }
         self.merge_more(now, shared);
-        self.follow(now, None, shared);
-        self.commit(now, None, shared);
+        self.follower_step(now, None, shared);
+        self.commit_step(now, None, shared);
         self.gossip_step(now, None, shared);
         self.remove_old_runs(now);
         self.register(now, shared.elapsed(now));
@@ -393,15 +400,16 @@ impl<S: Rules> NodeMachine<S> {
     fn drain_work(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(work) = take_first(&mut self.work) {
             match work {
-                Work::Follow(input) => self.follow(now, input, shared),
-                Work::Commit(input) => self.commit(now, Some(input), shared),
+                Work::Follow(input) => self.follower_step(now, input, shared),
+                Work::Commit(input) => self.commit_step(now, Some(input), shared),
                 Work::Gossip(input) => self.gossip_step(now, Some(input), shared),
             }
         }
         self.make_calls(now);
     }
 
-    fn follow(&mut self, now: Now, input: Option<follower::Input>, shared: &impl SharedState) {
+    /// Gives the follower an input, or with `None` runs its timers, and executes its actions.
+    fn follower_step(&mut self, now: Now, input: Option<follower::Input>, shared: &impl SharedState) {
         match input {
             Some(input) => self.follower.handle(now.boot, input),
             None => self.follower.tick(now.boot),
@@ -446,7 +454,8 @@ impl<S: Rules> NodeMachine<S> {
         self.actions.push_back(Action::Report(Report::Log(event)));
     }
 
-    /// `is_stored`: the statement is not only in the log, but has also taken effect in the table or L2.
+    /// Applies a statement that was read from the log. `is_stored`: its commit has also changed the table or L2 in
+    /// Redis.
     fn apply_from_log(
         &mut self,
         now: Now,
@@ -475,7 +484,7 @@ impl<S: Rules> NodeMachine<S> {
             }
         }
         if matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens()) {
-            self.confirm_soon(&name);
+            self.queue_confirmation(&name);
         }
         if self.gossip.is_some() || name.origin == self.origin {
             self.work
@@ -509,7 +518,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    fn commit(&mut self, now: Now, input: Option<commit::Input>, shared: &impl SharedState) {
+    /// Gives the commits an input, or with `None` runs their timers, and executes their actions.
+    fn commit_step(&mut self, now: Now, input: Option<commit::Input>, shared: &impl SharedState) {
         let at = shared.elapsed(now);
         match input {
             Some(input) => self.commits.handle(at, input),
@@ -568,12 +578,19 @@ impl<S: Rules> NodeMachine<S> {
 
     fn drain_gossip(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(action) = self.gossip.as_mut().and_then(Gossip::poll) {
+            let by_stream = matches!(action, gossip::Action::Pull { .. });
             match action {
                 gossip::Action::Broadcast(item) => self.send(Message::Broadcast(item)),
-                gossip::Action::Ask { exchange, to, request } => self.ask(exchange, to, request, false),
-                gossip::Action::Pull { exchange, to, request } => self.ask(exchange, to, request, true),
+                gossip::Action::Ask { exchange, to, request } | gossip::Action::Pull { exchange, to, request } => {
+                    self.send(Message::Ask {
+                        exchange,
+                        to,
+                        request,
+                        by_stream,
+                    });
+                }
                 gossip::Action::Answer { token, answer } => self.send(Message::Answer { token, answer }),
-                gossip::Action::Apply(statement) => self.receive(now, statement, shared),
+                gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
                 gossip::Action::Merge(mut marks) => {
                     self.read_members_clocks(now, shared);
                     self.note_unchecked_marks();
@@ -617,17 +634,8 @@ impl<S: Rules> NodeMachine<S> {
         self.actions.push_back(Action::Send(message));
     }
 
-    fn ask(&mut self, exchange: u64, to: Peer, request: Vec<u8>, by_stream: bool) {
-        self.send(Message::Ask {
-            exchange,
-            to,
-            request,
-            by_stream,
-        });
-    }
-
     /// Applies a statement from gossip. The log may not have it yet. If no other node commits it, this one does.
-    fn receive(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
+    fn apply_from_gossip(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
         let may_commit = self.rules.on(Rule::HoldUnpositioned);
         if let Some(target) =
             Voids::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
@@ -656,7 +664,7 @@ impl<S: Rules> NodeMachine<S> {
     fn publish(&mut self, now: Now, shared: &impl SharedState) {
         let old_lease_end = self.standing.coherent_until;
         let log_lease_end = match self.log_covers_all() {
-            true => self.coherent_by_log(),
+            true => self.redis_lease_end(),
             false => Moment::ORIGIN,
         };
         self.standing.forgotten = self.is_forgotten();
@@ -690,7 +698,7 @@ struct DeferredInvalidations {
     since: Moment,
     /// When to decide without all answers.
     until: Moment,
-    /// When this node had applied the whole log.
+    /// The instant of this node's last Redis proof before the loss.
     proven: Option<Moment>,
 }
 

@@ -26,22 +26,25 @@ pub const STALE_AFTER: Duration = Duration::from_secs(35);
 /// How many registration periods a registration stays valid. Less than [`STALE_AFTER`], so a stale member has no lease.
 const VALID_PERIODS: u32 = 3;
 
-/// The last known state of a member's record.
+/// The last known state of a member's registration (its *record*).
 #[derive(Debug, Clone)]
 struct RecordState {
     sequence: u64,
     changed_at: Moment,
+    /// Whether this node has seen `sequence` change. Until then, `changed_at` is when it first read the record.
     has_changed: bool,
+    /// The kinds of statements that the member supports, and the other numbers that it announces.
     kinds: Vec<u16>,
     name: String,
-    /// Such a member may hold a gossip lease.
+    /// Whether the member has a gossip address. It may then hold a lease without Redis.
     has_gossip: bool,
 }
 
 /// The last known state of a record that this node cannot decrypt.
 #[derive(Debug, Clone, Copy)]
-struct SealedState {
-    seal: [u8; 8],
+struct UnreadableRecord {
+    /// The end of the encrypted record, which changes with every write.
+    last_bytes: [u8; 8],
     changed_at: Moment,
 }
 
@@ -60,18 +63,22 @@ pub(super) struct Registration {
     states: BTreeMap<Origin, RecordState>,
     /// The time before the last read of all registrations, while this node is registered.
     listed_at: Option<Moment>,
+    /// Whether this node's registration is being written.
     in_flight: bool,
-    next: Moment,
+    next_write: Moment,
     last_attempt: Moment,
-    own_state: Option<OwnRecord>,
+    /// `None`: this node is not known to be registered.
+    own_record: Option<OwnRecord>,
+    /// Whether the first attempt to register has ended, successfully or not.
     pub(super) has_tried: bool,
     /// Members whose records have disappeared, and until when they may be coherent.
     departed: BTreeMap<Origin, Moment>,
     /// Members that have announced that they leave, and when their leases end.
     left: BTreeMap<Origin, Moment>,
-    sealed: BTreeMap<Origin, SealedState>,
+    sealed: BTreeMap<Origin, UnreadableRecord>,
     /// Until when unknown nodes may be coherent.
     unlisted_until: Moment,
+    /// See [`Members::server`].
     server_id: Vec<u8>,
     /// The statements that wait for the read of the members that is in flight. They were committed before that read.
     current_batch: Option<Vec<StatementName>>,
@@ -86,9 +93,9 @@ impl Registration {
             states: BTreeMap::new(),
             listed_at: None,
             in_flight: false,
-            next: Moment::ORIGIN,
+            next_write: Moment::ORIGIN,
             last_attempt: Moment::ORIGIN,
-            own_state: None,
+            own_record: None,
             has_tried: false,
             departed: BTreeMap::new(),
             left: BTreeMap::new(),
@@ -101,12 +108,12 @@ impl Registration {
     }
 
     pub(super) const fn poll_timeout(&self) -> Moment {
-        if self.in_flight { Moment::NEVER } else { self.next }
+        if self.in_flight { Moment::NEVER } else { self.next_write }
     }
 
     /// Registers soon, because something has changed that other members need.
     pub(super) fn register_soon(&mut self) {
-        self.next = self.next.min(self.last_attempt.plus(MIN_REGISTER_INTERVAL));
+        self.next_write = self.next_write.min(self.last_attempt.plus(MIN_REGISTER_INTERVAL));
     }
 
     /// Whether any live member's registration lacks this statement kind.
@@ -192,7 +199,7 @@ impl Registration {
 
     /// The other members that may be coherent without a statement that was committed before these records were read.
     /// `None`: not known.
-    fn others(&self, now: Now, me: Origin) -> Option<Vec<Origin>> {
+    fn required_confirmers(&self, now: Now, me: Origin) -> Option<Vec<Origin>> {
         // A node may have a gossip lease, although its registration has lapsed.
         let has_gossip = self.states.iter().any(|(id, state)| *id != me && state.has_gossip);
         let is_known = now.boot >= self.unlisted_until && !has_gossip;
@@ -204,10 +211,11 @@ impl Registration {
 }
 
 impl<S: Rules> NodeMachine<S> {
+    /// Writes the registration if it is due. `at`: the time by [`SharedState::elapsed`](super::SharedState::elapsed).
     pub(super) fn register(&mut self, now: Now, at: Moment) {
         // The machine was suspended, so other members may have removed the record.
         let has_lapsed = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
-        if !self.registration.in_flight && self.registration.own_state.as_ref().is_some_and(has_lapsed) {
+        if !self.registration.in_flight && self.registration.own_record.as_ref().is_some_and(has_lapsed) {
             self.registration.register_soon();
         }
         if at < self.registration.poll_timeout() {
@@ -217,7 +225,7 @@ impl<S: Rules> NodeMachine<S> {
         let registration = &mut self.registration;
         registration.in_flight = true;
         registration.last_attempt = at;
-        registration.next = at.plus(self.config.register_period);
+        registration.next_write = at.plus(self.config.register_period);
         registration.sequence += 1;
         let call = Call::Register {
             sequence: registration.sequence,
@@ -234,12 +242,12 @@ impl<S: Rules> NodeMachine<S> {
         match existed {
             // The write may still happen, after other members have noticed that the registration is missing.
             None => {
-                self.registration.own_state = None;
-                self.registration.next = at.plus(MIN_REGISTER_INTERVAL);
+                self.registration.own_record = None;
+                self.registration.next_write = at.plus(MIN_REGISTER_INTERVAL);
             }
             Some(existed) => {
-                let has_lapsed = self.registration.own_state.is_none();
-                if existed && let Some(record) = &mut self.registration.own_state {
+                let has_lapsed = self.registration.own_record.is_none();
+                if existed && let Some(record) = &mut self.registration.own_record {
                     record.written_at = sent_at;
                 } else {
                     self.on_registered_anew(now, sent_at);
@@ -258,7 +266,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     fn on_registered_anew(&mut self, now: Now, sent_at: Moment) {
-        self.registration.own_state = Some(OwnRecord {
+        self.registration.own_record = Some(OwnRecord {
             since: now.boot,
             found_at: sent_at,
             written_at: sent_at,
@@ -272,10 +280,10 @@ impl<S: Rules> NodeMachine<S> {
 
     /// This node's record was looked up together with the heads.
     pub(super) fn on_looked_up(&mut self, now: Now, sent_at: Moment, exists: bool) {
-        match &mut self.registration.own_state {
+        match &mut self.registration.own_record {
             Some(record) if exists => record.found_at = record.found_at.max(sent_at),
             // A lookup that was sent before the record was written proves nothing.
-            Some(record) if sent_at >= record.since => self.lost_registration(now),
+            Some(record) if sent_at >= record.since => self.on_registration_lost(now),
             _ => {}
         }
     }
@@ -288,10 +296,10 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    fn lost_registration(&mut self, now: Now) {
-        self.registration.own_state = None;
+    fn on_registration_lost(&mut self, now: Now) {
+        self.registration.own_record = None;
         self.registration.listed_at = None;
-        self.registration.next = Moment::ORIGIN;
+        self.registration.next_write = Moment::ORIGIN;
         self.suspect_lost_records(now);
         self.on_unregistered();
     }
@@ -300,12 +308,12 @@ impl<S: Rules> NodeMachine<S> {
     ///
     /// Other members rely on a commit as soon as every registered member has applied it. This node's reads are
     /// therefore a proof only if it was registered before them, and only while no member can have removed its record.
-    pub(super) fn coherent_by_log(&self) -> Moment {
+    pub(super) fn redis_lease_end(&self) -> Moment {
         let until = self.follower.coherent_until();
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
             return until;
         }
-        match self.registration.own_state {
+        match self.registration.own_record {
             Some(record) if self.follower.proven() >= Some(record.since) => {
                 let registered = record
                     .written_at
@@ -344,8 +352,8 @@ impl<S: Rules> NodeMachine<S> {
             self.suspect_lost_records(now);
         }
         let is_listed = members.origins().any(|origin| origin == self.origin);
-        if !is_listed && self.registration.own_state.is_some_and(|own| sent_at >= own.since) {
-            self.lost_registration(now);
+        if !is_listed && self.registration.own_record.is_some_and(|own| sent_at >= own.since) {
+            self.on_registration_lost(now);
         }
         let registered = self.see_members(now, sent_at, members);
         if self.config.shares_log {
@@ -365,7 +373,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Requires the currently registered members to confirm these statements, unless some members may be unknown.
     pub(super) fn require_confirmations(&mut self, now: Now, names: &[StatementName]) {
         if !names.is_empty()
-            && let Some(others) = self.registration.others(now, self.origin)
+            && let Some(others) = self.registration.required_confirmers(now, self.origin)
         {
             self.set_confirmers(now, names, others.into());
         }
@@ -386,10 +394,12 @@ impl<S: Rules> NodeMachine<S> {
         }
         registration.states.retain(|origin, _| origins.contains(origin));
         registration.departed.retain(|_, until| *until > now.boot);
-        let sealed = members.sealed.into_iter().map(|(origin, seal)| {
-            let old_state = registration.sealed.get(&origin).filter(|state| state.seal == seal);
-            let changed_at = now.boot;
-            (origin, old_state.copied().unwrap_or(SealedState { seal, changed_at }))
+        let sealed = members.sealed.into_iter().map(|(origin, last_bytes)| {
+            let changed_at = match registration.sealed.get(&origin) {
+                Some(old) if old.last_bytes == last_bytes => old.changed_at,
+                _ => now.boot,
+            };
+            (origin, UnreadableRecord { last_bytes, changed_at })
         });
         registration.sealed = sealed.collect();
         let registered = members.records.into_iter().map(|(origin, record)| {

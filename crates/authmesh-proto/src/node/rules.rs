@@ -1,4 +1,5 @@
 //! Switches for the node's safety rules. The simulator turns one off to show that its checks detect the resulting bug.
+//! A *statement* carries one revocation or invalidation, and a *head* is the last entry of a log in Redis.
 
 /// A safety rule. A statement's *position* is its place in the log, known once this node has read it there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,9 +16,9 @@ const MAX_MARKS_PER_LOCK: usize = 256;
 /// The machine changes the revocations first and invalidates afterwards; readers load the versions first and check
 /// afterwards (see [`freshness`](crate::freshness)). None of these methods may call the machine.
 pub trait SharedState {
-    /// Reads the revocations.
+    /// Reads the revocations under their read lock.
     fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T;
-    /// Changes the revocations.
+    /// Changes the revocations under their write lock.
     fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T;
     /// Raises invalidation versions.
     fn invalidate(&self, invalidation: Invalidation);
@@ -31,7 +31,7 @@ pub trait SharedState {
     /// These revocations of tokens were added or extended. Called after the change, and before a standing that relies
     /// on it is published.
     fn extended(&self, _revocations: &[MarkKey]) {}
-    /// A hook that is called for each revocation that this node applies, even if the node already had it.
+    /// A hook that is called for each revocation (*mark*) that this node applies, even if the node already had it.
     fn enforced(&self, _mark: &Mark) {}
     /// The clock for commit retries and registrations. It keeps running when a test has stopped the node's clock.
     fn elapsed(&self, now: Now) -> Moment {

@@ -34,10 +34,12 @@ pub enum Rejected {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Receipt {
     pub(super) progress: Progress,
+    /// Whether a caller still waits for the statement's progress.
     is_awaited: bool,
     revokes_tokens: bool,
     /// The statement is in the log, so it does not count towards the outbox limit.
     logged: bool,
+    /// The progress when it was last reported.
     reported: Progress,
     /// The members that have confirmed it through Redis.
     pub(super) applied_by: BTreeSet<Origin>,
@@ -47,6 +49,7 @@ pub(super) struct Receipt {
 
 #[derive(Debug, Clone)]
 pub(super) struct Statements {
+    /// For each channel, the counter of this node's newest statement.
     counters: [u64; CHANNELS],
     receipts: BTreeMap<StatementName, Receipt>,
     /// How many statements are not in the log yet.
@@ -277,7 +280,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Removes a statement that is done, or that no caller waits for.
+    /// Removes a statement that is done, or that no caller waits for. `has_ended`: [`Action::Ended`] was already
+    /// reported.
     fn remove_receipt(&mut self, name: StatementName, has_ended: bool) {
         self.statements.receipts.remove(&name);
         self.statements.unvouched.remove(&name);
@@ -286,7 +290,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Checks the statements in the log again, now that the members know this node.
+    /// Decides again about the statements that were logged too early to count as committed, once all members know this
+    /// node.
     pub(super) fn settle_unvouched(&mut self, now: Now) {
         if !self.statements.unvouched.is_empty() && self.is_vouched(now) {
             for name in core::mem::take(&mut self.statements.unvouched) {
@@ -322,7 +327,9 @@ impl<S: Rules> NodeMachine<S> {
 /// Revocations of other nodes that this one has applied, and has not confirmed yet.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PendingNotices {
+    /// For each member, its revocations (channel, counter) that this node has to confirm.
     queued: BTreeMap<Origin, Vec<(u8, u64)>>,
+    /// The earliest time for the next notices.
     next: Moment,
 }
 
@@ -339,7 +346,7 @@ impl PendingNotices {
 // Who has applied a revocation. Members with gossip confirm by gossip, all others through Redis.
 impl<S: Rules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
-    pub(super) fn confirm_soon(&mut self, name: &StatementName) {
+    pub(super) fn queue_confirmation(&mut self, name: &StatementName) {
         let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&name.origin));
         if self.config.shares_log && name.origin != self.origin && name.counter > 0 && !by_gossip {
             let applied = self.notices.queued.entry(name.origin).or_default();

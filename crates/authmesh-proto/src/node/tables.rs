@@ -1,4 +1,5 @@
-//! Loads, audits and repairs the revocation tables in Redis.
+//! Loads, audits and repairs the revocation tables in Redis. Each channel has one table, which is split into *buckets*
+//! with a digest each. A revocation is called a *mark* here.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -46,6 +47,7 @@ impl Tables {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ReadPurpose {
+    /// The follower needs the table in order to start or to repair the channel.
     Load,
     /// A periodic comparison with this node's revocations.
     Audit,
@@ -54,10 +56,14 @@ pub(super) enum ReadPurpose {
 /// What a table lacks, and what it should not have.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Repair {
+    /// Elements that no node with the key ring has written.
     garbage: Vec<StoredMark>,
-    /// Each with whether it is already in the log, so that nodes do not all append it again while a slot migrates.
+    /// The revocations to commit, each with whether the log already has it. It is then not appended again while a Redis
+    /// Cluster slot migrates.
     missing: VecDeque<(Mark, bool)>,
+    /// Whether every call so far has succeeded.
     succeeded: bool,
+    /// Whether the follower waits for the result.
     is_awaited: bool,
 }
 
@@ -84,10 +90,14 @@ struct Merge {
     sent_at: Moment,
     marks: vec::IntoIter<(Mark, Digest)>,
     head: Option<Head>,
+    /// The buckets that Redis omitted, because their digests equal this node's.
     equal_buckets: Buckets,
     repair: Repair,
+    /// See [`Table::whole`].
     is_intact: bool,
+    /// See [`Table::proves`].
     is_proof: bool,
+    /// The buckets in which this node lacked a revocation.
     new_buckets: Buckets,
 }
 

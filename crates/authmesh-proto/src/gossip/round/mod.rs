@@ -18,7 +18,7 @@ pub(super) use push::{DeferredBroadcast, PushBudget};
 /// The size of a request or item without its statements.
 const FRAME_BYTES: usize = 32;
 /// The size of a statement's length prefix.
-const LENGTH_BYTES: usize = 3;
+pub(super) const LENGTH_BYTES: usize = 3;
 /// The size of an element of [`Ask::confirm`].
 const MAX_CONFIRMATION_BYTES: usize = 10;
 /// After this many periods, a poll counts as lost, and a member that SWIM does not reach is polled again.
@@ -65,7 +65,7 @@ impl Gossip {
 
     /// The next reachable member in a rotation, or the next few in a very large cluster.
     fn choose_in_turn(&mut self) -> Vec<Origin> {
-        let reachable = self.view.up();
+        let reachable = self.view.reachable();
         let next = |_| {
             self.rounds = self.rounds.wrapping_add(1);
             reachable[(self.rounds % reachable.len() as u64) as usize]
@@ -77,7 +77,7 @@ impl Gossip {
     /// others within log2(N) rounds. The others are random, so that no pattern of broken links goes unnoticed.
     fn choose_fanout(&mut self) -> BTreeSet<Origin> {
         self.rounds = self.rounds.wrapping_add(1);
-        let reachable = self.view.up();
+        let reachable = self.view.reachable();
         if reachable.len() <= self.config.fanout {
             return reachable.into_iter().collect();
         }

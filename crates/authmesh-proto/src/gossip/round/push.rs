@@ -49,7 +49,7 @@ impl Gossip {
         let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
         let reaches_all = self.spend_push_budget(now, targets.len());
         if !reaches_all {
-            targets = self.choose_some(self.view.up(), self.config.push_to);
+            targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
         let defers = reaches_all && self.is_calm() && !self.has_left && self.pushable(&names).len() == names.len();
         if !defers {

@@ -20,7 +20,7 @@ fn seeds(named: &[u8], answering: &[u8]) -> Seeds {
 /// Whether a member of `group`, which has met only that group, would found a cluster so many seconds after its start.
 fn may_found(group: &[u8], named: &[u8], secs: u64) -> bool {
     group.iter().any(|me| {
-        let mut view = View::new(peer(*me).origin);
+        let mut view = View::new(peer(*me).origin, Moment::ORIGIN);
         for other in group.iter().filter(|other| *other != me) {
             assert!(view.add_member(Moment::ORIGIN, &peer(*other), 100));
             let member = view.get_mut(&peer(*other).origin).unwrap();
@@ -101,7 +101,7 @@ fn founding_needs_most_seeds_and_all_names_resolved() {
 /// A member that has left the view does not count, even if it was the last to answer at its address.
 #[test]
 fn an_address_counts_only_while_its_node_is_in_the_view() {
-    let mut view = View::new(Origin([1; 16]));
+    let mut view = View::new(Origin([1; 16]), Moment::ORIGIN);
     view.seeds = Some(Seeds {
         resolved: true,
         addresses: std::vec![Some(Origin([1; 16])), Some(Origin([2; 16])), None],

@@ -78,7 +78,7 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
     let name = names[50];
     net.secs(2);
     assert!(net.node(1).whole.contains(&name));
-    net.node_mut(1).gossip.unawait_all();
+    net.node_mut(1).gossip.awaited.clear();
     // So many statements do not fit the small responses, so they must all come by stream.
     net.start(3, with_log());
     net.streams = false;

@@ -59,8 +59,8 @@ fn questions_deliver_statements_without_broadcasts() {
     net.broadcasts = false;
     let mark = net.revoke(1, "alice");
     let drop = net.drop_entry(3, 9);
-    net.node_mut(1).gossip.unawait_all();
-    net.node_mut(3).gossip.unawait_all();
+    net.node_mut(1).gossip.awaited.clear();
+    net.node_mut(3).gossip.awaited.clear();
     net.secs(3);
     for number in 1..=8 {
         assert!(net.has(number, "alice"), "node {number}");
@@ -475,10 +475,10 @@ fn a_long_answer_comes_in_several_pages() {
     net.secs(2);
     net.partition(&[1], &[2]);
     let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
-    net.node_mut(1).gossip.unawait_all();
+    net.node_mut(1).gossip.awaited.clear();
     // A third node joins that knows nothing, so its first request leads to a comparison of everything.
     net.input(1, Input::Voided(ChannelId::new(1).unwrap(), VoidId([1; 16])));
-    net.node_mut(1).gossip.restart_changes();
+    net.node_mut(1).gossip.recent.restart();
     net.broadcasts = false;
     net.start(3, config());
     net.secs(3);
