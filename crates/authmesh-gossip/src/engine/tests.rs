@@ -262,7 +262,7 @@ fn a_node_that_left_does_not_rejoin_when_declared_down() {
 fn without_seeds_nodes_retry_the_addresses_of_lost_members() {
     let mut mesh = Mesh::joined(23, 2);
     for n in 0..2 {
-        mesh.at(n, |engine, now| engine.join = AddressBook::new(address(n), now));
+        mesh.at(n, |engine, now| engine.address_book = AddressBook::new(address(n), now));
         mesh.cut.insert((address(n), address(1 - n)));
     }
     mesh.run(SECOND * 20);
@@ -549,6 +549,18 @@ fn an_idle_cluster_is_quiet() {
     let per_node = (sent(&mesh) - before) / 16 / 60;
     eprintln!("16 idle nodes: {per_node} bytes sent per node and second");
     assert!(per_node < 2_000, "{per_node}");
+}
+
+#[test]
+fn an_idle_node_sleeps_until_it_has_a_membership_update() {
+    let mut mesh = Mesh::joined(25, 16);
+    mesh.wakeups = 0;
+    mesh.run(SECOND * 30);
+    assert!(mesh.wakeups <= 3 * 16 * 30, "{}", mesh.wakeups);
+    // Probes alone, one a second, would not tell every node of the new one in this time.
+    mesh.start(16, 0);
+    mesh.run(SECOND);
+    assert!((0..16).all(|n| mesh.members(n) == 16));
 }
 
 proptest! {
