@@ -1,0 +1,194 @@
+//! What a fleet of real server processes costs while it is idle, and how long it takes to confirm a revocation.
+//!
+//! ```text
+//! cargo bench -p authmesh-tests --bench fleet -- [--json FILE] [--quick] [--part 8|80|250|SETUP]
+//! ```
+//!
+//! A part is a number of nodes, or the name of one entry of [`SETUPS`], such as `80-gossip`. A quick run without a part
+//! measures only the fleets of 8 nodes.
+//!
+//! `AUTHMESH_BIN` names the server; without it, the benchmark builds one. `AUTHMESH_PREVIOUS_BIN` names the reference
+//! server, which `cargo xtask bench` builds.
+//!
+//! The benchmark fails if a fleet does not start or breaks a guarantee. It still reports all other figures.
+
+#![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod redis;
+mod report;
+mod run;
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use authmesh_tests::bench::{self, Options};
+use authmesh_tests::{rivals, tools};
+
+use self::redis::Topology;
+use self::report::Comparison;
+use self::run::{Effort, Measurement};
+
+/// One fleet to measure.
+#[derive(Debug, Clone, Copy)]
+struct Setup {
+    /// The value of `--part` that selects only this fleet.
+    name: &'static str,
+    nodes: usize,
+    topology: Topology,
+    has_gossip: bool,
+    /// Whether the reference server is measured too. Large fleets take long, so some are measured only once.
+    has_reference: bool,
+}
+
+impl Setup {
+    const fn new(name: &'static str, nodes: usize, topology: Topology) -> Self {
+        Self {
+            name,
+            nodes,
+            topology,
+            has_gossip: false,
+            has_reference: true,
+        }
+    }
+
+    const fn with_gossip(mut self) -> Self {
+        self.has_gossip = true;
+        self
+    }
+
+    const fn without_reference(mut self) -> Self {
+        self.has_reference = false;
+        self
+    }
+
+    const fn effort(&self, is_quick: bool) -> Effort {
+        // A node checks its subscriptions more often for 10 s after its start. It registers every 10 s, and replaces its
+        // connections to a single Redis every 25 s.
+        let (settling_seconds, window_seconds, revocations) = match self.topology {
+            _ if is_quick => (4, 2, 3),
+            Topology::Cluster => (11, 10, 9),
+            Topology::Single | Topology::Distant => (11, 25, 9),
+        };
+        Effort {
+            settling_time: Duration::from_secs(settling_seconds),
+            idle_window: Duration::from_secs(window_seconds),
+            revocations,
+        }
+    }
+
+    /// Whether the fleet uses so little CPU time that it can be measured while other small fleets run.
+    const fn is_small(&self) -> bool {
+        self.nodes <= 8
+    }
+
+    fn is_selected(&self, options: &Options) -> bool {
+        match options.part {
+            Some(_) => options.wants(self.name) || options.wants(&self.nodes.to_string()),
+            None => !options.quick || self.is_small(),
+        }
+    }
+}
+
+const SETUPS: [Setup; 10] = [
+    Setup::new("8-redis", 8, Topology::Single),
+    Setup::new("8-gossip", 8, Topology::Single).with_gossip(),
+    Setup::new("8-cluster", 8, Topology::Cluster),
+    Setup::new("8-distant", 8, Topology::Distant),
+    Setup::new("80-redis", 80, Topology::Single),
+    Setup::new("80-gossip", 80, Topology::Single).with_gossip(),
+    Setup::new("80-cluster", 80, Topology::Cluster),
+    Setup::new("250-redis", 250, Topology::Single),
+    Setup::new("250-gossip", 250, Topology::Single)
+        .with_gossip()
+        .without_reference(),
+    Setup::new("250-cluster", 250, Topology::Cluster).without_reference(),
+];
+
+/// For each node, this process holds three reserved ports, two pipes and two connections.
+const FILES_PER_NODE: usize = 8;
+
+fn main() -> ExitCode {
+    let mut has_passed = false;
+    let exit = bench::run("fleet", |options| match measure(options) {
+        Ok(comparisons) => {
+            has_passed = comparisons.iter().all(Comparison::has_passed);
+            report::figures(&comparisons)
+        }
+        Err(problem) => {
+            eprintln!("fleet: {problem}");
+            Vec::new()
+        }
+    });
+    match has_passed || exit != ExitCode::SUCCESS {
+        true => exit,
+        false => ExitCode::FAILURE,
+    }
+}
+
+fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
+    let setups: Vec<Setup> = SETUPS.into_iter().filter(|setup| setup.is_selected(options)).collect();
+    let Some(most_nodes) = setups.iter().map(|setup| setup.nodes).max() else {
+        let names = SETUPS.map(|setup| setup.name).join(", ");
+        return Err(format!("unknown part: use 8, 80, 250, {names}"));
+    };
+    let files = most_nodes * FILES_PER_NODE;
+    if open_file_limit().is_some_and(|limit| limit < files) {
+        return Err(format!("too few open files are allowed: run `ulimit -n {files}`"));
+    }
+    let server = match std::env::var_os("AUTHMESH_BIN") {
+        Some(_) => tools::authmesh_binary(),
+        None => rivals::build_server().ok_or("could not build the server (see above)")?,
+    };
+    let reference_server = tools::previous_binary();
+    if reference_server.is_none() {
+        eprintln!("fleet: measuring without a reference, because AUTHMESH_PREVIOUS_BIN is not set");
+    }
+    let compare = |setup: Setup| {
+        let reference_server = reference_server.as_deref().filter(|_| setup.has_reference);
+        let servers = [Some(server.as_path()), reference_server];
+        let run = |server: Option<&Path>| server.map(|server| try_run(setup, server, setup.effort(options.quick)));
+        let results = match setup.is_small() {
+            true => in_parallel(servers, run),
+            false => servers.map(run).into(),
+        };
+        Comparison {
+            setup,
+            failed_runs: results.iter().flatten().filter(|result| result.is_none()).count(),
+            current: results[0].flatten(),
+            reference: results[1].flatten(),
+        }
+    };
+    let (small, large): (Vec<Setup>, _) = setups.into_iter().partition(Setup::is_small);
+    let mut comparisons = in_parallel(small, compare);
+    comparisons.extend(large.into_iter().map(compare));
+    Ok(comparisons)
+}
+
+fn in_parallel<T: Send, R: Send>(items: impl IntoIterator<Item = T>, work: impl Fn(T) -> R + Sync) -> Vec<R> {
+    let work = &work;
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results.map(|result| result.expect("runs catch their panics")).collect()
+    })
+}
+
+/// Measures one fleet, and prints the result at once. Returns `None` if the harness panics, so that the other fleets
+/// are still measured.
+fn try_run(setup: Setup, server: &Path, effort: Effort) -> Option<Measurement> {
+    let started_at = Instant::now();
+    let result = std::panic::catch_unwind(|| bench::runtime(1).block_on(run::measure(setup, server, effort))).ok();
+    let seconds = started_at.elapsed().as_secs();
+    let outcome = result.map_or("FAILED".to_owned(), |measurement| format!("{measurement:.1?}"));
+    eprintln!("{} with {}, {seconds} s: {outcome}", setup.name, server.display());
+    result
+}
+
+/// The soft limit of this process. `None` if there is none, or if the system does not report it.
+fn open_file_limit() -> Option<usize> {
+    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
+    let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    values.split_whitespace().next()?.parse().ok()
+}
