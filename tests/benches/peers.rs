@@ -3,17 +3,23 @@
 //! ```text
 //! cargo bench -p authmesh-tests --bench peers -- [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
 //! ```
+//!
+//! The parts `nginx` and `envoy` need the server. `AUTHMESH_BIN` names it; without it, the benchmark builds one.
 
 use std::process::ExitCode;
 
 use authmesh_tests::rivals;
 
 fn main() -> ExitCode {
-    let server = rivals::build_server();
-    if server.is_none() {
-        eprintln!("peers: could not build the server (see above)");
-        return ExitCode::FAILURE;
+    let part = std::env::args().skip_while(|argument| argument != "--part").nth(1);
+    let needs_server = part.is_none_or(|part| part == "nginx" || part == "envoy");
+    let mut environment = Vec::new();
+    if needs_server && std::env::var_os("AUTHMESH_BIN").is_none() {
+        let Some(server) = rivals::build_server() else {
+            eprintln!("peers: could not build the server (see above)");
+            return ExitCode::FAILURE;
+        };
+        environment.push(("AUTHMESH_BIN", server));
     }
-    let server = server.map(|server| ("AUTHMESH_BIN", server));
-    rivals::run("authmesh-peers", server.as_slice())
+    rivals::run("authmesh-peers", &environment)
 }

@@ -1,29 +1,39 @@
 //! Builds, runs and merges the benchmarks.
 
+use std::env;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use clap::Args;
 
 use crate::machine::Machine;
+use crate::previous::{self, Profile};
 use crate::report::Report;
 use crate::shell;
-use crate::tools::make_dir;
+use crate::tools::{Tools, make_dir};
 use crate::workspace::{Bench, Workspace};
 use crate::{Error, Exit, Result};
 
 const MAX_REPORT_BYTES: u64 = 4 * 1024 * 1024;
+/// The benchmark `fleet` compares the server with that of this commit. Its goals are ratios to that server.
+const FLEET_REFERENCE_COMMIT: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
+/// Names the reference server. If the caller sets it, no reference server is built.
+const REFERENCE_VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";
 
 /// Arguments of `cargo xtask bench`.
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct BenchOptions {
     /// Measure briefly, to check that everything runs. The figures are rough.
     #[arg(long)]
     quick: bool,
     /// Run only the benchmarks whose name contains NAME.
     #[arg(long, value_name = "NAME")]
     filter: Option<String>,
+    /// Measure only this part of a large benchmark. The first lines of a benchmark's source list its parts.
+    #[arg(long, value_name = "PART", requires = "filter")]
+    part: Option<String>,
     /// Write the charts to DIR as SVG files.
     #[arg(long, value_name = "DIR")]
     plots: Option<PathBuf>,
@@ -32,11 +42,12 @@ pub(crate) struct Options {
     from: Vec<PathBuf>,
 }
 
-impl Options {
+impl BenchOptions {
     pub(crate) const fn quick() -> Self {
         Self {
             quick: true,
             filter: None,
+            part: None,
             plots: None,
             from: Vec::new(),
         }
@@ -44,7 +55,7 @@ impl Options {
 }
 
 /// Runs the benchmarks one at a time, so that they do not disturb each other.
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
+pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit> {
     if let Some((first, later_files)) = options.from.split_first() {
         let mut report = Report::from_json(&read(first)?)?;
         for file in later_files {
@@ -66,21 +77,23 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
         return Ok(exit);
     }
 
+    let tools = Tools::installed()?;
+    let programs = benches.iter().flat_map(|bench| required_programs(&bench.name));
+    if print_error(tools.require(&programs.copied().collect::<Vec<_>>())).is_none() {
+        return Ok(Exit::Unusable);
+    }
+
     let dir = workspace.target().join("bench");
     make_dir(&dir)?;
     // Build everything first: a compiler running alongside would distort the figures.
-    let build_results: Vec<bool> = benches.iter().map(|b| report_result(build(workspace, b))).collect();
+    let commands = benches.iter().map(|bench| print_error(build(workspace, &tools, bench)));
+    let commands: Vec<Option<Command>> = commands.collect();
 
     let mut report = Report::new(Machine::detect(workspace.root()), options.quick);
-    for (bench, is_built) in benches.into_iter().zip(build_results) {
+    for (bench, command) in benches.into_iter().zip(commands) {
         let file = dir.join(format!("{}.{}.json", bench.package, bench.name));
-        let is_success = is_built
-            && report_result(
-                measure(workspace, bench, &file, options.quick)
-                    .and_then(|()| read(&file))
-                    .and_then(|json| report.add(&bench.name, &json)),
-            );
-        if !is_success {
+        let result = command.map(|command| measure(&bench.name, command, &file, options, &mut report));
+        if result.and_then(print_error).is_none() {
             report.add_failure(&bench.name);
         }
     }
@@ -96,7 +109,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
     })
 }
 
-fn draw(report: &Report, options: &Options) -> Result<()> {
+fn draw(report: &Report, options: &BenchOptions) -> Result<()> {
     if let Some(dir) = &options.plots {
         for file in report.draw(dir)? {
             println!("chart: {}", file.display());
@@ -112,31 +125,46 @@ fn filter_benches<'a>(available: &'a [Bench], filter: Option<&str>) -> Vec<&'a B
         .collect()
 }
 
-/// Prints an error, and returns whether the step succeeded, so that one bad benchmark does not stop the others.
-fn report_result(result: Result<()>) -> bool {
-    if let Err(error) = &result {
-        eprintln!("cargo xtask bench: {error}");
+/// The external programs that a benchmark runs.
+fn required_programs(bench: &str) -> &'static [&'static str] {
+    match bench {
+        "fleet" | "keys" | "redis" => &["setpriv", "redis-server", "redis-cli"],
+        // Python installs Envoy.
+        "peers" => &["setpriv", "redis-server", "redis-cli", "nginx", "python3", "pip3"],
+        "tokens" => &["setpriv", "postgres"],
+        _ => &[],
     }
-    result.is_ok()
 }
 
-fn cargo_bench(workspace: &Workspace, bench: &Bench) -> std::process::Command {
-    let mut command = shell::cargo();
-    command.current_dir(workspace.root());
-    command.args(["bench", "--package", &bench.package, "--bench", &bench.name]);
-    if !bench.features.is_empty() {
-        command.args(["--features", &bench.features.join(",")]);
-    }
-    command
+/// Prints the error, if any, so that one bad benchmark does not stop the others.
+fn print_error<T>(result: Result<T>) -> Option<T> {
+    result.inspect_err(|error| eprintln!("cargo xtask bench: {error}")).ok()
 }
 
-fn build(workspace: &Workspace, bench: &Bench) -> Result<()> {
+/// Builds a benchmark and its reference server, if it has one. Returns the command that runs the benchmark.
+fn build(workspace: &Workspace, tools: &Tools, bench: &Bench) -> Result<Command> {
+    let cargo_bench = || {
+        let mut command = tools.cargo(workspace);
+        command.args(["bench", "--package", &bench.package, "--bench", &bench.name]);
+        if !bench.features.is_empty() {
+            command.args(["--features", &bench.features.join(",")]);
+        }
+        command
+    };
     println!("\n==> build {}", bench.name);
-    shell::run(cargo_bench(workspace, bench).arg("--no-run"))
+    shell::run(cargo_bench().arg("--no-run"))?;
+    let mut command = cargo_bench();
+    if bench.name == "fleet" && env::var_os(REFERENCE_VARIABLE).is_none() {
+        let server = previous::build_server(workspace, tools, FLEET_REFERENCE_COMMIT, Profile::Release)?;
+        command.env(REFERENCE_VARIABLE, server);
+    }
+    Ok(command)
 }
 
-fn measure(workspace: &Workspace, bench: &Bench, file: &Path, quick: bool) -> Result<()> {
-    println!("\n==> measure {}", bench.name);
+/// Runs a benchmark, which writes its figures to `file`, and adds them to the report. A benchmark that fails may still
+/// have written some.
+fn measure(name: &str, mut command: Command, file: &Path, options: &BenchOptions, report: &mut Report) -> Result<()> {
+    println!("\n==> measure {name}");
     // Otherwise a benchmark that writes nothing would report the figures of an earlier run.
     match fs::remove_file(file) {
         Err(e) if e.kind() != ErrorKind::NotFound => {
@@ -144,12 +172,14 @@ fn measure(workspace: &Workspace, bench: &Bench, file: &Path, quick: bool) -> Re
         }
         _ => {}
     }
-    let mut command = cargo_bench(workspace, bench);
     command.args(["--", "--json"]).arg(file);
-    if quick {
-        command.arg("--quick");
+    command.args(options.quick.then_some("--quick"));
+    if let Some(part) = &options.part {
+        command.args(["--part", part]);
     }
-    shell::run(&mut command)
+    let run_result = shell::run(&mut command);
+    let add_result = read(file).and_then(|json| report.add(name, &json));
+    run_result.and(add_result)
 }
 
 fn read(file: &Path) -> Result<String> {
@@ -199,6 +229,53 @@ mod tests {
         assert_eq!(names(None), ["digest", "hit", "hit_uniform"]);
         assert_eq!(names(Some("hit")), ["hit", "hit_uniform"]);
         assert_eq!(names(Some("authmesh")), [""; 0]);
+    }
+
+    /// Finds the programs by the helpers that a benchmark's source names.
+    #[test]
+    fn every_program_that_a_benchmark_starts_is_required() {
+        fn source(path: &Path) -> String {
+            match fs::read_dir(path) {
+                Ok(entries) => entries.map(|entry| source(&entry.unwrap().path())).collect(),
+                Err(_) => fs::read_to_string(path.with_extension("rs")).unwrap_or_default(),
+            }
+        }
+        let helpers = [
+            ("RedisServer", "redis-server"),
+            ("RedisCluster", "redis-cli"),
+            ("Postgres", "postgres"),
+            ("Kind::Nginx", "nginx"),
+            ("Kind::Envoy", "python3"),
+        ];
+        let workspace = Workspace::find().unwrap();
+        for Bench { package, name, .. } in workspace.benches() {
+            let own_folder = format!("crates/{package}/benches");
+            let folders = ["tests/benches", "tests/rivals/src", &own_folder];
+            let text = folders.map(|folder| source(&workspace.root().join(folder).join(&name)));
+            let (text, required) = (text.concat(), required_programs(&name));
+            assert!(text.contains("fn main"), "the source of {name} was not found");
+            assert!(required.iter().all(|program| crate::tools::is_known(program)), "{name}");
+            for (helper, program) in helpers {
+                assert!(
+                    !text.contains(helper) || required.contains(&program),
+                    "{name} needs {program}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_benchmark_that_fails_keeps_the_figures_that_it_wrote() {
+        let file = env::temp_dir().join(format!("xtask-bench-{}.json", std::process::id()));
+        let figures = r#"{"figures":[{"name":"survivor","value":1,"unit":"ns"}]}"#;
+        let mut command = Command::new("sh");
+        // The script gets the arguments `-- --json FILE`.
+        command.args(["-c", r#"echo "$0" > "$3"; exit 1"#, figures]);
+        let mut report = Report::new(Machine::example(), true);
+        let result = measure("failing", command, &file, &BenchOptions::quick(), &mut report);
+        fs::remove_file(file).unwrap();
+        assert!(result.is_err());
+        assert!(report.text().contains("survivor"));
     }
 
     #[test]

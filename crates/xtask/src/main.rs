@@ -108,8 +108,8 @@ enum Command {
     /// The merged figures are written to bench/report.json in the target directory.
     ///
     /// Exit codes: 0 all benchmarks ran (the table shows missed goals), 1 a benchmark failed to run, 2 the filter
-    /// matches none.
-    Bench(bench::Options),
+    /// matches none or a program is missing.
+    Bench(bench::BenchOptions),
     /// Simulate clusters in virtual time, with faults chosen by a seed, and check them against the true history.
     ///
     /// The same seed gives the same trace. A seed that violates an invariant prints its trace.

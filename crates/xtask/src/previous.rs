@@ -1,4 +1,5 @@
-//! Builds the last release's binary for upgrade tests, and checks that its public API still exists.
+//! Builds earlier versions of the server for upgrade tests and benchmarks, and checks that the last release's public
+//! API still exists.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +22,7 @@ fn commit(workspace: &Workspace, tools: &Tools) -> Result<String> {
     Ok(if tag.ok { tag.stdout.trim() } else { FALLBACK_COMMIT }.to_owned())
 }
 
-/// Clones the last release into a folder that is deleted first.
+/// Clones a commit into a folder that is deleted first.
 fn sources(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
     let sources = workspace.target().join("previous/sources");
     let _ = std::fs::remove_dir_all(&sources);
@@ -33,21 +34,36 @@ fn sources(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf
 
 /// Builds the program of the last release, and returns its path.
 pub(crate) fn program(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    let commit = commit(workspace, tools)?;
+    build_server(workspace, tools, &commit(workspace, tools)?, Profile::Debug)
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Profile {
+    Debug,
+    Release,
+}
+
+/// Builds the server of a commit, unless an earlier call has done so, and returns its path.
+pub(crate) fn build_server(workspace: &Workspace, tools: &Tools, commit: &str, profile: Profile) -> Result<PathBuf> {
+    let (profile_name, profile_folder) = match profile {
+        Profile::Debug => ("dev", "debug"),
+        Profile::Release => ("release", "release"),
+    };
     let folder = workspace.target().join("previous");
-    let program = folder.join(format!("authmesh-{commit}"));
+    let program = folder.join(format!("authmesh-{commit}-{profile_folder}"));
     if program.is_file() {
         return Ok(program);
     }
     make_dir(&folder)?;
-    let sources = sources(workspace, tools, &commit)?;
+    let sources = sources(workspace, tools, commit)?;
     let build = ["build", "--locked", "--package", "authmesh-server"];
     let target = sources.join("target");
     run(shell::cargo()
         .current_dir(&sources)
         .args(build)
+        .args(["--profile", profile_name])
         .env("CARGO_TARGET_DIR", &target))?;
-    std::fs::rename(target.join("debug/authmesh"), &program)
+    std::fs::rename(target.join(profile_folder).join("authmesh"), &program)
         .map_err(|error| Error(format!("could not keep the program of {commit}: {error}")))?;
     // A failure is harmless: the removal only saves disk space.
     let _ = std::fs::remove_dir_all(&sources);

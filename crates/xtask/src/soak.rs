@@ -109,7 +109,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         to_outcome(providers::run(workspace, &providers::Options::default()))
     });
     steps.run("benchmarks", "each one runs, quickly", || {
-        to_outcome(bench::run(workspace, &bench::Options::quick()))
+        to_outcome(bench::run(workspace, &bench::BenchOptions::quick()))
     });
     steps.run("kubernetes", "the chart on a real control plane", || {
         to_outcome(kubernetes::run(workspace, &kubernetes::Options::default()))

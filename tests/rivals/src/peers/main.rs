@@ -23,7 +23,7 @@ mod workers;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use authmesh_tests::bench;
+use authmesh_tests::{bench, tools};
 
 /// The amount of work.
 pub(crate) struct Effort {
@@ -74,6 +74,13 @@ fn main() -> ExitCode {
     }
     bench::run("peers", |options| {
         let effort = if options.quick { &QUICK } else { &FULL };
+        // A missing program ends the run, so look for these two before minutes of measuring.
+        if options.wants("nginx") {
+            tools::require("nginx");
+        }
+        if options.wants("envoy") {
+            tools::envoy();
+        }
         let mut figures = Vec::new();
         if options.wants("hits") {
             figures.extend(hits::measure(effort));

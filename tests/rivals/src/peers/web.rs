@@ -115,7 +115,14 @@ pub(crate) fn services(effort: &Effort) -> Vec<Figure> {
         });
         running.join().expect("the load ends")
     });
-    figures("axum hello", &SERVICES.map(|(_, label)| label), &results, Place::Axum)
+    let mut figures = figures("axum hello", &SERVICES.map(|(_, label)| label), &results, Place::Axum);
+    let ([_, ours, by_hand, ..], rate) = (&results, |load: &Load| load.per_second);
+    figures.push(
+        Figure::new("axum hello: authmesh against moka", middle(ours, rate), "requests/s")
+            .share_of(SERVICES[2].1, middle(by_hand, rate), ratio(ours, by_hand, rate))
+            .at_least_times(1.05),
+    );
+    figures
 }
 
 /// What a proxy in front of the service asks.
