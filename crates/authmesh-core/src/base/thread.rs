@@ -62,10 +62,12 @@ pub(crate) fn count_hit() {
     STATE.with(|state| state.hits.set(state.hits.get().wrapping_add(1)));
 }
 
+#[inline]
 pub(crate) fn random() -> usize {
     STATE.with(|state| next_random(state) as usize)
 }
 
+#[inline]
 fn next_random(state: &ThreadState) -> u32 {
     let mut rng = state.rng.get();
     if rng == 0 {

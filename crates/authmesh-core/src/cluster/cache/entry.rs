@@ -13,6 +13,9 @@ use crate::base::thread;
 use crate::cluster::l1::{ARC_BYTES, Row, RowKey, RowState, allocated};
 use crate::cluster::node::Validity;
 
+/// An entry counts this many hits exactly, and estimates the later ones.
+const EXACT_HITS: u32 = 16;
+
 /// The invalidation versions of an entry's name, namespace and tags.
 pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
@@ -58,30 +61,21 @@ impl Row for Entry {
 
 impl Entry {
     /// Whether the entry, its namespace and its tags have not been invalidated since the fill.
+    #[inline]
     pub(crate) fn is_current(&self, validity: &Validity) -> bool {
         validity.versions_for(self.summary.renews).all_current(&self.stamps)
     }
 
-    const EXACT_HITS: u32 = 16;
-
-    /// Counts a hit. To avoid contention, only a sample of the later hits writes the counter (R. Morris, "Counting
-    /// large numbers of events in small registers", 1978). `weight` is the number of hits that this one represents, or
-    /// 0 if it is not sampled.
-    pub(crate) fn count_hit(&self, weight: u32) {
+    /// Counts a hit. To avoid contention, a hot entry adds `step` for one in `step` hits on average (R. Morris,
+    /// "Counting large numbers of events in small registers", 1978).
+    #[inline]
+    pub(crate) fn count_hit(&self) {
         let hits = self.hits.load(Ordering::Relaxed);
-        let increment = match weight {
-            _ if hits < Self::EXACT_HITS => 1,
-            0 => return,
-            weight => {
-                let interval = (hits / Self::EXACT_HITS).next_power_of_two();
-                if !thread::random().is_multiple_of(interval as usize) {
-                    return;
-                }
-                weight.saturating_mul(interval)
-            }
-        };
-        // Two hits at the same time may count as one.
-        self.hits.store(hits.saturating_add(increment), Ordering::Relaxed);
+        let step = (hits / EXACT_HITS + 1).next_power_of_two();
+        if thread::random() & (step as usize - 1) == 0 {
+            // Two hits at the same time may count as one.
+            self.hits.store(hits.saturating_add(step), Ordering::Relaxed);
+        }
     }
 }
 

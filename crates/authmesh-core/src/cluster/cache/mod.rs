@@ -32,7 +32,7 @@ use serde::de::DeserializeOwned;
 
 use crate::base::error::{BuildError, CacheError, RevokeError};
 use crate::base::limits;
-use crate::cluster::l1::{KeyDigester, RowKey, RowState};
+use crate::cluster::l1::{KeyDigester, RowState};
 use crate::cluster::node::{Coherence, Node, WhenBlind};
 use crate::ports::LeaseOutcome;
 
@@ -188,8 +188,11 @@ impl<V> fmt::Debug for Cache<V> {
     }
 }
 
+/// A value of any namespace. L1 holds values of many types.
+type AnyValue = Arc<dyn Any + Send + Sync>;
+
 struct PreparedValue {
-    value: Arc<dyn Any + Send + Sync>,
+    value: AnyValue,
     encoded: Vec<u8>,
     tags: Vec<ScopeId>,
     lifetime: Duration,
@@ -234,10 +237,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// The value in L1, if it may be served now.
     pub(crate) fn cached(&self, name: &EntryName) -> Option<Arc<V>> {
-        self.shared
-            .read_l1(&name.into(), self.shared.node.boot(), None)?
-            .downcast()
-            .ok()
+        self.shared.read_l1_by_name(name, None)?.downcast().ok()
     }
 
     /// Whether this node's L1 has an entry of this name, valid or not.
@@ -266,15 +266,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Returns the value in L1, or else the entry name to look up in L2.
     fn lookup_l1(&self, key: &[u8]) -> Result<Arc<V>, EntryName> {
-        let now = self.shared.node.boot();
-        let digest = self.shared.digester.digest(key);
-        if let Some(value) = self.shared.read_l1(&digest, now, None)
+        if let Some(value) = self.shared.read_l1_by_key(key)
             && let Ok(value) = value.downcast()
         {
             return Ok(value);
         }
         let name = self.shared.name(key);
-        let value = self.shared.read_l1(&(&name).into(), now, Some(digest));
+        let value = self.shared.read_l1_by_name(&name, Some(key));
         value.and_then(|value| value.downcast().ok()).ok_or(name)
     }
 
@@ -461,6 +459,7 @@ impl CacheState {
         }
     }
 
+    #[inline]
     fn may_serve(&self, now: Moment) -> bool {
         match (self.node.coherence_at(now), self.namespace.when_blind) {
             (Coherence::Coherent, _) => true,
@@ -469,26 +468,44 @@ impl CacheState {
         }
     }
 
-    /// Returns the value in L1, if it may be served now. `key` is the digest of its key, or its entry name. `alias` is
-    /// added as a second key for the entry.
-    fn read_l1(&self, key: &RowKey, now: Moment, alias: Option<RowKey>) -> Option<Arc<dyn Any + Send + Sync>> {
-        let (node, entries) = (&self.node, &self.caches.entries);
-        entries.hit(key, |entry, weight| {
-            if now >= entry.until || !entry.is_current(&node.validity) {
-                node.counters.voided.add();
-                entries.invalidate(key);
-                return None;
+    /// Returns the value in L1, if it may be served now. Finds only entries that have the key's digest as their alias.
+    fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
+        let now = self.node.boot();
+        let digest = self.digester.digest(key);
+        self.caches.entries.hit(&digest, |entry| self.serve(entry, now))
+    }
+
+    /// Returns the value in L1, if it may be served now. With `key`, later reads can find the entry by that key.
+    fn read_l1_by_name(&self, name: &EntryName, key: Option<&[u8]>) -> Option<AnyValue> {
+        let (now, entries) = (self.node.boot(), &self.caches.entries);
+        entries.hit(&name.into(), |entry| {
+            let value = self.serve(entry, now)?;
+            if let Some(key) = key {
+                entries.attach(entry, self.digester.digest(key));
             }
-            if !self.may_serve(now) {
-                return None;
-            }
-            node.counters.cache_hits.add();
-            entry.count_hit(weight);
-            if let Some(alias) = alias {
-                entries.attach(entry, alias);
-            }
-            Some(Arc::clone(&entry.value))
+            Some(value)
         })
+    }
+
+    /// Runs all checks of a hit, and counts it.
+    #[inline(always)]
+    fn serve(&self, entry: &Entry, now: Moment) -> Option<AnyValue> {
+        if now >= entry.until || !entry.is_current(&self.node.validity) {
+            self.evict_invalid(entry);
+            return None;
+        }
+        if !self.may_serve(now) {
+            return None;
+        }
+        self.node.counters.cache_hits.add();
+        entry.count_hit();
+        Some(Arc::clone(&entry.value))
+    }
+
+    #[cold]
+    fn evict_invalid(&self, entry: &Entry) {
+        self.node.counters.voided.add();
+        self.caches.entries.invalidate(entry.state.key());
     }
 
     /// `stamp` returns the versions captured before the source was read. An entry with a missing stamp is not cached.

@@ -122,31 +122,24 @@ impl<R: Row> Store<R> {
         }
     }
 
-    /// Looks a row up, and passes it to `serve`, which validates it. The second argument of `serve` is the number of
-    /// hits that this one represents, or 0 if it is not sampled.
+    /// Looks a row up, and passes it to `serve`, which returns `None` if the row is not valid any more.
     ///
     /// `serve` may use the store, since no lock is held that could block it.
     #[inline]
-    pub(crate) fn hit<T>(&self, key: &RowKey, serve: impl FnOnce(&Arc<R>, u32) -> Option<T>) -> Option<T> {
-        let Some(mut thread_cache) = self.thread_caches.try_lock_for(thread::number()) else {
-            let row = self.get(key)?;
-            return self.serve_and_sample(&row, serve);
+    pub(crate) fn hit<T>(&self, key: &RowKey, serve: impl FnOnce(&Arc<R>) -> Option<T>) -> Option<T> {
+        let mut thread_cache = self.thread_caches.try_lock_for(thread::number());
+        let mut row_from_index = None;
+        let row = match thread_cache.as_mut().and_then(|cache| cache.find(key)) {
+            Some(row) => row,
+            None => &*row_from_index.insert(self.get(key)?),
         };
-        if let Some(row) = thread_cache.find(key) {
-            return self.serve_and_sample(row, serve);
-        }
-        let row = self.get(key)?;
-        let result = self.serve_and_sample(&row, serve)?;
-        thread_cache.admit(key, row, thread::random());
-        Some(result)
-    }
-
-    #[inline]
-    fn serve_and_sample<T>(&self, row: &Arc<R>, serve: impl FnOnce(&Arc<R>, u32) -> Option<T>) -> Option<T> {
-        let is_sampled = thread::is_sampled(HIT_SAMPLE_INTERVAL);
-        let result = serve(row, if is_sampled { HIT_SAMPLE_INTERVAL } else { 0 })?;
-        if is_sampled && self.pool.is_half_full() {
+        let result = serve(row)?;
+        // The CPU cannot predict which hits are sampled, so none are until mini-moka needs them.
+        if self.pool.is_half_full() && thread::is_sampled(HIT_SAMPLE_INTERVAL) {
             self.pool.count_hit(&row.state().pool_key());
+        }
+        if let (Some(cache), Some(row)) = (&mut thread_cache, row_from_index) {
+            cache.admit(key, row, thread::random());
         }
         Some(result)
     }

@@ -60,7 +60,7 @@ fn item(n: u64, version: u32) -> Arc<Item> {
 }
 
 fn version(store: &Store<Item>, n: u64) -> Option<u32> {
-    store.hit(&key(n), |item, _| Some(item.version))
+    store.hit(&key(n), |item| Some(item.version))
 }
 
 /// Reads a row until the cache of this thread has it.
@@ -225,7 +225,7 @@ fn a_value_may_use_the_store_while_it_is_dropped() {
         fn drop(&mut self) {
             if let Some(store) = self.1.get_mut().unwrap().take() {
                 let key = *self.0.key();
-                assert!(store.hit(&key, |_, _| Some(())).is_none());
+                assert!(store.hit(&key, |_| Some(())).is_none());
                 store.insert(Arc::new(ReentrantRow(RowState::new(key), Mutex::new(None))));
             }
         }
@@ -236,12 +236,12 @@ fn a_value_may_use_the_store_while_it_is_dropped() {
         Mutex::new(Some(Arc::clone(&store))),
     )));
     for _ in 0..4 {
-        assert!(store.hit(&key(1), |_, _| Some(())).is_some());
+        assert!(store.hit(&key(1), |_| Some(())).is_some());
     }
     store.invalidate(&key(1));
     store.sync();
     // The thread cache still had it. This read drops it, and finds the row that its `Drop` has inserted.
-    assert!(store.hit(&key(1), |_, _| Some(())).is_some());
+    assert!(store.hit(&key(1), |_| Some(())).is_some());
 }
 
 /// mini-moka may evict a value during a write. The value must be dropped afterwards, or its `Drop` could cause a

@@ -27,7 +27,7 @@ use authmesh_proto::freshness::Stamp;
 use authmesh_proto::ident::{EntryName, Slot};
 use authmesh_proto::marks::TokenScopes;
 use authmesh_proto::statement::Body;
-use authmesh_proto::time::Now;
+use authmesh_proto::time::{Moment, Now};
 use tracing::Instrument as _;
 use tracing::level_filters::LevelFilter;
 
@@ -236,7 +236,7 @@ impl Verifier {
 
     /// Verifies a token without a proof of possession. The result is for information only, and must not grant access.
     pub(crate) async fn answer_without_proof(&self, token: &[u8]) -> Result<Answer, VerifyError> {
-        if let Some(answer) = self.hit(token, |answer, _| Ok(answer)) {
+        if let Some(answer) = self.hit(token, |answer, _, _| Ok(answer)) {
             return answer;
         }
         let answer = self.observe_miss(token, self.verify_freshly(token)).await;
@@ -292,20 +292,20 @@ impl Verifier {
     /// # Errors
     /// As [`Verifier::try_hit_presented`].
     pub fn try_keep_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Kept, VerifyError>> {
-        let mut token_digest = None;
-        let admit = |answer, digest: &RowKey| {
-            token_digest = Some(*digest);
+        let mut lookup = None;
+        let admit = |answer, digest: &RowKey, now| {
+            lookup = Some((*digest, now));
             self.check_possession(answer, presentation)
         };
         let answer = self.observe_hit(|| self.hit(presentation.token(), admit))?;
-        Some(answer.map(|answer| match token_digest {
-            Some(digest) => self.keep_with_digest(digest, answer),
+        Some(answer.map(|answer| match lookup {
+            Some((digest, now)) => self.keep_with_digest(digest, now, answer),
             None => self.keep(presentation.token(), answer),
         }))
     }
 
     fn hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Answer, VerifyError>> {
-        self.hit(presentation.token(), |answer, _| {
+        self.hit(presentation.token(), |answer, _, _| {
             self.check_possession(answer, presentation)
         })
     }
@@ -314,7 +314,7 @@ impl Verifier {
     fn hit(
         &self,
         token: &[u8],
-        admit: impl FnOnce(Answer, &RowKey) -> Result<Answer, VerifyError>,
+        admit: impl FnOnce(Answer, &RowKey, Moment) -> Result<Answer, VerifyError>,
     ) -> Option<Result<Answer, VerifyError>> {
         if let Err(error) = self.check_size(token) {
             let answer = Err(error);
@@ -324,9 +324,9 @@ impl Verifier {
         // Read the clock first: it is slow, and the CPU can overlap it with the following work.
         let now = self.shared.node.now_coarsely();
         let digest = self.digest(token);
-        self.shared.verdicts.hit(&digest, |entry, _| {
+        self.shared.verdicts.hit(&digest, |entry| {
             let answer = match self.check_hit(token, entry, now) {
-                Ok(Some(answer)) => admit(answer, &digest),
+                Ok(Some(answer)) => admit(answer, &digest, now.boot),
                 Ok(None) => return None,
                 Err(error) => Err(error),
             };

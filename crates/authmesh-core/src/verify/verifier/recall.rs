@@ -109,14 +109,14 @@ impl Verifier {
     /// request**. The proof of possession ([`possession`](crate::possession)) is not checked again.
     #[must_use]
     pub fn keep(&self, token: impl AsRef<[u8]>, answer: Answer) -> Kept {
-        self.keep_with_digest(self.digest(token.as_ref()), answer)
+        self.keep_with_digest(self.digest(token.as_ref()), self.shared.now(), answer)
     }
 
-    pub(super) fn keep_with_digest(&self, digest: RowKey, answer: Answer) -> Kept {
+    pub(super) fn keep_with_digest(&self, digest: RowKey, kept_at: Moment, answer: Answer) -> Kept {
         Kept {
             digest,
             policy: Arc::clone(&self.policy),
-            kept_at: self.shared.now(),
+            kept_at,
             max_age: self.max_age,
             answer,
         }

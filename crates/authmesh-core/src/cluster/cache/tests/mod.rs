@@ -87,6 +87,23 @@ async fn a_value_is_loaded_once_per_node() {
     assert_eq!((loads(&mesh), mesh.stats().counts.cache_hits), (2, 3));
 }
 
+/// Joining nodes ask for the entries with the most hits.
+#[tokio::test]
+async fn few_hits_are_counted_and_many_are_estimated() {
+    let mesh = node(&Cluster::new()).await;
+    let cache = users(&mesh);
+    for (key, hits, tolerance) in [("cold", 16, 0), ("warm", 500, 400), ("hot", 20_000, 16_000)] {
+        load(&cache, key, "value").await;
+        let entry = cache.shared.caches.entries.get(&(&cache.name(key.as_bytes())).into());
+        let entry = entry.unwrap();
+        let counter = &entry.hits;
+        counter.store(0, Ordering::Relaxed);
+        assert!((0..hits).all(|_| cache.try_hit(key).is_some()));
+        let counted = counter.load(Ordering::Relaxed);
+        assert!(counted.abs_diff(hits) <= tolerance, "{key}: {counted}");
+    }
+}
+
 #[tokio::test]
 async fn a_second_node_takes_the_value_from_l2() {
     let cluster = Cluster::new();
