@@ -232,6 +232,7 @@ impl Guard {
     /// Decides from the L1 cache, without waiting. On `None`, call [`Guard::admit`].
     pub fn try_admit(&self, head: &RequestHead<'_>) -> Option<Result<Admission, Rejection>> {
         let pending = match self.find_credentials(head) {
+            Ok(Some(credentials)) if RequestScope::of(head).is_none() => return self.try_admit_first(&credentials),
             Ok(credentials) => self.begin_admission(head, credentials),
             // One of several tokens may be valid.
             Err(CredentialError::TwoCookies | CredentialError::TwoPlaces) => return None,
@@ -246,6 +247,25 @@ impl Guard {
             Some(credentials) => Some(pending.scope.try_verify(self, self.policy_verifier(), credentials)?),
         };
         Some(self.check_demands(head, pending, answer))
+    }
+
+    /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. Its scope is not
+    /// shared yet, so it is built complete, without locks.
+    fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
+        let proof = RequestProof::new();
+        let kept = match self.try_keep(self.policy_verifier(), credentials, &proof)? {
+            Ok(kept) => kept,
+            Err(error) => return Some(Err(self.reject(error))),
+        };
+        if let Err(rejection) = self.0.demands.check(&kept.answer().verdict) {
+            return Some(Err(rejection));
+        }
+        Some(Ok(Admission {
+            is_new: true,
+            finish: self.finish(Some(kept.answer())).with_credentials(Some(credentials)),
+            answer: Some(kept.answer().clone()),
+            scope: RequestScope::with_admission(self, kept, proof),
+        }))
     }
 
     /// Decides, and waits if the token must be verified.
@@ -294,9 +314,10 @@ impl Guard {
     /// Marks the headers that may contain a token as sensitive, so that `Debug` hides them and HTTP/2 compression does
     /// not index them (RFC 7541 section 7.1.3).
     pub fn hide(&self, headers: &mut HeaderMap) {
-        for name in &self.0.credential_headers {
-            if let http::header::Entry::Occupied(mut values) = headers.entry(name) {
-                values.iter_mut().for_each(|value| value.set_sensitive(true));
+        // Comparing the few names of a request is faster than hashing ours.
+        for (name, value) in headers.iter_mut() {
+            if self.0.credential_headers.contains(name) {
+                value.set_sensitive(true);
             }
         }
     }
@@ -356,22 +377,18 @@ impl Guard {
             self.0.demands.check(&answer.verdict)?;
         }
         pending.scope.admitted_by(self);
-        let credentials = pending.credentials;
-        let websocket_credentials = credentials.filter(|credentials| credentials.place == Place::WebSocket);
         Ok(Admission {
             is_new: RequestScope::of(head).is_none(),
             scope: pending.scope,
-            finish: Finish {
-                is_in_query: credentials.is_some_and(|credentials| credentials.place == Place::Query),
-                websocket_token: websocket_credentials
-                    .and_then(|credentials| HeaderValue::from_bytes(credentials.token()).ok()),
-                ..self.finish(answer.as_ref())
-            },
+            finish: self
+                .finish(answer.as_ref())
+                .with_credentials(pending.credentials.as_ref()),
             answer,
         })
     }
 
     /// The response changes that `answer` requires.
+    #[inline]
     pub(crate) fn finish(&self, answer: Option<&Answer>) -> Finish {
         let binding = answer.and_then(|answer| answer.verdict.binding());
         let is_dpop = binding.is_some_and(|binding| binding.jkt().is_some());
@@ -397,6 +414,7 @@ impl Guard {
     }
 
     /// Like `try_answer`, but returns an answer that can be rechecked later.
+    #[inline]
     pub(crate) fn try_keep(
         &self,
         verifier: &Verifier,
@@ -470,6 +488,17 @@ pub struct Finish {
 }
 
 impl Finish {
+    /// Adds the changes that depend on where the request had its token.
+    #[inline]
+    fn with_credentials(mut self, credentials: Option<&RequestCredentials<'_>>) -> Self {
+        match credentials.map(|credentials| (credentials.place, credentials.token())) {
+            Some((Place::Query, _)) => self.is_in_query = true,
+            Some((Place::WebSocket, token)) => self.websocket_token = HeaderValue::from_bytes(token).ok(),
+            _ => {}
+        }
+        self
+    }
+
     /// Whether the response needs no changes.
     #[must_use]
     pub const fn is_nothing(&self) -> bool {

@@ -84,6 +84,26 @@ impl RequestScope {
         }))
     }
 
+    /// The scope of a request that `guard` has admitted with one lookup, whose result is `kept`.
+    #[inline]
+    pub(crate) fn with_admission(guard: &Guard, kept: Kept, proof: RequestProof) -> Self {
+        let answer = CachedAnswer {
+            kept,
+            guard: guard.clone(),
+        };
+        Self(Arc::new(Inner {
+            state: Mutex::new(ScopeState {
+                outermost: Some(guard.clone()),
+                current: Some(answer),
+                ..ScopeState::default()
+            }),
+            verify_lock: tokio::sync::Mutex::const_new(()),
+            lookups: AtomicU32::new(1),
+            verifications: AtomicU32::new(1),
+            proof,
+        }))
+    }
+
     /// The scope of a request; `None` if no guard has seen it.
     #[must_use]
     pub fn of<'a>(head: &RequestHead<'a>) -> Option<&'a Self> {

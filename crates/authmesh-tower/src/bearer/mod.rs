@@ -312,10 +312,15 @@ fn from_header(headers: &HeaderMap) -> Result<Option<(Token<'_>, Place)>, Creden
     if values.next().is_some() {
         return Err(CredentialError::TwoHeaders);
     }
-    let value = value.as_bytes();
-    if !value.is_ascii() {
-        return Err(CredentialError::NotAscii);
+    let result = parse_authorization(value.as_bytes());
+    // A value with a valid token is ASCII, so only the others need another pass over their bytes.
+    match matches!(result, Ok(Some(_))) || value.as_bytes().is_ascii() {
+        true => result,
+        false => Err(CredentialError::NotAscii),
     }
+}
+
+fn parse_authorization(value: &[u8]) -> Result<Option<(Token<'_>, Place)>, CredentialError> {
     // The scheme ends at the first character that it cannot contain, not at the first space: `Bearer<TAB>x` is a
     // malformed Bearer header, not an unknown scheme.
     let end = value.iter().position(|byte| !is_tchar(*byte));

@@ -94,7 +94,7 @@ where
         }
         Self::Admitted {
             future: service.call(request),
-            finish: Some(admission.finish),
+            finish: Some(admission.finish).filter(|finish| !finish.is_nothing()),
         }
     }
 }

@@ -384,8 +384,12 @@ impl Demands {
     /// # Errors
     /// 403: `insufficient_scope` with the missing scopes (RFC 6750 section 3.1), `insufficient-role` or
     /// `insufficient-claim`.
+    #[inline]
     pub fn check(&self, verdict: &Verdict) -> Result<(), Rejection> {
-        self.check_with(verdict, &mut ClaimCache::default())
+        match self.requirements.is_empty() {
+            true => Ok(()),
+            false => self.check_with(verdict, &mut ClaimCache::default()),
+        }
     }
 
     /// Like [`check`](Self::check), but reuses the claims in `cache`, so that several policies read them only once.

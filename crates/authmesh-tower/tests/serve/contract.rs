@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use authmesh::AuthMesh;
+use authmesh::clock::SystemClock;
+use authmesh::ports::{Clock, Now};
 use authmesh_testkit::{DEADLINE, TestIssuer, soon};
 use authmesh_tower::axum::Auth;
-use authmesh_tower::{Protect as _, RequestScope, TokenSource};
+use authmesh_tower::{Protect as _, RequestScope, RoutePolicy, TokenSource};
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -86,6 +89,47 @@ async fn a_cache_hit_is_answered_at_the_first_poll() {
     assert!(service.poll_ready(&mut context).is_ready());
     let future = std::pin::pin!(service.call(request(&token)));
     assert!(future.poll(&mut context).is_ready());
+}
+
+#[derive(Debug, Default)]
+struct CountingClock(AtomicUsize);
+
+impl Clock for CountingClock {
+    fn now(&self) -> Now {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        SystemClock.exactly()
+    }
+}
+
+/// The runtime has one thread, so the node's own tasks cannot read the clock during the call.
+#[tokio::test]
+async fn a_cache_hit_reads_the_clock_once() {
+    let (issuer, clock) = (TestIssuer::new(), Arc::new(CountingClock::default()));
+    let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());
+    let mesh = builder.clock(Arc::clone(&clock) as _).start().await.unwrap();
+    let token = issuer.token("alice");
+    mesh.verifier().verify(&token).await.unwrap();
+    let mut service = mesh.layer().layer(Strict::default());
+    service.ready().await.unwrap();
+    clock.0.store(0, Ordering::Relaxed);
+    let response = service.call(request(&token));
+    assert_eq!(clock.0.load(Ordering::Relaxed), 1);
+    assert_eq!(response.await.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn the_policy_of_a_single_layer_applies_to_cache_hits() {
+    let world = World::new().await;
+    let policy = RoutePolicy::authenticated().scopes_all(["orders:write"]);
+    let service = world.mesh.layer().policy(policy).unwrap().layer(Strict::default());
+    for (scope, status) in [("orders:read", 403), ("orders:write", 200)] {
+        let token = world.token(json!({ "scope": scope }));
+        for lookup in ["miss", "hit"] {
+            let response = service.clone().oneshot(request(&token)).await.unwrap();
+            assert_eq!(response.status(), status, "{scope}, {lookup}");
+        }
+    }
+    assert_eq!(world.mesh.stats().counts.hits, 2);
 }
 
 #[tokio::test]
