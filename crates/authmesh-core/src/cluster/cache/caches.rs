@@ -23,6 +23,7 @@ pub(crate) struct Caches {
     /// Has a random per-process key. Each policy and each namespace derives its own digester from it.
     pub(crate) digester: Digester,
     pub(super) values: ValueDigester,
+    /// The loads in progress, which concurrent callers share.
     pub(super) flights: Flights,
     /// The declared namespaces, with the types of their values.
     pub(super) declared: Mutex<HashMap<String, (Namespace, TypeId)>>,
@@ -30,7 +31,7 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    /// `warm_from_peers`: how many hot entries to ask a member for.
+    /// `warm_from_peers`: how many of its most used entries to request from another node at start-up.
     pub(crate) fn new(pool: &Arc<Pool>, warm_from_peers: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
         Self {
             entries: Store::new(pool),
@@ -43,6 +44,7 @@ impl Caches {
     }
 }
 
+/// Serves other nodes' requests for the names of the most used entries, and learns of invalidated keys.
 impl Extension for Caches {
     fn answers(&self, request: &[u8]) -> bool {
         HotQuestion::is_one(request)

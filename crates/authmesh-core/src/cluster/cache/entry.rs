@@ -16,13 +16,14 @@ use crate::cluster::node::Validity;
 /// An entry counts this many hits exactly, and estimates the later ones.
 const EXACT_HITS: u32 = 16;
 
-/// The invalidation versions of an entry's name, namespace and tags.
+/// The invalidation versions of an entry's name, namespace and tags, from before its source was read.
 pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
 pub(crate) struct Entry {
     pub(crate) state: RowState,
+    /// The keyed hash of the namespace and key, which is the same on all nodes.
     pub(crate) name: EntryName,
-    /// The digest of the entry's key. Set at the first lookup by key.
+    /// A faster, local hash of the entry's key. Set at the first lookup by key.
     pub(crate) alias: OnceLock<RowKey>,
     pub(crate) value: Arc<dyn Any + Send + Sync>,
     pub(crate) stamps: Stamps,
@@ -30,7 +31,6 @@ pub(crate) struct Entry {
     pub(crate) until: Moment,
     /// The size of the value in JSON.
     pub(crate) bytes: usize,
-    /// For the observer's consistency check.
     pub(crate) summary: EntrySummary,
     /// The approximate number of hits. Joining nodes ask for the hottest entries.
     pub(crate) hits: AtomicU32,
@@ -88,7 +88,7 @@ impl std::fmt::Debug for Entry {
     }
 }
 
-/// What observers compare with other entries of the same name.
+/// What the consistency check compares with the entries of the same name on other nodes and in L2.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EntrySummary {
     /// The keyed digest of the encoded value.

@@ -16,7 +16,7 @@ pub(crate) trait Loader<V, E>: Send + 'static {
     /// A permit to load. Dropping it releases the permit.
     type Turn: Send;
 
-    /// Values that fail the filter are replaced. `None` accepts all values.
+    /// The filter for cached values. A value that fails it is loaded again. `None` accepts all values.
     fn demand(&self) -> Option<ValueFilter<V>> {
         None
     }
@@ -26,10 +26,10 @@ pub(crate) trait Loader<V, E>: Send + 'static {
         FILL_CONFIG.wait
     }
 
-    /// Waits for a permit. The fill lease is not held yet, so no other node waits for this load.
+    /// Waits for a permit. This node has not locked the entry in L2 yet, so no other node waits for this load.
     fn admit(&mut self) -> impl Future<Output = Result<Self::Turn, E>> + Send;
 
-    fn load(self, turn: Self::Turn) -> impl Future<Output = Result<Load<V>, E>> + Send;
+    fn load(self, permit: Self::Turn) -> impl Future<Output = Result<Load<V>, E>> + Send;
 }
 
 /// Wraps a closure as a loader that accepts every cached value and needs no permit.

@@ -2,6 +2,10 @@
 //!
 //! A read tries L1, L2, then the loader. If an entry is invalidated during its load, neither level caches it, and only
 //! callers that arrived before the invalidation get it. If L2 fails, the loader runs.
+//!
+//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. Its *stamps* are the
+//! invalidation versions of its name and tags from before its source was read. A node is *blind* while it may be
+//! missing invalidations.
 
 mod caches;
 mod entry;
@@ -24,7 +28,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::freshness::{Captured, InvalidationVersions, Stamp};
-use authmesh_proto::ident::{EntryName, ScopeId, Slot};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
 use authmesh_proto::statement::{Body, Mark, MarkKey, Note, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
@@ -58,7 +62,7 @@ pub struct Namespace {
     lifetime: Duration,
     l2: bool,
     when_blind: WhenBlind,
-    /// Whether values are refreshed before they expire.
+    /// See [`Namespace::renews`].
     renews: bool,
 }
 
@@ -84,7 +88,8 @@ impl Namespace {
             .find(|prefix| self.name.starts_with(prefix))
     }
 
-    /// Values are refreshed before they expire, so nodes may hold different valid values. The observer skips them.
+    /// Declares that values are refreshed before they expire. Nodes may then hold different valid values, so the
+    /// consistency check between nodes skips them.
     pub(crate) fn renews(mut self) -> Self {
         self.renews = true;
         self
@@ -112,7 +117,7 @@ impl Namespace {
     }
 }
 
-/// A loaded value.
+/// A value for the cache, with its lifetime and tags.
 #[derive(Debug, Clone)]
 pub struct Load<V> {
     value: V,
@@ -160,6 +165,7 @@ pub struct Cache<V> {
     _values: PhantomData<fn() -> V>,
 }
 
+/// The part of a [`Cache`] that does not depend on the type of its values.
 #[derive(Debug)]
 pub(crate) struct CacheState {
     node: Arc<Node>,
@@ -167,7 +173,7 @@ pub(crate) struct CacheState {
     namespace: Namespace,
     /// The tag of all entries of the namespace.
     namespace_tag: ScopeId,
-    /// Computes L1 keys. It is several times as fast as computing a key's cluster-wide entry name.
+    /// Hashes a key for L1, several times as fast as computing its entry name.
     digester: KeyDigester,
 }
 
@@ -191,9 +197,12 @@ impl<V> fmt::Debug for Cache<V> {
 /// A value of any namespace. L1 holds values of many types.
 type AnyValue = Arc<dyn Any + Send + Sync>;
 
+/// A value that is ready to be stored in L1 and L2.
 struct PreparedValue {
     value: AnyValue,
+    /// The value as JSON.
     encoded: Vec<u8>,
+    /// The namespace's tag, followed by the value's own.
     tags: Vec<ScopeId>,
     lifetime: Duration,
     /// When the source was read, by the wall clock.
@@ -330,13 +339,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let invalidation = self.shared.node.submit_and_wait(Body::Drop(name)).await;
         invalidation.map_err(CacheError::Statement)?;
         let captured = self.shared.capture();
-        let nonce = authmesh_proto::ident::Nonce(self.shared.node.random());
+        let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         match self.shared.lease(&name, nonce, None).await {
-            // The captured positions are of this epoch of the log.
+            // Log positions only compare within an epoch, which is the lifetime of one log.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
-                let place = (epoch, generation);
-                self.shared.store(&name, nonce, place, &captured, &prepared).await;
+                let lease = (epoch, generation);
+                self.shared.store(&name, nonce, lease, &captured, &prepared).await;
             }
             // Its source is being written, or another insert came first: this value may be outdated.
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
@@ -459,6 +468,7 @@ impl CacheState {
         }
     }
 
+    /// Whether the node is coherent, or blind for no longer than the namespace allows.
     #[inline]
     fn may_serve(&self, now: Moment) -> bool {
         match (self.node.coherence_at(now), self.namespace.when_blind) {
@@ -481,7 +491,7 @@ impl CacheState {
         entries.hit(&name.into(), |entry| {
             let value = self.serve(entry, now)?;
             if let Some(key) = key {
-                entries.attach(entry, self.digester.digest(key));
+                entries.add_alias(entry, self.digester.digest(key));
             }
             Some(value)
         })
@@ -522,6 +532,7 @@ impl CacheState {
         entry
     }
 
+    /// Builds an entry, and returns whether it has all its stamps.
     fn entry(
         &self,
         name: &EntryName,
@@ -566,8 +577,8 @@ impl CacheState {
 #[derive(Debug)]
 struct FillCapture {
     versions: Captured,
-    /// The last applied log position of each channel.
-    applied: Vec<Option<(authmesh_proto::ident::Epoch, authmesh_proto::ident::Position)>>,
+    /// The last applied position in each channel (partition) of the revocation log.
+    applied: Vec<Option<(Epoch, Position)>>,
 }
 
 impl FillCapture {
@@ -576,12 +587,13 @@ impl FillCapture {
     }
 }
 
-/// The statement that invalidates all entries with a tag.
+/// The message to all nodes that invalidates all entries with a tag.
 pub(crate) fn tag_mark(node: &Node, tag: ScopeId) -> Body {
     scope_mark(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
 }
 
-/// A revocation of a whole scope. It expires after `lifetime`, when everything that it invalidates has expired.
+/// A revocation (*mark*) of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time
+/// `not_before`, and expires after `lifetime`, when everything that it invalidates has expired.
 pub(crate) fn scope_mark(node: &Node, kind: ScopeKind, scope: ScopeId, not_before: u64, lifetime: Duration) -> Body {
     let now = node.now().wall;
     Body::Mark(Mark {

@@ -1,4 +1,4 @@
-//! Summaries of cached values for the observer's consistency check.
+//! Summaries of cached values. The observer, a background check, compares them to find nodes with different values.
 
 use std::sync::Arc;
 
@@ -31,6 +31,7 @@ pub(crate) async fn summarize_l2(
     name: &EntryName,
     namespace_tag: ScopeId,
 ) -> Option<Held> {
+    // Reading by entry name needs no namespace name, and the longest lifetime accepts values of every namespace.
     let namespace = Namespace::new("").lifetime(limits::ENTRY_LIFETIME);
     let reader = CacheState::new(node, caches, namespace, namespace_tag);
     match reader.read_record(name).await {

@@ -1,6 +1,8 @@
-//! Cache warming: reads many entries from L2 into L1, by key or by the names of a member's hottest entries.
+//! Cache warming: reads many entries from L2 into L1, by key or by the names of the most used (hottest) entries of
+//! a member, which is another node of the cluster.
 //!
-//! Members send only names. The values are read from L2 like any other, so wrong names only cost some reads.
+//! Members send only entry names, which are hashes of keys. The values are read from L2 like any other, so wrong
+//! names only cost some reads.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
@@ -26,8 +28,8 @@ const MEMBERS_TO_ASK: usize = 3;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a joining node waits until it is coherent and knows a member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Missing entries are read again. On a node that has just joined, a recently invalidated key misses in L2 until the
-/// invalidation has a position in the log.
+/// How often a missing entry is read. On a node that has just joined, a recently invalidated key misses in L2 until the
+/// node has seen the invalidation in the revocation log.
 const MAX_ROUNDS: u32 = 4;
 /// Doubles after each round.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -37,6 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct WarmupState {
     /// How many names to request. 0 disables warming from members.
     max_names: u16,
+    /// The tags of the namespaces whose warming has started.
     namespaces: Mutex<HashSet<ScopeId>>,
     /// Only one request is served at a time. The others are dropped.
     request_permits: Arc<Semaphore>,
@@ -134,7 +137,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         };
         // The first node of a cluster finds no members.
         for peer in tokio::time::timeout(JOIN_TIMEOUT, members).await.unwrap_or_default() {
-            let Some(answer) = ask(node, &peer, &question)
+            let Some(answer) = request_hot_names(node, &peer, &question)
                 .await
                 .filter(|answer| !answer.names.is_empty())
             else {
@@ -156,7 +159,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 }
 
-async fn ask(node: &Node, peer: &GossipPeer, question: &HotQuestion) -> Option<HotAnswer> {
+/// Requests the names of a member's hottest entries. `None` if the member fails or responds with invalid data.
+async fn request_hot_names(node: &Node, peer: &GossipPeer, question: &HotQuestion) -> Option<HotAnswer> {
     let pull = node.gossip()?.pull(peer, question.encode());
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
     let answer = HotAnswer::decode(&answer, question);

@@ -1,4 +1,5 @@
-//! Writes to a cache's source in four steps: hold the keys, invalidate them, write, and invalidate them again.
+//! Writes to a cache's source in four steps: hold the keys, invalidate them, write, and invalidate them again. A
+//! *hold* is a marker in L2 that keeps all nodes from caching a key.
 //!
 //! `docs/decisions/0010-a-write-holds-its-keys.md` explains this order. An old value can stay cached until it expires
 //! only if the writer dies and one of the following also happens:
@@ -170,11 +171,14 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 }
 
+/// One write in progress.
 struct SourceWriter {
     shared: Arc<CacheState>,
     names: BTreeSet<EntryName>,
+    /// Identifies this write's holds among those of concurrent writes.
     nonce: Nonce,
     rules: WriteRules,
+    /// Lets this write invalidate its keys even after the shutdown has begun.
     guard: WriteGuard,
 }
 
@@ -224,7 +228,7 @@ impl SourceWriter {
     }
 
     /// Puts the keys on hold, then invalidates them. From then on no cache keeps an old value: a fill that read L2
-    /// before the hold has outdated stamps, and a later fill caches nothing.
+    /// before the hold sees the invalidation, and a later fill caches nothing. Returns whether that is certain.
     async fn protect(&self) -> bool {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
@@ -258,6 +262,7 @@ impl SourceWriter {
         }
     }
 
+    /// Takes or renews the hold of each key.
     async fn hold(&self, ttl: Duration) -> HoldState {
         if !self.shared.namespace.l2 {
             return HoldState::Missing;
@@ -277,6 +282,7 @@ impl SourceWriter {
         state
     }
 
+    /// Returns a ticket for each key, to wait for its commit. `None` if the invalidation was rejected.
     fn invalidate_keys(&self) -> Vec<Option<Ticket>> {
         self.names.iter().map(|name| self.guard.drop_key(*name)).collect()
     }
@@ -325,6 +331,7 @@ impl SourceWriter {
     }
 }
 
+/// Resolves [`DRAIN_TIMEOUT`] after the shutdown has begun.
 async fn drain_expired(shutdown: &CancellationToken) {
     shutdown.cancelled().await;
     sleep(DRAIN_TIMEOUT).await;

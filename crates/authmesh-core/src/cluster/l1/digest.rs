@@ -11,12 +11,12 @@ use crate::ports::Entropy;
 pub(crate) struct RowKey([u64; 4]);
 
 impl RowKey {
-    /// The word that maps use as hash.
+    /// The first 64 bits, which hash tables use as the key's hash.
     pub(crate) const fn word(&self) -> u64 {
         self.0[0]
     }
 
-    /// A word that is independent of [`RowKey::word`].
+    /// The next 64 bits, which select a shard or a set independently of the hash.
     pub(super) const fn second_word(&self) -> u64 {
         self.0[1]
     }
@@ -38,6 +38,7 @@ impl std::fmt::Debug for RowKey {
     }
 }
 
+/// Separates the derived keys of a policy and a namespace that have the same name.
 #[derive(Debug, Clone, Copy)]
 enum Domain {
     /// Tokens under one policy.
@@ -63,23 +64,22 @@ impl Digester {
 
     /// The digester of tokens under one policy. Its digests are independent of those under other policies.
     pub(crate) fn for_policy(&self, policy: &[u8]) -> Self {
-        Self(HighwayHasher::new(Key(self.key(Domain::Tokens, policy))))
+        Self(HighwayHasher::new(Key(self.derive_key(Domain::Tokens, policy))))
     }
 
     pub(crate) fn for_namespace(&self, namespace: &[u8]) -> KeyDigester {
-        let [first, second, ..] = self.key(Domain::Cache, namespace);
+        let [first, second, ..] = self.derive_key(Domain::Cache, namespace);
         KeyDigester(SipHasher13::new_with_keys(first, second))
     }
 
-    /// Derives a key that includes the context, so that the context need not be hashed for each digest.
-    fn key(&self, domain: Domain, context: &[u8]) -> [u64; 4] {
+    /// Derives a hash key from a policy or namespace (`context`), so that it need not be hashed for each digest.
+    fn derive_key(&self, domain: Domain, context: &[u8]) -> [u64; 4] {
         let mut hasher = self.0.clone();
         hasher.append(&[domain as u8]);
         hasher.append(context);
         hasher.finalize256()
     }
 
-    /// The digest of **all** bytes.
     #[inline]
     pub(crate) fn digest(&self, bytes: &[u8]) -> RowKey {
         let mut hasher = self.0.clone();
@@ -99,7 +99,6 @@ impl std::fmt::Debug for Digester {
 pub(crate) struct KeyDigester(SipHasher13);
 
 impl KeyDigester {
-    /// The digest of **all** bytes.
     #[inline]
     pub(crate) fn digest(&self, bytes: &[u8]) -> RowKey {
         let digest = self.0.hash(bytes);

@@ -15,8 +15,10 @@ use super::{FirstWordHasher, Row, RowKey};
 /// More shards than threads, so that threads rarely wait for the same lock.
 const SHARDS: usize = 64;
 
+/// A shard with room for at most this many rows is never shrunk.
 const MIN_CAPACITY: usize = 64;
 
+/// Rows by the first word of their key, and of their alias (a second key). A lookup then compares the whole key.
 type Map<R> = HashMap<u64, Arc<R>, FirstWordHasher>;
 
 /// Aligned, so that locking a shard does not slow down its neighbours.
@@ -30,7 +32,7 @@ struct Shard<R> {
 pub(super) struct Index<R: Row> {
     shards: Box<[Shard<R>]>,
     pool: Arc<Pool>,
-    rows: AtomicU64,
+    row_count: AtomicU64,
     bytes: AtomicU64,
 }
 
@@ -43,7 +45,7 @@ impl<R: Row> Index<R> {
         Self {
             shards: (0..SHARDS).map(shard).collect(),
             pool: Arc::clone(pool),
-            rows: AtomicU64::new(0),
+            row_count: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
         }
     }
@@ -52,23 +54,26 @@ impl<R: Row> Index<R> {
         Arc::downgrade(self) as _
     }
 
-    /// The number of rows, and their weight.
-    pub(super) fn size(&self) -> (u64, u64) {
-        (self.rows.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
+    pub(super) fn row_count(&self) -> u64 {
+        self.row_count.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
     }
 
     fn count_added(&self, row: &R) {
         let weight = u64::from(row.state().weight());
-        self.rows.fetch_add(1, Ordering::Relaxed);
+        self.row_count.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(weight, Ordering::Relaxed);
         self.pool.add_bytes(weight);
     }
 
-    /// Subtracts a row from the totals, at most once.
+    /// Marks a row as gone and subtracts it from the totals, at most once.
     fn count_removed(&self, row: &dyn Row) {
         if row.state().set_gone() {
             let weight = u64::from(row.state().weight());
-            self.rows.fetch_sub(1, Ordering::Relaxed);
+            self.row_count.fetch_sub(1, Ordering::Relaxed);
             self.bytes.fetch_sub(weight, Ordering::Relaxed);
             self.pool.subtract_bytes(weight);
         }
@@ -79,7 +84,7 @@ impl<R: Row> Index<R> {
     }
 
     /// Hold this lock to insert into or remove from mini-moka, which could otherwise reorder the two operations.
-    pub(super) fn write_order(&self, key: &RowKey) -> MutexGuard<'_, ()> {
+    pub(super) fn lock_writes(&self, key: &RowKey) -> MutexGuard<'_, ()> {
         self.shard(key).write_order.lock()
     }
 
@@ -93,23 +98,24 @@ impl<R: Row> Index<R> {
 
     pub(super) fn get(&self, key: &RowKey) -> Option<Arc<R>> {
         let map = self.read(key);
-        map.get(&key.word()).filter(|row| row.is_named(key)).map(Arc::clone)
+        map.get(&key.word())
+            .filter(|row| row.has_key_or_alias(key))
+            .map(Arc::clone)
     }
 
-    /// Whether `key` maps to this exact row.
-    fn holds(&self, key: &RowKey, row: &Arc<R>) -> bool {
+    fn maps_to(&self, key: &RowKey, row: &Arc<R>) -> bool {
         let map = self.read(key);
         map.get(&key.word()).is_some_and(|current| Arc::ptr_eq(current, row))
     }
 
-    /// Inserts a row under a name, and returns the row that it replaces.
+    /// Returns the row that `key` mapped to before.
     #[must_use]
-    fn put_key(&self, key: &RowKey, row: &Arc<R>) -> Option<Arc<R>> {
+    fn insert_key(&self, key: &RowKey, row: &Arc<R>) -> Option<Arc<R>> {
         self.write(key).insert(key.word(), Arc::clone(row))
     }
 
     /// Removes `key` if it maps to this exact row.
-    fn take(&self, key: &RowKey, row: &dyn Row) {
+    fn remove_key(&self, key: &RowKey, row: &dyn Row) {
         let mut map = self.write(key);
         let is_same_row = |current: &Arc<R>| std::ptr::addr_eq(Arc::as_ptr(current), row);
         let has_row = map.get(&key.word()).is_some_and(is_same_row);
@@ -119,37 +125,37 @@ impl<R: Row> Index<R> {
         drop(removed);
     }
 
-    /// Inserts a row under its name, and returns the replaced row, whose alias now leads to the new row.
+    /// Inserts a row under its key, and returns the replaced row, whose alias now leads to the new row.
     pub(super) fn insert(&self, row: &Arc<R>) -> Option<Arc<R>> {
         self.count_added(row);
-        let old_row = self.put_key(&row.state().key, row)?;
+        let old_row = self.insert_key(&row.state().key, row)?;
         self.count_removed(&*old_row);
         if let Some(alias) = old_row.alias() {
-            self.attach(row, *alias);
+            self.add_alias(row, *alias);
             // Removes the old alias in case the new row has a different one.
-            self.take(alias, &*old_row);
+            self.remove_key(alias, &*old_row);
         }
         Some(old_row)
     }
 
-    /// Adds an alias to a row, if it is still there under its own name.
-    pub(super) fn attach(&self, row: &Arc<R>, alias: RowKey) {
+    /// Adds an alias to a row, if it is still in the index under its own key.
+    pub(super) fn add_alias(&self, row: &Arc<R>, alias: RowKey) {
         if !row.set_alias(alias) {
             return;
         }
-        drop(self.put_key(&alias, row));
+        drop(self.insert_key(&alias, row));
         // `remove` checks for an alias after removing the row. An alias that was added too late for that is removed
         // here.
-        if !self.holds(&row.state().key, row) {
-            self.take(&alias, &**row);
+        if !self.maps_to(&row.state().key, row) {
+            self.remove_key(&alias, &**row);
         }
     }
 
     pub(super) fn remove(&self, row: &dyn Row) {
         self.count_removed(row);
-        self.take(&row.state().key, row);
+        self.remove_key(&row.state().key, row);
         if let Some(alias) = row.alias() {
-            self.take(alias, row);
+            self.remove_key(alias, row);
         }
     }
 
@@ -176,6 +182,7 @@ impl<R: Row> Index<R> {
         })
     }
 
+    /// The number of keys and aliases.
     #[cfg(test)]
     pub(super) fn names(&self) -> usize {
         let len = |shard: &Shard<R>| shard.rows.read().len();

@@ -18,6 +18,7 @@ pub(crate) use digest::{Digester, KeyDigester, RowKey};
 pub(crate) use pool::Pool;
 pub(crate) use store::{Row, RowState, Store};
 
+/// The size of the two reference counts in front of an `Arc`'s value.
 pub(crate) const ARC_BYTES: usize = 16;
 
 /// The size that an allocator reserves for a block. mimalloc and jemalloc have four size classes per power of two.

@@ -1,5 +1,5 @@
 //! A memory limit that one or more stores share. mini-moka enforces the limit by evicting the least frequently used
-//! rows, whichever store they are in.
+//! rows (cache entries), whichever store they are in.
 //!
 //! mini-moka holds a [`Handle`] to each row. Dropping the last handle removes the row from its index, which takes the
 //! place of an eviction listener.
@@ -27,11 +27,12 @@ pub(super) trait RowIndex: Send + Sync {
     fn rows(&self) -> Vec<Arc<dyn Row>>;
 }
 
-/// A key in mini-moka. Only `word` is hashed, so mini-moka counts accesses per name. `serial` makes the key unique.
+/// A key in mini-moka. Only `word`, the hash of the row's key, is hashed, so a row inherits the access count of the
+/// row that it replaces. `serial` makes the key unique.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PoolKey {
     word: u64,
-    /// Rows count from 1. A key with 0 only serves to report a miss.
+    /// Starts at 1 for rows. A key with 0 matches no row, and only serves to report a miss.
     serial: u64,
 }
 
@@ -55,7 +56,7 @@ struct Handle {
 
 impl Handle {
     fn new(row: Arc<dyn Row>, index_ref: Weak<dyn RowIndex>) -> Self {
-        row.state().hold();
+        row.state().add_handle();
         Self { row, index_ref }
     }
 }
@@ -78,11 +79,13 @@ impl Drop for Handle {
 pub(crate) struct Pool {
     /// Replaced when the limit changes, since mini-moka's is fixed.
     moka: RwLock<Moka>,
+    /// The size of all rows. `limit` is in bytes too.
     bytes: AtomicU64,
     limit: AtomicU64,
     indexes: Mutex<Vec<Weak<dyn RowIndex>>>,
     /// Rows that mini-moka has released. Dropping a row can run user code, so it waits until no lock is held.
     released: Mutex<Vec<Arc<dyn Row>>>,
+    /// Whether `released` has rows, readable without its lock.
     has_released: AtomicBool,
 }
 
@@ -145,7 +148,7 @@ impl Pool {
     }
 
     /// A guard for inserting and removing rows. While it is held, the limit cannot change.
-    pub(super) fn rows(&self) -> PoolGuard<'_> {
+    pub(super) fn lock_limit(&self) -> PoolGuard<'_> {
         PoolGuard(self.moka.read())
     }
 
@@ -171,6 +174,7 @@ impl Pool {
         self.bytes() >= self.limit() / 2
     }
 
+    /// Reports a hit to mini-moka, unless the limit is being changed.
     #[cold]
     pub(super) fn count_hit(&self, key: &PoolKey) {
         if let Some(moka) = self.moka.try_read() {
@@ -197,7 +201,7 @@ impl Pool {
 
     /// Runs the pending work of mini-moka, which it otherwise does during reads and writes.
     pub(super) fn run_pending(&self) {
-        self.rows().0.sync();
+        self.lock_limit().0.sync();
         self.free_released();
     }
 }

@@ -22,14 +22,16 @@ use crate::base::thread;
 /// The average overhead of a row in bytes: mini-moka's key (32), value (48), entry info (112) and deque node (48), and
 /// a slot (17) in each of two hash tables that are half to seven eighths full.
 pub(super) const ROW_OVERHEAD: usize = 300;
+/// One in this many hits is reported to mini-moka.
 const HIT_SAMPLE_INTERVAL: u32 = 4;
 
+/// An entry of L1. It has a key, and may get a second one, its *alias*.
 pub(crate) trait Row: Send + Sync + 'static {
     fn state(&self) -> &RowState;
 
+    /// The row's memory, without [`ROW_OVERHEAD`].
     fn bytes(&self) -> usize;
 
-    /// The row's second key.
     fn alias(&self) -> Option<&RowKey> {
         None
     }
@@ -39,22 +41,24 @@ pub(crate) trait Row: Send + Sync + 'static {
         false
     }
 
-    /// Whether `key` is the row's key or its alias.
-    fn is_named(&self, key: &RowKey) -> bool {
+    fn has_key_or_alias(&self, key: &RowKey) -> bool {
         self.state().key == *key || self.alias() == Some(key)
     }
 }
 
-/// A flag in `holders`: the row has left the index. Thread caches check it.
+/// A flag in `handles`: the row has left the index. Thread caches check it.
 const GONE: u32 = 1 << 31;
 
+/// The store's bookkeeping inside each row.
 #[derive(Debug)]
 pub(crate) struct RowState {
     pub(super) key: RowKey,
+    /// Unique in the process, so it tells rows with the same key apart.
     serial: u64,
+    /// The bytes that the row counts towards the limit. 0 until it is inserted.
     weight: AtomicU32,
-    /// The number of handles to the row, and the [`GONE`] flag.
-    holders: AtomicU32,
+    /// The number of mini-moka's references to the row, and the [`GONE`] flag.
+    handles: AtomicU32,
 }
 
 impl RowState {
@@ -64,7 +68,7 @@ impl RowState {
             key,
             serial: NEXT.fetch_add(1, Ordering::Relaxed),
             weight: AtomicU32::new(0),
-            holders: AtomicU32::new(0),
+            handles: AtomicU32::new(0),
         }
     }
 
@@ -82,20 +86,20 @@ impl RowState {
 
     /// Marks the row as removed from the index. Returns `false` if it was already marked.
     pub(super) fn set_gone(&self) -> bool {
-        self.holders.fetch_or(GONE, Ordering::AcqRel) & GONE == 0
+        self.handles.fetch_or(GONE, Ordering::AcqRel) & GONE == 0
     }
 
-    pub(super) fn hold(&self) {
-        self.holders.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn add_handle(&self) {
+        self.handles.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns whether it was the last handle.
     pub(super) fn release_handle(&self) -> bool {
-        self.holders.fetch_sub(1, Ordering::AcqRel) & !GONE == 1
+        self.handles.fetch_sub(1, Ordering::AcqRel) & !GONE == 1
     }
 
     pub(super) fn is_gone(&self) -> bool {
-        self.holders.load(Ordering::Acquire) & GONE != 0
+        self.handles.load(Ordering::Acquire) & GONE != 0
     }
 }
 
@@ -144,7 +148,7 @@ impl<R: Row> Store<R> {
         Some(result)
     }
 
-    /// The row with this name, without counting a hit.
+    /// The row with this key or alias, without counting a hit.
     pub(crate) fn get(&self, key: &RowKey) -> Option<Arc<R>> {
         self.index.get(key).filter(|row| !row.state().is_gone())
     }
@@ -156,33 +160,33 @@ impl<R: Row> Store<R> {
             // A row can be inserted only once.
             return;
         }
-        let (write_order, pool_guard) = (self.index.write_order(&state.key), self.pool.rows());
+        let (write_guard, pool_guard) = (self.index.lock_writes(&state.key), self.pool.lock_limit());
         // Keep the old row alive until the locks are released, because dropping it can run user code.
         let old_row = self.index.insert(&row);
         if let Some(old_row) = &old_row {
             pool_guard.remove(&old_row.state().pool_key());
         }
         pool_guard.insert(Arc::clone(&row) as _, self.index.downgrade());
-        drop((write_order, pool_guard));
+        drop((write_guard, pool_guard));
         drop(old_row);
         self.pool.free_released();
     }
 
-    pub(crate) fn attach(&self, row: &Arc<R>, alias: RowKey) {
-        self.index.attach(row, alias);
+    pub(crate) fn add_alias(&self, row: &Arc<R>, alias: RowKey) {
+        self.index.add_alias(row, alias);
     }
 
     pub(crate) fn invalidate(&self, key: &RowKey) {
         // `key` may be an alias.
         let Some(row) = self.index.get(key) else { return };
         let primary_key = row.state().key;
-        let (write_order, pool_guard) = (self.index.write_order(&primary_key), self.pool.rows());
+        let (write_guard, pool_guard) = (self.index.lock_writes(&primary_key), self.pool.lock_limit());
         let current_row = self.index.get(&primary_key);
         if let Some(current_row) = &current_row {
             self.index.remove(&**current_row);
             pool_guard.remove(&current_row.state().pool_key());
         }
-        drop((write_order, pool_guard));
+        drop((write_guard, pool_guard));
         self.pool.free_released();
     }
 
@@ -190,7 +194,7 @@ impl<R: Row> Store<R> {
     pub(crate) fn remove_if(&self, should_remove: impl Fn(&R) -> bool) -> usize {
         let matching_rows = self.rows().filter(|row| should_remove(row));
         let count = matching_rows.map(|row| self.invalidate(&row.state().key)).count();
-        self.run_pending();
+        self.pool.run_pending();
         if count > 0 && self.index.shrink() {
             self.pool.shrink();
         }
@@ -202,14 +206,14 @@ impl<R: Row> Store<R> {
     }
 
     pub(crate) fn entry_count(&self) -> u64 {
-        self.run_pending();
-        self.index.size().0
+        self.pool.run_pending();
+        self.index.row_count()
     }
 
     /// The approximate size of all rows, in bytes.
     pub(crate) fn weighted_size(&self) -> u64 {
-        self.run_pending();
-        self.index.size().1
+        self.pool.run_pending();
+        self.index.bytes()
     }
 
     /// The limit for the size of this store, together with those that share its pool.
@@ -225,10 +229,6 @@ impl<R: Row> Store<R> {
         }
     }
 
-    fn run_pending(&self) {
-        self.pool.run_pending();
-    }
-
     #[cfg(test)]
     pub(super) fn names(&self) -> usize {
         self.index.names()
@@ -238,7 +238,7 @@ impl<R: Row> Store<R> {
     #[cfg(test)]
     pub(super) fn sync(&self) {
         for _ in 0..20 {
-            self.run_pending();
+            self.pool.run_pending();
         }
     }
 }

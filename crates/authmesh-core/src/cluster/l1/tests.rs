@@ -196,7 +196,7 @@ fn a_second_name_is_valid_as_long_as_the_first() {
     let store = Store::new(&Pool::new(100_000));
     let row = item(1, 1);
     store.insert(Arc::clone(&row));
-    store.attach(&row, key(77));
+    store.add_alias(&row, key(77));
     warm(&store, 77);
     assert_eq!(store.rows().count(), 1, "under two names");
     // The next one inherits the name.
@@ -204,7 +204,7 @@ fn a_second_name_is_valid_as_long_as_the_first() {
     assert_eq!((version(&store, 77), store.names()), (Some(2), 2));
     // A removed row does not get it.
     store.invalidate(&key(1));
-    store.attach(&row, key(77));
+    store.add_alias(&row, key(77));
     assert_eq!([version(&store, 77), version(&store, 1)], [None; 2]);
     assert_eq!(store.names(), 0);
 }
@@ -326,7 +326,7 @@ fn concurrent_reads_writes_and_removals_leave_no_rows() {
                         1 => store.invalidate(&key(n)),
                         2 => {
                             if let Some(row) = store.get(&key(n)) {
-                                store.attach(&row, key(n + NAMES));
+                                store.add_alias(&row, key(n + NAMES));
                             }
                         }
                         3 => drop(version(store, n + NAMES)),

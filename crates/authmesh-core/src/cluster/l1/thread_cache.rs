@@ -1,5 +1,6 @@
 //! Thread caches: a small table for each thread, so that threads that serve the same rows do not share a lock or a
 //! counter.
+//!
 //! A row is an L1 entry. Thread caches need no notifications: a row has a flag that shows whether it has left the
 //! index, and each hit checks that the row was not invalidated.
 
@@ -16,7 +17,7 @@ const WAYS: usize = 4;
 /// The largest row in a thread cache, in bytes. This limits the memory that thread caches keep in use.
 const MAX_ROW_BYTES: u32 = 4 * 1024;
 
-/// The thread caches of a store. A few threads may share one.
+/// The thread caches of a store. Threads whose numbers collide share a cache.
 pub(super) struct ThreadCaches<R>(Box<[ThreadCache<R>]>);
 
 /// Aligned to avoid false sharing.
@@ -32,8 +33,7 @@ pub(super) struct Slots<R> {
 }
 
 struct Slot<R> {
-    /// The hash of the row's key.
-    word: u64,
+    key_hash: u64,
     row: Option<Arc<R>>,
 }
 
@@ -54,7 +54,7 @@ impl<R: Row> ThreadCaches<R> {
     }
 }
 
-/// Four times the number of concurrent threads, since the numbers of threads can collide.
+/// Four caches for each CPU core, so that running threads rarely share one.
 fn cache_count() -> usize {
     static COUNT: OnceLock<usize> = OnceLock::new();
     *COUNT.get_or_init(|| {
@@ -71,24 +71,24 @@ impl<R: Row> Slots<R> {
         }
     }
 
-    fn set(key: &RowKey) -> usize {
+    fn set_index(key: &RowKey) -> usize {
         // Uses different bits than the choice of the index shard.
         (key.second_word() >> 32) as usize % SETS
     }
 
-    /// The row with this name, unless it has left the index.
+    /// The row with this key or alias, unless it has left the index.
     #[inline]
     pub(super) fn find(&mut self, key: &RowKey) -> Option<&Arc<R>> {
-        let first_slot = Self::set(key) * WAYS;
+        let first_slot = Self::set_index(key) * WAYS;
         let set = self.slots.get_mut(first_slot..)?.first_chunk_mut::<WAYS>()?;
         // Compares all slots without branches, which could not be predicted.
-        let hit = |way: usize| usize::from(set[way].word == key.word()) << way;
-        let hits = hit(0) | hit(1) | hit(2) | hit(3);
-        let slot = set.get_mut(hits.trailing_zeros() as usize)?;
+        let match_bit = |way: usize| usize::from(set[way].key_hash == key.word()) << way;
+        let matches = match_bit(0) | match_bit(1) | match_bit(2) | match_bit(3);
+        let slot = set.get_mut(matches.trailing_zeros() as usize)?;
         if slot.row.as_ref().is_some_and(|row| row.state().is_gone()) {
             slot.row = None;
         }
-        slot.row.as_ref().filter(|row| row.is_named(key))
+        slot.row.as_ref().filter(|row| row.has_key_or_alias(key))
     }
 
     /// Admits a row if its key was recently missed here. `random_way` is a random number that picks the slot to evict.
@@ -97,10 +97,10 @@ impl<R: Row> Slots<R> {
             return;
         }
         if self.slots.is_empty() {
-            self.slots = (0..SETS * WAYS).map(|_| Slot { word: 0, row: None }).collect();
+            self.slots = (0..SETS * WAYS).map(|_| Slot { key_hash: 0, row: None }).collect();
             self.recent_misses = vec![[0; 4]; SETS].into();
         }
-        let (set, fingerprint) = (Self::set(key), (key.word() >> 48) as u16);
+        let (set, fingerprint) = (Self::set_index(key), (key.word() >> 48) as u16);
         let recent_misses = &mut self.recent_misses[set];
         if !recent_misses.contains(&fingerprint) {
             recent_misses.rotate_right(1);
@@ -108,11 +108,11 @@ impl<R: Row> Slots<R> {
             return;
         }
         let slots = &mut self.slots[set * WAYS..(set + 1) * WAYS];
-        let same_key_way = slots.iter().position(|slot| slot.word == key.word());
+        let same_key_way = slots.iter().position(|slot| slot.key_hash == key.word());
         let free_way = || slots.iter().position(|slot| slot.row.is_none());
         let chosen_way = same_key_way.or_else(free_way).unwrap_or(random_way % WAYS);
         slots[chosen_way] = Slot {
-            word: key.word(),
+            key_hash: key.word(),
             row: Some(row),
         };
     }
