@@ -90,8 +90,8 @@ impl<C> Auth<C>
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
-    /// The caller of a request that a guard has admitted; `None` if it has no token. With `max_age`, the node must be
-    /// coherent, and the last verification must not be older than this.
+    /// The caller of a request that a guard has admitted; `None` if it has no token. With `max_age`, the last
+    /// verification must not be older than this, and the node must be able to prove that it has every revocation.
     ///
     /// Cancel safety: dropping the future loses nothing.
     ///

@@ -2,7 +2,11 @@
 //!
 //! 1. [`Guard::try_admit`] decides from the L1 cache. On a miss, [`Guard::admit`] waits for the verification.
 //! 2. The middleware puts the [`RequestScope`] of the [`Admission`] into the request's extensions.
-//! 3. It applies [`Admission::finish`] to the response. [`Guard::respond`] turns a [`Rejection`] into a response.
+//! 3. It applies the [`ResponseChanges`] in [`Admission::finish`] to the response. [`Guard::respond`] turns a
+//!    [`Rejection`] into a response.
+//!
+//! An [`Answer`] is the result of verifying a token. A [`RequestProof`] remembers the DPoP proof that a request has
+//! used, so that a second check within the same request does not count as a replay.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +17,7 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, COOKIE, HOST, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
+pub use self::ResponseChanges as Finish;
 use crate::bearer::{CredentialError, Place, TokenSource};
 use crate::explain::explain_headers;
 use crate::head::RequestHead;
@@ -41,9 +46,11 @@ struct Settings {
     source: TokenSource,
     /// The headers that may contain a token or the proof of its possession. Derived from `source` and `possession`.
     credential_headers: Vec<HeaderName>,
+    /// What the route policy requires.
     demands: Demands,
-    optional: bool,
-    explain: bool,
+    is_token_optional: bool,
+    adds_explain_headers: bool,
+    /// `None` if all requests use the cache.
     rollout: Option<Arc<Rollout>>,
     possession: PossessionSettings,
     map_rejection: Arc<dyn MapRejection>,
@@ -73,8 +80,8 @@ impl Guard {
             source: TokenSource::header(),
             credential_headers: Vec::new(),
             demands: Demands::authenticated(),
-            optional: false,
-            explain: false,
+            is_token_optional: false,
+            adds_explain_headers: false,
             rollout: None,
             possession: PossessionSettings::default(),
             map_rejection: Arc::new(Standard),
@@ -96,7 +103,7 @@ impl Guard {
     /// If the policy contradicts itself, or requires something of an [optional](Self::optional) token.
     pub fn policy(self, policy: RoutePolicy) -> Result<Self, PolicyError> {
         let demands = policy.build()?;
-        if self.0.optional && demands.of_the_token() {
+        if self.0.is_token_optional && demands.of_the_token() {
             return Err(PolicyError::OptionalWithDemands);
         }
         demands.check_names(&self.0.verifier)?;
@@ -120,7 +127,7 @@ impl Guard {
         if self.0.demands.of_the_token() {
             return Err(PolicyError::OptionalWithDemands);
         }
-        Ok(self.with(|settings| settings.optional = true))
+        Ok(self.with(|settings| settings.is_token_optional = true))
     }
 
     /// Where to look for tokens. Default: [`TokenSource::header`].
@@ -139,7 +146,7 @@ impl Guard {
     /// not the caller. Default: no.
     #[must_use]
     pub fn explain(self, explain: bool) -> Self {
-        self.with(|settings| settings.explain = explain)
+        self.with(|settings| settings.adds_explain_headers = explain)
     }
 
     /// The public URL of the service, such as `https://api.example.com`. A DPoP proof names the URI of its request (RFC
@@ -192,6 +199,7 @@ impl Guard {
         self.with(|settings| settings.rollout = Some(rollout))
     }
 
+    /// The share, and whether shadow mode is on.
     fn rollout_settings(&self) -> (Share, bool) {
         self.0
             .rollout
@@ -252,8 +260,8 @@ impl Guard {
     /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. Its scope is not
     /// shared yet, so it is built complete, without locks.
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
-        let proof = RequestProof::new();
-        let kept = match self.try_keep(self.policy_verifier(), credentials, &proof)? {
+        let used_proof = RequestProof::new();
+        let kept = match self.try_keep(self.policy_verifier(), credentials, &used_proof)? {
             Ok(kept) => kept,
             Err(error) => return Some(Err(self.reject(error))),
         };
@@ -262,9 +270,11 @@ impl Guard {
         }
         Some(Ok(Admission {
             is_new: true,
-            finish: self.finish(Some(kept.answer())).with_credentials(Some(credentials)),
+            finish: self
+                .response_changes(Some(kept.answer()))
+                .with_credentials(Some(credentials)),
             answer: Some(kept.answer().clone()),
-            scope: RequestScope::with_admission(self, kept, proof),
+            scope: RequestScope::with_admission(self, kept, used_proof),
         }))
     }
 
@@ -289,7 +299,7 @@ impl Guard {
             Some(credentials) => {
                 let verification = pending.scope.verify(self, self.policy_verifier(), credentials);
                 let answer = with_caller_trace(head.headers, verification).await;
-                // If the request has a scope, an outer guard has already counted it.
+                // The miss report lists user agents. If the request has a scope, an outer guard has recorded this one.
                 if let (Ok(answer), None) = (&answer, RequestScope::of(head)) {
                     let agent = head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
                     self.policy_verifier().came_from(answer, agent);
@@ -359,7 +369,7 @@ impl Guard {
         }
         if pending.credentials.is_none() {
             pending.outer_answer = pending.scope.recall_without_token(self);
-            if pending.outer_answer.is_none() && !self.0.optional {
+            if pending.outer_answer.is_none() && !self.0.is_token_optional {
                 return Err(Rejection::no_credential());
             }
         }
@@ -376,26 +386,25 @@ impl Guard {
         if let Some(answer) = &answer {
             self.0.demands.check(&answer.verdict)?;
         }
-        pending.scope.admitted_by(self);
+        pending.scope.record_admission(self);
         Ok(Admission {
             is_new: RequestScope::of(head).is_none(),
             scope: pending.scope,
             finish: self
-                .finish(answer.as_ref())
+                .response_changes(answer.as_ref())
                 .with_credentials(pending.credentials.as_ref()),
             answer,
         })
     }
 
-    /// The response changes that `answer` requires.
     #[inline]
-    pub(crate) fn finish(&self, answer: Option<&Answer>) -> Finish {
+    pub(crate) fn response_changes(&self, answer: Option<&Answer>) -> ResponseChanges {
         let binding = answer.and_then(|answer| answer.verdict.binding());
         let is_dpop = binding.is_some_and(|binding| binding.jkt().is_some());
-        Finish {
-            explain_answer: answer.filter(|_| self.0.explain).cloned().map(Box::new),
+        ResponseChanges {
+            explain_answer: answer.filter(|_| self.0.adds_explain_headers).cloned().map(Box::new),
             nonce: is_dpop.then(|| self.policy_verifier().dpop_nonce()).flatten(),
-            ..Finish::default()
+            ..ResponseChanges::default()
         }
     }
 
@@ -404,10 +413,10 @@ impl Guard {
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
-        proof: &RequestProof,
+        used_proof: &RequestProof,
     ) -> Option<Result<Answer, VerifyError>> {
         match &self.0.rollout {
-            None => credentials.try_answer(verifier, &self.0.possession, proof),
+            None => verifier.try_hit_presented(&credentials.presentation(&self.0.possession, used_proof)),
             // Force the slow path, so that the rollout counts each request once.
             Some(_) => None,
         }
@@ -419,10 +428,10 @@ impl Guard {
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
-        proof: &RequestProof,
+        used_proof: &RequestProof,
     ) -> Option<Result<Kept, VerifyError>> {
         match &self.0.rollout {
-            None => credentials.try_keep(verifier, &self.0.possession, proof),
+            None => verifier.try_keep_presented(&credentials.presentation(&self.0.possession, used_proof)),
             Some(_) => None,
         }
     }
@@ -432,16 +441,12 @@ impl Guard {
         &self,
         verifier: &Verifier,
         credentials: &RequestCredentials<'_>,
-        proof: &RequestProof,
+        used_proof: &RequestProof,
     ) -> Result<Answer, VerifyError> {
-        let possession = &self.0.possession;
+        let presentation = credentials.presentation(&self.0.possession, used_proof);
         match &self.0.rollout {
-            None => credentials.answer(verifier, possession, proof).await,
-            Some(rollout) => {
-                rollout
-                    .answer(verifier, &credentials.presentation(possession, proof))
-                    .await
-            }
+            None => verifier.answer_presented(&presentation).await,
+            Some(rollout) => rollout.answer(verifier, &presentation).await,
         }
     }
 }
@@ -451,11 +456,12 @@ impl fmt::Debug for Guard {
         f.debug_struct("Guard")
             .field("source", &self.0.source)
             .field("demands", &self.0.demands)
-            .field("optional", &self.0.optional)
+            .field("optional", &self.0.is_token_optional)
             .finish_non_exhaustive()
     }
 }
 
+/// A request whose token was found, but not checked yet.
 struct PendingAdmission<'a> {
     scope: RequestScope,
     credentials: Option<RequestCredentials<'a>>,
@@ -466,28 +472,30 @@ struct PendingAdmission<'a> {
 /// The decision to admit a request.
 #[derive(Debug)]
 pub struct Admission {
-    /// Put it into the request's extensions if it [is new](Self::is_new).
+    /// The request's shared verification result. Put it into the request's extensions if it [is new](Self::is_new).
     pub scope: RequestScope,
     /// Whether this is the first guard to see the request.
     pub is_new: bool,
     /// The answer; `None` if the route is public, or if the token is optional and absent.
     pub answer: Option<Answer>,
     /// The changes to make to the response.
-    pub finish: Finish,
+    pub finish: ResponseChanges,
 }
 
 /// The changes to make to the response of an admitted request. Most responses need none.
 #[derive(Debug, Default)]
-pub struct Finish {
+pub struct ResponseChanges {
+    /// The answer to describe in diagnostic headers, if they are on.
     explain_answer: Option<Box<Answer>>,
+    /// Whether the token was in the URL's query.
     is_in_query: bool,
-    /// The nonce for the client's next proofs.
+    /// The nonce for the client's next DPoP proofs.
     nonce: Option<Box<str>>,
     /// The token that the client offered as a WebSocket sub-protocol.
     websocket_token: Option<HeaderValue>,
 }
 
-impl Finish {
+impl ResponseChanges {
     /// Adds the changes that depend on where the request had its token.
     #[inline]
     fn with_credentials(mut self, credentials: Option<&RequestCredentials<'_>>) -> Self {

@@ -94,14 +94,15 @@ impl PossessionSettings {
         Ok(())
     }
 
-    /// The request's token, with everything that can prove its possession.
+    /// The request's token, with everything that can prove its possession. `client` is the original request, if `head`
+    /// comes from a proxy. `used_proof` remembers the request's DPoP proof, so that a second check is not a replay.
     pub(crate) fn presentation<'a>(
         &'a self,
         head: &RequestHead<'a>,
         token: &'a [u8],
         place: Place,
         client: Option<&'a dyn ClientRequest>,
-        proof: &'a RequestProof,
+        used_proof: &'a RequestProof,
     ) -> Presentation<'a> {
         let scheme = match place {
             Place::Dpop => Scheme::Dpop,
@@ -109,7 +110,7 @@ impl PossessionSettings {
             Place::Header | Place::WebSocket | Place::Query => Scheme::Bearer,
             Place::Cookie | Place::OtherHeader => Scheme::Unnamed,
         };
-        let mut presentation = Presentation::new(token, scheme).within(proof);
+        let mut presentation = Presentation::new(token, scheme).within(used_proof);
         // With the scheme Bearer, a DPoP-bound token is rejected whatever the proof.
         if scheme != Scheme::Bearer {
             presentation = presentation.proofs(head.headers.get_all(DPOP));

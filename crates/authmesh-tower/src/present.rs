@@ -1,9 +1,10 @@
-//! The credentials that a request presents (a token and its proof of possession), and their verification.
+//! The credentials that a request presents (a token and its proof of possession).
 //!
-//! All verifications go through [`RequestCredentials`], so that no path skips the proof of possession.
+//! All verifications go through [`RequestCredentials`], so that no path skips the proof of possession. Pass the same
+//! `used_proof` throughout a request. It remembers the request's DPoP proof, so that a second check is not a replay.
 
+use authmesh::Verifier;
 use authmesh::possession::{Presentation, RequestProof};
-use authmesh::{Answer, Kept, Verifier, VerifyError};
 
 use crate::bearer::{self, CredentialError, Place, Rivals, Token, TokenSource};
 use crate::guard::Guard;
@@ -16,6 +17,7 @@ use crate::trace::with_caller_trace;
 #[derive(Clone, Copy)]
 pub(crate) struct RequestCredentials<'a> {
     token: Token<'a>,
+    /// Where the request has the token.
     pub(crate) place: Place,
     head: RequestHead<'a>,
     /// The client's original request, if this is a forward-auth request from a proxy.
@@ -60,44 +62,16 @@ impl<'a> RequestCredentials<'a> {
         rivals.decide(&answers).map(|candidate| Self::new(head, candidate))
     }
 
-    /// The token's bytes, which identify it in a request scope.
     pub(crate) fn token(&self) -> &'a [u8] {
         self.token.as_bytes()
     }
 
-    /// The token with everything that can prove its possession. Pass the same `proof` throughout a request, so that
-    /// its DPoP proof does not count as a replay.
-    pub(crate) fn presentation(&self, settings: &'a PossessionSettings, proof: &'a RequestProof) -> Presentation<'a> {
-        settings.presentation(&self.head, self.token(), self.place, self.client, proof)
-    }
-
-    /// Answers from the L1 cache, without waiting.
-    pub(crate) fn try_answer(
+    /// The token with everything that can prove its possession.
+    pub(crate) fn presentation(
         &self,
-        verifier: &Verifier,
-        settings: &PossessionSettings,
-        proof: &RequestProof,
-    ) -> Option<Result<Answer, VerifyError>> {
-        verifier.try_hit_presented(&self.presentation(settings, proof))
-    }
-
-    /// Like `try_answer`, but returns an answer that can be rechecked later.
-    pub(crate) fn try_keep(
-        &self,
-        verifier: &Verifier,
-        settings: &PossessionSettings,
-        proof: &RequestProof,
-    ) -> Option<Result<Kept, VerifyError>> {
-        verifier.try_keep_presented(&self.presentation(settings, proof))
-    }
-
-    /// Answers from the L1 cache, or verifies the token.
-    pub(crate) async fn answer(
-        &self,
-        verifier: &Verifier,
-        settings: &PossessionSettings,
-        proof: &RequestProof,
-    ) -> Result<Answer, VerifyError> {
-        verifier.answer_presented(&self.presentation(settings, proof)).await
+        settings: &'a PossessionSettings,
+        used_proof: &'a RequestProof,
+    ) -> Presentation<'a> {
+        settings.presentation(&self.head, self.token(), self.place, self.client, used_proof)
     }
 }

@@ -11,7 +11,7 @@ use http::HeaderValue;
 use http::header::USER_AGENT;
 
 use crate::bearer::{CredentialError, Rivals};
-use crate::guard::{Finish, Guard};
+use crate::guard::{Guard, ResponseChanges};
 use crate::head::RequestHead;
 use crate::policy::ClaimCache;
 use crate::present::RequestCredentials;
@@ -33,11 +33,14 @@ pub struct Admitted {
     /// The last guard's answer.
     pub answer: Answer,
     /// The headers to add to the client's response.
-    pub finish: Finish,
+    pub finish: ResponseChanges,
 }
 
 /// Decides from the L1 cache, without waiting. The request must pass all `guards`, which must have the same token
 /// source. On `None`, call [`admit`].
+///
+/// Create one `proof` for each request. It remembers the request's DPoP proof, so that several guards can check that
+/// proof without it counting as a replay.
 pub fn try_admit<'g>(
     guards: impl IntoIterator<Item = &'g Guard>,
     head: &RequestHead<'_>,
@@ -109,8 +112,10 @@ pub async fn admit<'g>(
     results.into_admission()
 }
 
+/// Checks the results of the guards one after another.
 #[derive(Default)]
 struct GuardResults<'g> {
+    /// The last guard that admitted the request, and its result.
     last: Option<(&'g Guard, Answer)>,
     /// The claims of the last verdict, which most guards share.
     claims: ClaimCache<'g>,
@@ -131,7 +136,7 @@ impl<'g> GuardResults<'g> {
     fn into_admission(self) -> Result<Admitted, Rejection> {
         let (guard, answer) = self.last.ok_or_else(Rejection::no_credential)?;
         Ok(Admitted {
-            finish: guard.finish(Some(&answer)),
+            finish: guard.response_changes(Some(&answer)),
             answer,
         })
     }

@@ -1,7 +1,7 @@
 //! The request scope (unrelated to OAuth scopes): the layers and extractors of a request share one verification.
 //!
-//! The answer lives as long as the request, and is **checked again at each use**: the token may have been revoked or
-//! have expired, or the node may have become blind (it may be missing revocations).
+//! The verification's result (its *answer*) lives as long as the request, and is **checked again at each use**: the
+//! token may have been revoked or have expired, or the node may have become blind (it may be missing revocations).
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -34,17 +34,20 @@ struct Inner {
     state: Mutex<ScopeState>,
     /// Allows one verification at a time, so that waiting callers can reuse its answer.
     verify_lock: tokio::sync::Mutex<()>,
+    /// See [`RequestStats::asked`].
     lookups: AtomicU32,
+    /// See [`RequestStats::verified`].
     verifications: AtomicU32,
-    /// Lets the request's DPoP proof be checked several times without counting as a replay.
-    proof: RequestProof,
+    /// Remembers the request's DPoP proof, so that a second check does not count as a replay.
+    used_proof: RequestProof,
 }
 
 #[derive(Default)]
 struct ScopeState {
-    /// The guards that admitted the request, outermost first. The first needs no allocation.
+    /// The first guard that admitted the request. It is apart from the later ones, so that it needs no allocation.
     outermost: Option<Guard>,
     inner: Vec<Guard>,
+    /// The answer that was used last.
     current: Option<CachedAnswer>,
     older_answers: Vec<CachedAnswer>,
     claims: Vec<ParsedClaims>,
@@ -54,6 +57,7 @@ struct ScopeState {
 struct CachedAnswer {
     /// The answer, in a form that can be checked again.
     kept: Kept,
+    /// The guard whose verifier gave the answer.
     guard: Guard,
 }
 
@@ -80,13 +84,13 @@ impl RequestScope {
             verify_lock: tokio::sync::Mutex::new(()),
             lookups: AtomicU32::new(0),
             verifications: AtomicU32::new(0),
-            proof: RequestProof::new(),
+            used_proof: RequestProof::new(),
         }))
     }
 
     /// The scope of a request that `guard` has admitted with one lookup, whose result is `kept`.
     #[inline]
-    pub(crate) fn with_admission(guard: &Guard, kept: Kept, proof: RequestProof) -> Self {
+    pub(crate) fn with_admission(guard: &Guard, kept: Kept, used_proof: RequestProof) -> Self {
         let answer = CachedAnswer {
             kept,
             guard: guard.clone(),
@@ -100,7 +104,7 @@ impl RequestScope {
             verify_lock: tokio::sync::Mutex::const_new(()),
             lookups: AtomicU32::new(1),
             verifications: AtomicU32::new(1),
-            proof,
+            used_proof,
         }))
     }
 
@@ -210,7 +214,7 @@ impl RequestScope {
         let answer = match self.recall(verifier, credentials) {
             Some(answer) => answer,
             None => {
-                let kept = guard.try_keep(verifier, credentials, &self.0.proof)?;
+                let kept = guard.try_keep(verifier, credentials, &self.0.used_proof)?;
                 self.0.verifications.fetch_add(1, Ordering::Relaxed);
                 kept.map(|kept| {
                     let answer = kept.answer().clone();
@@ -238,12 +242,12 @@ impl RequestScope {
             return answer;
         }
         self.0.verifications.fetch_add(1, Ordering::Relaxed);
-        let answer = guard.answer(verifier, credentials, &self.0.proof).await?;
+        let answer = guard.answer(verifier, credentials, &self.0.used_proof).await?;
         self.set_current(guard, verifier.keep(credentials.token(), answer.clone()));
         Ok(answer)
     }
 
-    pub(crate) fn admitted_by(&self, guard: &Guard) {
+    pub(crate) fn record_admission(&self, guard: &Guard) {
         let mut state = self.0.state.lock();
         if state.outermost.is_none() {
             state.outermost = Some(guard.clone());

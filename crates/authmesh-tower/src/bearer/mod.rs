@@ -47,12 +47,15 @@ use crate::head::RequestHead;
 /// Where to look for a token. The `Authorization` header is always checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TokenSource {
+    /// The name of the cookie.
     cookie: Option<String>,
+    /// Whether a token elsewhere makes the cookie irrelevant.
     header_first: bool,
     websocket: bool,
+    /// The name of the query parameter.
     query: Option<String>,
     other_header: Option<HeaderName>,
-    /// Whether one of the previous three is set. Most requests then need only this one comparison.
+    /// Whether `websocket`, `query` or `other_header` is set, so that most requests skip all three with one test.
     has_rare_places: bool,
 }
 

@@ -16,7 +16,9 @@ const MAX_TOKENS: usize = 4;
 /// all of them, then let [`Rivals::decide`] choose.
 #[derive(Debug, Clone)]
 pub struct Rivals<'a> {
+    /// The error to return if no token can be chosen.
     conflict: CredentialError,
+    /// A token from outside the cookies comes first.
     tokens: Vec<(Token<'a>, Place)>,
 }
 

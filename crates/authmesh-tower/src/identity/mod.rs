@@ -105,6 +105,7 @@ impl IdentityHeaders {
     }
 }
 
+/// Removes the headers that a server could confuse with one of `names`.
 fn strip<'a, N: Iterator<Item = &'a HeaderName>>(headers: &mut HeaderMap, names: impl Fn() -> N) {
     let spoofed = headers.keys().filter(|name| names().any(|id| is_confusable(id, name)));
     let spoofed: Vec<HeaderName> = spoofed.cloned().collect();
@@ -185,7 +186,7 @@ fn encode_scopes<'a>(scopes: impl Iterator<Item = &'a str>) -> String {
     list
 }
 
-/// Percent-encodes `%` and all bytes except visible ASCII, and the spaces that `keeps_space` does not keep.
+/// Percent-encodes `%` and all bytes except visible ASCII, and each space for whose byte index `keeps_space` is false.
 pub(crate) fn percent_encode(value: &str, keeps_space: impl Fn(usize) -> bool) -> String {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let digit = |nibble: u8| char::from(DIGITS[usize::from(nibble & 15)]);

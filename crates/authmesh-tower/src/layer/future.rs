@@ -11,9 +11,10 @@ use pin_project_lite::pin_project;
 use tower_service::Service;
 
 use super::AuthBody;
-use crate::guard::{Admission, Finish, Guard};
+use crate::guard::{Admission, Guard, ResponseChanges};
 use crate::head::RequestHead;
 
+/// The head of the request, and either its admission or the response that rejects it.
 type Decision = (Parts, Result<Admission, Response<Bytes>>);
 
 pin_project! {
@@ -39,7 +40,7 @@ pin_project! {
             body: Option<B>,
             service: S,
         },
-        Admitted { #[pin] future: F, finish: Option<Finish> },
+        Admitted { #[pin] future: F, changes: Option<ResponseChanges> },
         Rejected { response: Option<Response<Bytes>> },
     }
 }
@@ -94,7 +95,7 @@ where
         }
         Self::Admitted {
             future: service.call(request),
-            finish: Some(admission.finish).filter(|finish| !finish.is_nothing()),
+            changes: Some(admission.finish).filter(|changes| !changes.is_nothing()),
         }
     }
 }
@@ -126,11 +127,11 @@ where
                         (Ok(_), None) => return Poll::Pending,
                     }
                 }
-                FutureStateProj::Admitted { future, finish } => {
+                FutureStateProj::Admitted { future, changes } => {
                     let response = ready!(future.poll(context))?;
                     let mut response = response.map(AuthBody::service);
-                    if let Some(finish) = finish.take() {
-                        finish.write(response.headers_mut());
+                    if let Some(changes) = changes.take() {
+                        changes.write(response.headers_mut());
                     }
                     return Poll::Ready(Ok(response));
                 }

@@ -31,6 +31,7 @@ use crate::scopes::is_scope;
 #[must_use]
 pub struct RoutePolicy {
     demands: Demands,
+    /// The JSON pointer of the last [`RoutePolicy::roles_at_claim`].
     roles_at: Option<String>,
     /// An error from an earlier builder call or from a combined policy, which `build` reports.
     deferred_error: Option<PolicyError>,
@@ -40,7 +41,7 @@ pub struct RoutePolicy {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Requirement {
     kind: RequirementKind,
-    all: bool,
+    needs_all: bool,
     names: Vec<String>,
 }
 
@@ -160,7 +161,7 @@ impl RoutePolicy {
                 Some(requirement) => requirement.names.push(value.to_owned()),
                 None => requirements.push(Requirement {
                     kind,
-                    all: false,
+                    needs_all: false,
                     names: vec![value.to_owned()],
                 }),
             }
@@ -174,8 +175,8 @@ impl RoutePolicy {
 
     /// The claim with the roles, for the requirements that follow, as a JSON pointer (RFC 6901): `/realm_access/roles`
     /// for Keycloak. The claim must be a list of roles, an object with roles as keys, or a single role.
-    /// Default: the claim that the
-    /// issuer's rules name `roles` ([`Rules::named_claim`](authmesh::Rules::named_claim)), else `/roles`.
+    /// Default: the claim that the issuer's rules name `roles` ([`Rules::named_claim`](authmesh::Rules::named_claim)),
+    /// else `/roles`.
     pub fn roles_at_claim(mut self, pointer: impl Into<String>) -> Self {
         self.roles_at = Some(pointer.into());
         self
@@ -219,9 +220,14 @@ impl RoutePolicy {
         }
     }
 
-    fn add<S: Into<String>>(mut self, kind: RequirementKind, all: bool, names: impl IntoIterator<Item = S>) -> Self {
+    fn add<S: Into<String>>(
+        mut self,
+        kind: RequirementKind,
+        needs_all: bool,
+        names: impl IntoIterator<Item = S>,
+    ) -> Self {
         let names = names.into_iter().map(Into::into).collect();
-        self.demands.requirements.push(Requirement { kind, all, names });
+        self.demands.requirements.push(Requirement { kind, needs_all, names });
         self
     }
 
@@ -279,7 +285,7 @@ impl Requirement {
 
     fn is_met(&self, has: impl Fn(&str) -> bool) -> bool {
         let mut names = self.names.iter();
-        if self.all {
+        if self.needs_all {
             names.all(|name| has(name))
         } else {
             names.any(|name| has(name))
@@ -303,12 +309,12 @@ impl Requirement {
             None if pointers.is_empty() => format!("the token's issuer has no claim named {name}"),
             None => format!("the token has no claim {}", pointers.join(" or ")),
         };
-        let values = self.names.join(if self.all { "\" and \"" } else { "\" or \"" });
+        let values = self.names.join(if self.needs_all { "\" and \"" } else { "\" or \"" });
         rejection.with_requirement(&format!("{source}, and the route requires \"{values}\""))
     }
 }
 
-/// A validated [`RoutePolicy`].
+/// What a route requires: a validated [`RoutePolicy`], whose methods describe the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demands {
     public: bool,
@@ -422,6 +428,7 @@ impl Demands {
     }
 }
 
+/// The claims that requirements have read from one verdict, with `None` for an absent claim.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimCache<'a>(Vec<(&'a RequirementKind, Option<Value>)>);
 

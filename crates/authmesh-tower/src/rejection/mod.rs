@@ -57,17 +57,21 @@ pub struct Rejection {
     challenge: Challenge,
     /// `algs` of a DPoP challenge; `None` for a Bearer challenge.
     dpop_algs: Option<AlgorithmSet>,
-    /// The nonce for the client's next proofs.
+    /// The nonce for the client's next DPoP proofs.
     nonce: Option<Box<str>>,
+    /// The URL of the resource's metadata (RFC 9728).
     resource_metadata: Option<Box<str>>,
+    /// In seconds.
     retry_after: Option<u64>,
 }
 
+/// What the header `WWW-Authenticate` says, if there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Challenge {
     None,
     /// Without an error code, because the request had no credentials (RFC 6750 section 3.1).
     Plain,
+    /// With this error code, such as `invalid_token`.
     Error(&'static str),
     /// The required scopes, separated by spaces. May be empty.
     InsufficientScope(String),
@@ -424,11 +428,10 @@ impl From<VerifyError> for Rejection {
 
 /// Truncates to at most `limit` bytes, between two characters.
 fn truncate(text: &str, limit: usize) -> &str {
-    let mut end = limit.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.get(..end).unwrap_or_default()
+    (0..=limit.min(text.len()))
+        .rev()
+        .find_map(|end| text.get(..end))
+        .unwrap_or_default()
 }
 
 /// `error_description` allows printable ASCII without `"` and `\` (RFC 6750 section 3).

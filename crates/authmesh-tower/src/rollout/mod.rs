@@ -56,8 +56,11 @@ pub struct RolloutStats {
 #[derive(Debug)]
 pub struct Rollout {
     share: Share,
+    /// Whether results of the cache are only compared, not used.
     shadow: bool,
+    /// Numbers the requests for [`Share::includes`].
     next_request: AtomicU64,
+    // The counters of `RolloutStats`.
     drawn: AtomicU64,
     direct: AtomicU64,
     compared: AtomicU64,
@@ -105,8 +108,8 @@ impl Rollout {
         }
     }
 
-    /// Verifies a token. The presentation needs a [`RequestProof`](authmesh::possession::RequestProof), so that its
-    /// proof can be checked twice without counting as a replay.
+    /// Verifies a token. Shadow mode checks a DPoP proof twice, so build the presentation with
+    /// [`Presentation::within`]; otherwise the second check counts as a replay.
     ///
     /// # Errors
     /// If the token is rejected or cannot be verified.

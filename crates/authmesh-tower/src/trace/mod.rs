@@ -10,7 +10,7 @@ mod propagation;
 mod propagation {
     use http::HeaderMap;
 
-    /// Runs `make`.
+    /// Only runs `make`, because there is no trace to continue without the feature.
     pub fn continued<T>(_: &HeaderMap, make: impl FnOnce() -> T) -> T {
         make()
     }

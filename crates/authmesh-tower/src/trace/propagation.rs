@@ -7,7 +7,8 @@ use opentelemetry::global::get_text_map_propagator;
 use opentelemetry::propagation::Extractor;
 use opentelemetry::trace::TraceContextExt as _;
 
-/// Runs `make`, whose spans then continue the caller's trace, or the current one if an outer layer has started it.
+/// Runs `make`, which creates spans. They continue the trace in the request's headers, or the current trace if an outer
+/// layer has started one.
 ///
 /// Ignores baggage, because it is unverified input.
 pub fn continued<T>(headers: &HeaderMap, make: impl FnOnce() -> T) -> T {
