@@ -57,12 +57,12 @@ impl BenchOptions {
 /// Runs the benchmarks one at a time, so that they do not disturb each other.
 pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit> {
     if let Some((first, later_files)) = options.from.split_first() {
-        let mut report = Report::from_json(&read(first)?)?;
+        let mut report = Report::from_json(&read_report(first)?)?;
         for file in later_files {
-            report.replace(Report::from_json(&read(file)?)?);
+            report.merge(Report::from_json(&read_report(file)?)?);
         }
         println!("{}", report.text());
-        draw(&report, options)?;
+        draw_charts(&report, options)?;
         return Ok(Exit::Passed);
     }
     let available = workspace.benches();
@@ -101,7 +101,7 @@ pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit>
     let path = dir.join("report.json");
     fs::write(&path, report.json()?).map_err(|e| Error(format!("could not write {}: {e}", path.display())))?;
     println!("\n{}\n\nreport: {}", report.text(), path.display());
-    draw(&report, options)?;
+    draw_charts(&report, options)?;
     Ok(if report.any_failed() {
         Exit::Failed
     } else {
@@ -109,7 +109,7 @@ pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit>
     })
 }
 
-fn draw(report: &Report, options: &BenchOptions) -> Result<()> {
+fn draw_charts(report: &Report, options: &BenchOptions) -> Result<()> {
     if let Some(dir) = &options.plots {
         for file in report.draw(dir)? {
             println!("chart: {}", file.display());
@@ -178,11 +178,11 @@ fn measure(name: &str, mut command: Command, file: &Path, options: &BenchOptions
         command.args(["--part", part]);
     }
     let run_result = shell::run(&mut command);
-    let add_result = read(file).and_then(|json| report.add(name, &json));
+    let add_result = read_report(file).and_then(|json| report.add(name, &json));
     run_result.and(add_result)
 }
 
-fn read(file: &Path) -> Result<String> {
+fn read_report(file: &Path) -> Result<String> {
     let read_error = |e: std::io::Error| {
         Error(format!(
             "could not read {}: {e}. The benchmark must write it when called with `--json FILE`",
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn missing_report_error_says_what_to_do() {
-        let error = read(Path::new("no/such/figures.json")).unwrap_err().to_string();
+        let error = read_report(Path::new("no/such/figures.json")).unwrap_err().to_string();
         assert!(
             error.contains("no/such/figures.json") && error.contains("--json FILE"),
             "{error}"
@@ -291,7 +291,7 @@ mod tests {
     fn oversized_report_is_refused() {
         let endless = Path::new("/dev/zero");
         if endless.exists() {
-            assert!(read(endless).unwrap_err().to_string().contains("larger"));
+            assert!(read_report(endless).unwrap_err().to_string().contains("larger"));
         }
     }
 }

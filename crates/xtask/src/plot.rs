@@ -10,6 +10,7 @@ use crate::report::{Figure, format_number};
 use crate::tools::make_dir;
 use crate::{Error, Result};
 
+/// The chart and bar that show a figure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plot {
@@ -23,19 +24,21 @@ pub(crate) struct Plot {
 
 const OWN_LABEL_PREFIX: &str = "authmesh";
 
-/// Lengths in SVG units.
+// Lengths in SVG units.
 const WIDTH: f64 = 860.0;
 const LABEL_WIDTH: f64 = 300.0;
 const VALUE_WIDTH: f64 = 110.0;
 const TOP_MARGIN: f64 = 62.0;
 const BAR_HEIGHT: f64 = 15.0;
+/// Between the bars of two labels.
 const GAP: f64 = 9.0;
 const BOTTOM_MARGIN: f64 = 28.0;
 
 /// If the values differ by a larger factor than this, a logarithmic scale keeps short bars visible.
 const MAX_LINEAR_RATIO: f64 = 30.0;
 
-/// Colours for light and for dark pages. The background is transparent.
+/// Colours for light and for dark pages. The background is transparent. The classes `o0` and `o1` are for our own
+/// bars in even and odd series, and `b0` and `b1` for all other bars.
 const STYLE: &str = "\
 text{font-family:system-ui,-apple-system,'Segoe UI',sans-serif;font-size:12.5px;fill:#1f2937}\
 .title{font-size:15.5px;font-weight:600}.note{font-size:11.5px;fill:#5b6472}.value{font-variant-numeric:tabular-nums}\
@@ -50,10 +53,11 @@ struct Chart<'a> {
     title: &'a str,
     unit: &'a str,
     series: Vec<&'a str>,
+    /// Each label with its values, at the indexes of `series`.
     labels: Vec<(&'a str, Vec<Option<f64>>)>,
 }
 
-/// Writes every chart of a report to a directory and returns the files.
+/// Writes every chart to a directory, and returns the files. `machine` describes where the figures were measured.
 pub(crate) fn draw(figures: &[Figure], machine: &str, dir: &Path) -> Result<Vec<PathBuf>> {
     make_dir(dir)?;
     let mut files = Vec::new();
@@ -114,9 +118,9 @@ impl<'a> Chart<'a> {
              role=\"img\" aria-label=\"{title}\">\n<style>{STYLE}</style>\n\
              <text class=\"title\" x=\"12\" y=\"24\">{title}</text>\n<text class=\"note\" x=\"12\" y=\"43\">{note}</text>\n",
             title = escape(self.title),
-            note = escape(&self.note(&scale)),
+            note = escape(&self.subtitle(&scale)),
         );
-        self.legend(&mut svg);
+        self.write_legend(&mut svg);
         let axis_bottom = height - BOTTOM_MARGIN;
         for tick in scale.ticks() {
             let x = LABEL_WIDTH + scale.length(tick);
@@ -162,7 +166,7 @@ impl<'a> Chart<'a> {
         svg
     }
 
-    fn note(&self, scale: &Scale) -> String {
+    fn subtitle(&self, scale: &Scale) -> String {
         let direction = if self.unit.ends_with("/s") || self.unit.starts_with('%') {
             "more is better"
         } else {
@@ -172,7 +176,7 @@ impl<'a> Chart<'a> {
         format!("{}, {direction}{scale}", self.unit)
     }
 
-    fn legend(&self, svg: &mut String) {
+    fn write_legend(&self, svg: &mut String) {
         if self.series.len() < 2 {
             return;
         }
@@ -194,8 +198,9 @@ impl<'a> Chart<'a> {
 /// Converts values to lengths: linear from zero, or logarithmic from the power of ten below the smallest value.
 #[derive(Debug)]
 struct Scale {
-    /// Zero if the scale is linear.
+    /// The value at the left end. Zero if the scale is linear.
     from: f64,
+    /// The value of the longest bar.
     to: f64,
 }
 
@@ -205,7 +210,7 @@ impl Scale {
         let min = values.filter(|value| *value > 0.0).fold(f64::INFINITY, f64::min);
         let is_logarithmic = min.is_finite() && max / min > MAX_LINEAR_RATIO;
         Self {
-            from: if is_logarithmic { power_below(min) } else { 0.0 },
+            from: if is_logarithmic { power_of_ten_below(min) } else { 0.0 },
             to: if max > 0.0 { max } else { 1.0 },
         }
     }
@@ -228,7 +233,7 @@ impl Scale {
             return ticks;
         }
         // At most five steps of 1, 2 or 5 times a power of ten.
-        let power = power_below(self.to);
+        let power = power_of_ten_below(self.to);
         let steps = [0.1, 0.2, 0.5, 1.0, 2.0, 5.0].map(|step| step * power);
         let step = steps
             .into_iter()
@@ -241,7 +246,7 @@ impl Scale {
     }
 }
 
-fn power_below(value: f64) -> f64 {
+fn power_of_ten_below(value: f64) -> f64 {
     10_f64.powf(value.log10().floor())
 }
 
@@ -253,6 +258,7 @@ fn find_or_push<T>(items: &mut Vec<T>, predicate: impl Fn(&T) -> bool, make: imp
     })
 }
 
+/// The title as a file name.
 fn slug(title: &str) -> String {
     let words = title
         .split(|c: char| !c.is_ascii_alphanumeric())

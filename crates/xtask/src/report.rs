@@ -10,8 +10,10 @@ use crate::plot::{self, Plot};
 use crate::table::{Align, Table};
 use crate::{Error, Result};
 
+/// For one benchmark.
 const MAX_FIGURES: usize = 1_000;
 
+/// The file that one benchmark writes.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BenchReport {
@@ -32,7 +34,7 @@ pub(crate) struct Figure {
     /// In `unit`.
     #[serde(default)]
     reference_value: Option<f64>,
-    /// Ratio of `value` and `reference_value`, in the direction of the goal.
+    /// `value` divided by `reference_value`, or the inverse if the benchmark reports a speed-up.
     #[serde(default)]
     ratio: Option<f64>,
     /// The goal as display text, such as `>= 80`.
@@ -46,12 +48,13 @@ pub(crate) struct Figure {
     pub(crate) plot: Option<Plot>,
 }
 
+/// The merged figures of all benchmarks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     machine: Machine,
     /// Whether the run was short and the figures are rough.
     quick: bool,
-    /// Benchmarks that failed to run, so their figures are missing.
+    /// Benchmarks that failed, so some or all of their figures are missing.
     failed: Vec<String>,
     figures: Vec<Figure>,
 }
@@ -103,7 +106,7 @@ impl Report {
     }
 
     /// Merges a later report. Its machine replaces ours, and so do its figures with the same names.
-    pub(crate) fn replace(&mut self, later: Self) {
+    pub(crate) fn merge(&mut self, later: Self) {
         let is_replaced = |figure: &Figure| later.figures.iter().any(|other| other.name == figure.name);
         self.figures.retain(|figure| !is_replaced(figure));
         self.figures.extend(later.figures);
