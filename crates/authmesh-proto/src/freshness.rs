@@ -106,6 +106,7 @@ impl InvalidationVersions {
 
     /// Whether nothing in the slot was invalidated since the stamp was captured.
     #[must_use]
+    #[inline]
     pub fn is_current(&self, stamp: &Stamp) -> bool {
         let counter = self.counters[stamp.index()].load(Ordering::Acquire);
         (counter ^ stamp.0) << (u64::BITS - Stamp::COUNTER_BITS) == 0
@@ -113,6 +114,7 @@ impl InvalidationVersions {
 
     /// Whether all of the stamps are current.
     #[must_use]
+    #[inline]
     pub fn all_current(&self, stamps: &[Stamp]) -> bool {
         stamps.iter().all(|stamp| self.is_current(stamp))
     }

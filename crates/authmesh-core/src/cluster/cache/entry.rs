@@ -19,21 +19,23 @@ const EXACT_HITS: u32 = 16;
 /// The invalidation versions of an entry's name, namespace and tags, from before its source was read.
 pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
+/// `repr(C)` keeps the fields that a hit reads together, up to `summary.renews`, on few CPU cache lines.
+#[repr(C)]
 pub(crate) struct Entry {
     pub(crate) state: RowState,
-    /// The keyed hash of the namespace and key, which is the same on all nodes.
-    pub(crate) name: EntryName,
-    /// A faster, local hash of the entry's key. Set at the first lookup by key.
+    /// A hash of the entry's key that is faster to compute than `name`. Set at the first lookup by key.
     pub(crate) alias: OnceLock<RowKey>,
     pub(crate) value: Arc<dyn Any + Send + Sync>,
     pub(crate) stamps: Stamps,
     /// When the entry expires.
     pub(crate) until: Moment,
-    /// The size of the value in JSON.
-    pub(crate) bytes: usize,
-    pub(crate) summary: EntrySummary,
     /// The approximate number of hits. Joining nodes ask for the hottest entries.
     pub(crate) hits: AtomicU32,
+    pub(crate) summary: EntrySummary,
+    /// The keyed hash of the namespace and key, which is the same on all nodes.
+    pub(crate) name: EntryName,
+    /// The size of the value in JSON.
+    pub(crate) bytes: usize,
 }
 
 impl Row for Entry {
@@ -90,13 +92,14 @@ impl std::fmt::Debug for Entry {
 
 /// What the consistency check compares with the entries of the same name on other nodes and in L2.
 #[derive(Debug, Clone, Copy)]
+#[repr(C)]
 pub(crate) struct EntrySummary {
+    /// Whether nodes may hold different valid values for this entry.
+    pub(crate) renews: bool,
     /// The keyed digest of the encoded value.
     pub(crate) digest: Digest,
     /// When the source was read, by the wall clock of the filling node.
     pub(crate) filled_at: Unix,
     /// The tag of the entry's namespace.
     pub(crate) namespace_tag: ScopeId,
-    /// Whether nodes may hold different valid values for this entry.
-    pub(crate) renews: bool,
 }
