@@ -17,6 +17,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub fn http() -> Client {
     Client::builder()
         .pool_idle_timeout(IDLE_TIMEOUT)
+        // Tests never need the system's root certificates, and loading them takes longer than starting a node.
+        .tls_certs_only([])
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .timeout(REQUEST_TIMEOUT)
