@@ -102,6 +102,7 @@ impl InvalidationVersions {
 
     /// Whether nothing in the slot was invalidated since the stamp was captured.
     #[must_use]
+    #[inline]
     pub fn is_current(&self, stamp: &Stamp) -> bool {
         let counter = self.counters[stamp.index()].load(Ordering::Acquire);
         // The shift drops the slot's bits, so that only the counters are compared.
@@ -110,6 +111,7 @@ impl InvalidationVersions {
 
     /// Whether all of the stamps are current.
     #[must_use]
+    #[inline]
     pub fn all_current(&self, stamps: &[Stamp]) -> bool {
         stamps.iter().all(|stamp| self.is_current(stamp))
     }

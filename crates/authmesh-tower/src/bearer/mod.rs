@@ -47,12 +47,15 @@ use crate::head::RequestHead;
 /// Where to look for a token. The `Authorization` header is always checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TokenSource {
+    /// The name of the cookie.
     cookie: Option<String>,
+    /// Whether a token elsewhere makes the cookie irrelevant.
     header_first: bool,
     websocket: bool,
+    /// The name of the query parameter.
     query: Option<String>,
     other_header: Option<HeaderName>,
-    /// Whether one of the previous three is set. Most requests then need only this one comparison.
+    /// Whether `websocket`, `query` or `other_header` is set, so that most requests skip all three with one test.
     has_rare_places: bool,
 }
 
@@ -312,10 +315,15 @@ fn from_header(headers: &HeaderMap) -> Result<Option<(Token<'_>, Place)>, Creden
     if values.next().is_some() {
         return Err(CredentialError::TwoHeaders);
     }
-    let value = value.as_bytes();
-    if !value.is_ascii() {
-        return Err(CredentialError::NotAscii);
+    let result = parse_authorization(value.as_bytes());
+    // A value with a valid token is ASCII, so only the others need another pass over their bytes.
+    match matches!(result, Ok(Some(_))) || value.as_bytes().is_ascii() {
+        true => result,
+        false => Err(CredentialError::NotAscii),
     }
+}
+
+fn parse_authorization(value: &[u8]) -> Result<Option<(Token<'_>, Place)>, CredentialError> {
     // The scheme ends at the first character that it cannot contain, not at the first space: `Bearer<TAB>x` is a
     // malformed Bearer header, not an unknown scheme.
     let end = value.iter().position(|byte| !is_tchar(*byte));

@@ -13,24 +13,29 @@ use crate::base::thread;
 use crate::cluster::l1::{ARC_BYTES, Row, RowKey, RowState, allocated};
 use crate::cluster::node::Validity;
 
-/// The invalidation versions of an entry's name, namespace and tags.
+/// An entry counts this many hits exactly, and estimates the later ones.
+const EXACT_HITS: u32 = 16;
+
+/// The invalidation versions of an entry's name, namespace and tags, from before its source was read.
 pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
+/// `repr(C)` keeps the fields that a hit reads together, up to `summary.renews`, on few CPU cache lines.
+#[repr(C)]
 pub(crate) struct Entry {
     pub(crate) state: RowState,
-    pub(crate) name: EntryName,
-    /// The digest of the entry's key. Set at the first lookup by key.
+    /// A hash of the entry's key that is faster to compute than `name`. Set at the first lookup by key.
     pub(crate) alias: OnceLock<RowKey>,
     pub(crate) value: Arc<dyn Any + Send + Sync>,
     pub(crate) stamps: Stamps,
     /// When the entry expires.
     pub(crate) until: Moment,
-    /// The size of the value in JSON.
-    pub(crate) bytes: usize,
-    /// For the observer's consistency check.
-    pub(crate) summary: EntrySummary,
     /// The approximate number of hits. Joining nodes ask for the hottest entries.
     pub(crate) hits: AtomicU32,
+    pub(crate) summary: EntrySummary,
+    /// The keyed hash of the namespace and key, which is the same on all nodes.
+    pub(crate) name: EntryName,
+    /// The size of the value in JSON.
+    pub(crate) bytes: usize,
 }
 
 impl Row for Entry {
@@ -58,30 +63,21 @@ impl Row for Entry {
 
 impl Entry {
     /// Whether the entry, its namespace and its tags have not been invalidated since the fill.
+    #[inline]
     pub(crate) fn is_current(&self, validity: &Validity) -> bool {
         validity.versions_for(self.summary.renews).all_current(&self.stamps)
     }
 
-    const EXACT_HITS: u32 = 16;
-
-    /// Counts a hit. To avoid contention, only a sample of the later hits writes the counter (R. Morris, "Counting
-    /// large numbers of events in small registers", 1978). `weight` is the number of hits that this one represents, or
-    /// 0 if it is not sampled.
-    pub(crate) fn count_hit(&self, weight: u32) {
+    /// Counts a hit. To avoid contention, a hot entry adds `step` for one in `step` hits on average (R. Morris,
+    /// "Counting large numbers of events in small registers", 1978).
+    #[inline]
+    pub(crate) fn count_hit(&self) {
         let hits = self.hits.load(Ordering::Relaxed);
-        let increment = match weight {
-            _ if hits < Self::EXACT_HITS => 1,
-            0 => return,
-            weight => {
-                let interval = (hits / Self::EXACT_HITS).next_power_of_two();
-                if !thread::random().is_multiple_of(interval as usize) {
-                    return;
-                }
-                weight.saturating_mul(interval)
-            }
-        };
-        // Two hits at the same time may count as one.
-        self.hits.store(hits.saturating_add(increment), Ordering::Relaxed);
+        let step = (hits / EXACT_HITS + 1).next_power_of_two();
+        if thread::random() & (step as usize - 1) == 0 {
+            // Two hits at the same time may count as one.
+            self.hits.store(hits.saturating_add(step), Ordering::Relaxed);
+        }
     }
 }
 
@@ -94,15 +90,16 @@ impl std::fmt::Debug for Entry {
     }
 }
 
-/// What observers compare with other entries of the same name.
+/// What the consistency check compares with the entries of the same name on other nodes and in L2.
 #[derive(Debug, Clone, Copy)]
+#[repr(C)]
 pub(crate) struct EntrySummary {
+    /// Whether nodes may hold different valid values for this entry.
+    pub(crate) renews: bool,
     /// The keyed digest of the encoded value.
     pub(crate) digest: Digest,
     /// When the source was read, by the wall clock of the filling node.
     pub(crate) filled_at: Unix,
     /// The tag of the entry's namespace.
     pub(crate) namespace_tag: ScopeId,
-    /// Whether nodes may hold different valid values for this entry.
-    pub(crate) renews: bool,
 }

@@ -2,6 +2,10 @@
 //!
 //! A read tries L1, L2, then the loader. If an entry is invalidated during its load, neither level caches it, and only
 //! callers that arrived before the invalidation get it. If L2 fails, the loader runs.
+//!
+//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. Its *stamps* are the
+//! invalidation versions of its name and tags from before its source was read. A node is *blind* while it may be
+//! missing invalidations.
 
 mod caches;
 mod entry;
@@ -24,7 +28,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::freshness::{Captured, InvalidationVersions, Stamp};
-use authmesh_proto::ident::{EntryName, ScopeId, Slot};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
 use authmesh_proto::statement::{Body, Mark, MarkKey, Note, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
@@ -32,7 +36,7 @@ use serde::de::DeserializeOwned;
 
 use crate::base::error::{BuildError, CacheError, RevokeError};
 use crate::base::limits;
-use crate::cluster::l1::{KeyDigester, RowKey, RowState};
+use crate::cluster::l1::{KeyDigester, RowState};
 use crate::cluster::node::{Coherence, Node, WhenBlind};
 use crate::ports::LeaseOutcome;
 
@@ -58,7 +62,7 @@ pub struct Namespace {
     lifetime: Duration,
     l2: bool,
     when_blind: WhenBlind,
-    /// Whether values are refreshed before they expire.
+    /// See [`Namespace::renews`].
     renews: bool,
 }
 
@@ -84,7 +88,8 @@ impl Namespace {
             .find(|prefix| self.name.starts_with(prefix))
     }
 
-    /// Values are refreshed before they expire, so nodes may hold different valid values. The observer skips them.
+    /// Declares that values are refreshed before they expire. Nodes may then hold different valid values, so the
+    /// consistency check between nodes skips them.
     pub(crate) fn renews(mut self) -> Self {
         self.renews = true;
         self
@@ -112,7 +117,7 @@ impl Namespace {
     }
 }
 
-/// A loaded value.
+/// A value for the cache, with its lifetime and tags.
 #[derive(Debug, Clone)]
 pub struct Load<V> {
     value: V,
@@ -160,6 +165,7 @@ pub struct Cache<V> {
     _values: PhantomData<fn() -> V>,
 }
 
+/// The part of a [`Cache`] that does not depend on the type of its values.
 #[derive(Debug)]
 pub(crate) struct CacheState {
     node: Arc<Node>,
@@ -167,7 +173,7 @@ pub(crate) struct CacheState {
     namespace: Namespace,
     /// The tag of all entries of the namespace.
     namespace_tag: ScopeId,
-    /// Computes L1 keys. It is several times as fast as computing a key's cluster-wide entry name.
+    /// Hashes a key for L1, several times as fast as computing its entry name.
     digester: KeyDigester,
 }
 
@@ -188,9 +194,15 @@ impl<V> fmt::Debug for Cache<V> {
     }
 }
 
+/// A value of any namespace. L1 holds values of many types.
+type AnyValue = Arc<dyn Any + Send + Sync>;
+
+/// A value that is ready to be stored in L1 and L2.
 struct PreparedValue {
-    value: Arc<dyn Any + Send + Sync>,
+    value: AnyValue,
+    /// The value as JSON.
     encoded: Vec<u8>,
+    /// The namespace's tag, followed by the value's own.
     tags: Vec<ScopeId>,
     lifetime: Duration,
     /// When the source was read, by the wall clock.
@@ -234,10 +246,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// The value in L1, if it may be served now.
     pub(crate) fn cached(&self, name: &EntryName) -> Option<Arc<V>> {
-        self.shared
-            .read_l1(&name.into(), self.shared.node.boot(), None)?
-            .downcast()
-            .ok()
+        self.shared.read_l1_by_name(name, None)?.downcast().ok()
     }
 
     /// Whether this node's L1 has an entry of this name, valid or not.
@@ -266,15 +275,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     /// Returns the value in L1, or else the entry name to look up in L2.
     fn lookup_l1(&self, key: &[u8]) -> Result<Arc<V>, EntryName> {
-        let now = self.shared.node.boot();
-        let digest = self.shared.digester.digest(key);
-        if let Some(value) = self.shared.read_l1(&digest, now, None)
+        if let Some(value) = self.shared.read_l1_by_key(key)
             && let Ok(value) = value.downcast()
         {
             return Ok(value);
         }
         let name = self.shared.name(key);
-        let value = self.shared.read_l1(&(&name).into(), now, Some(digest));
+        let value = self.shared.read_l1_by_name(&name, Some(key));
         value.and_then(|value| value.downcast().ok()).ok_or(name)
     }
 
@@ -332,13 +339,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let invalidation = self.shared.node.submit_and_wait(Body::Drop(name)).await;
         invalidation.map_err(CacheError::Statement)?;
         let captured = self.shared.capture();
-        let nonce = authmesh_proto::ident::Nonce(self.shared.node.random());
+        let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         match self.shared.lease(&name, nonce, None).await {
-            // The captured positions are of this epoch of the log.
+            // Log positions only compare within an epoch, which is the lifetime of one log.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
-                let place = (epoch, generation);
-                self.shared.store(&name, nonce, place, &captured, &prepared).await;
+                let lease = (epoch, generation);
+                self.shared.store(&name, nonce, lease, &captured, &prepared).await;
             }
             // Its source is being written, or another insert came first: this value may be outdated.
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
@@ -461,6 +468,8 @@ impl CacheState {
         }
     }
 
+    /// Whether the node is coherent, or blind for no longer than the namespace allows.
+    #[inline]
     fn may_serve(&self, now: Moment) -> bool {
         match (self.node.coherence_at(now), self.namespace.when_blind) {
             (Coherence::Coherent, _) => true,
@@ -469,26 +478,44 @@ impl CacheState {
         }
     }
 
-    /// Returns the value in L1, if it may be served now. `key` is the digest of its key, or its entry name. `alias` is
-    /// added as a second key for the entry.
-    fn read_l1(&self, key: &RowKey, now: Moment, alias: Option<RowKey>) -> Option<Arc<dyn Any + Send + Sync>> {
-        let (node, entries) = (&self.node, &self.caches.entries);
-        entries.hit(key, |entry, weight| {
-            if now >= entry.until || !entry.is_current(&node.validity) {
-                node.counters.voided.add();
-                entries.invalidate(key);
-                return None;
+    /// Returns the value in L1, if it may be served now. Finds only entries that have the key's digest as their alias.
+    fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
+        let now = self.node.boot();
+        let digest = self.digester.digest(key);
+        self.caches.entries.hit(&digest, |entry| self.serve(entry, now))
+    }
+
+    /// Returns the value in L1, if it may be served now. With `key`, later reads can find the entry by that key.
+    fn read_l1_by_name(&self, name: &EntryName, key: Option<&[u8]>) -> Option<AnyValue> {
+        let (now, entries) = (self.node.boot(), &self.caches.entries);
+        entries.hit(&name.into(), |entry| {
+            let value = self.serve(entry, now)?;
+            if let Some(key) = key {
+                entries.add_alias(entry, self.digester.digest(key));
             }
-            if !self.may_serve(now) {
-                return None;
-            }
-            node.counters.cache_hits.add();
-            entry.count_hit(weight);
-            if let Some(alias) = alias {
-                entries.attach(entry, alias);
-            }
-            Some(Arc::clone(&entry.value))
+            Some(value)
         })
+    }
+
+    /// Runs all checks of a hit, and counts it.
+    #[inline(always)]
+    fn serve(&self, entry: &Entry, now: Moment) -> Option<AnyValue> {
+        if now >= entry.until || !entry.is_current(&self.node.validity) {
+            self.evict_invalid(entry);
+            return None;
+        }
+        if !self.may_serve(now) {
+            return None;
+        }
+        self.node.counters.cache_hits.add();
+        entry.count_hit();
+        Some(Arc::clone(&entry.value))
+    }
+
+    #[cold]
+    fn evict_invalid(&self, entry: &Entry) {
+        self.node.counters.voided.add();
+        self.caches.entries.invalidate(entry.state.key());
     }
 
     /// `stamp` returns the versions captured before the source was read. An entry with a missing stamp is not cached.
@@ -505,6 +532,7 @@ impl CacheState {
         entry
     }
 
+    /// Builds an entry, and returns whether it has all its stamps.
     fn entry(
         &self,
         name: &EntryName,
@@ -549,8 +577,8 @@ impl CacheState {
 #[derive(Debug)]
 struct FillCapture {
     versions: Captured,
-    /// The last applied log position of each channel.
-    applied: Vec<Option<(authmesh_proto::ident::Epoch, authmesh_proto::ident::Position)>>,
+    /// The last applied position in each channel (partition) of the revocation log.
+    applied: Vec<Option<(Epoch, Position)>>,
 }
 
 impl FillCapture {
@@ -559,12 +587,13 @@ impl FillCapture {
     }
 }
 
-/// The statement that invalidates all entries with a tag.
+/// The message to all nodes that invalidates all entries with a tag.
 pub(crate) fn tag_mark(node: &Node, tag: ScopeId) -> Body {
     scope_mark(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
 }
 
-/// A revocation of a whole scope. It expires after `lifetime`, when everything that it invalidates has expired.
+/// A revocation (*mark*) of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time
+/// `not_before`, and expires after `lifetime`, when everything that it invalidates has expired.
 pub(crate) fn scope_mark(node: &Node, kind: ScopeKind, scope: ScopeId, not_before: u64, lifetime: Duration) -> Body {
     let now = node.now().wall;
     Body::Mark(Mark {

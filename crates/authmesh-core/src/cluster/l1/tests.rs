@@ -60,7 +60,7 @@ fn item(n: u64, version: u32) -> Arc<Item> {
 }
 
 fn version(store: &Store<Item>, n: u64) -> Option<u32> {
-    store.hit(&key(n), |item, _| Some(item.version))
+    store.hit(&key(n), |item| Some(item.version))
 }
 
 /// Reads a row until the cache of this thread has it.
@@ -196,7 +196,7 @@ fn a_second_name_is_valid_as_long_as_the_first() {
     let store = Store::new(&Pool::new(100_000));
     let row = item(1, 1);
     store.insert(Arc::clone(&row));
-    store.attach(&row, key(77));
+    store.add_alias(&row, key(77));
     warm(&store, 77);
     assert_eq!(store.rows().count(), 1, "under two names");
     // The next one inherits the name.
@@ -204,7 +204,7 @@ fn a_second_name_is_valid_as_long_as_the_first() {
     assert_eq!((version(&store, 77), store.names()), (Some(2), 2));
     // A removed row does not get it.
     store.invalidate(&key(1));
-    store.attach(&row, key(77));
+    store.add_alias(&row, key(77));
     assert_eq!([version(&store, 77), version(&store, 1)], [None; 2]);
     assert_eq!(store.names(), 0);
 }
@@ -225,7 +225,7 @@ fn a_value_may_use_the_store_while_it_is_dropped() {
         fn drop(&mut self) {
             if let Some(store) = self.1.get_mut().unwrap().take() {
                 let key = *self.0.key();
-                assert!(store.hit(&key, |_, _| Some(())).is_none());
+                assert!(store.hit(&key, |_| Some(())).is_none());
                 store.insert(Arc::new(ReentrantRow(RowState::new(key), Mutex::new(None))));
             }
         }
@@ -236,12 +236,12 @@ fn a_value_may_use_the_store_while_it_is_dropped() {
         Mutex::new(Some(Arc::clone(&store))),
     )));
     for _ in 0..4 {
-        assert!(store.hit(&key(1), |_, _| Some(())).is_some());
+        assert!(store.hit(&key(1), |_| Some(())).is_some());
     }
     store.invalidate(&key(1));
     store.sync();
     // The thread cache still had it. This read drops it, and finds the row that its `Drop` has inserted.
-    assert!(store.hit(&key(1), |_, _| Some(())).is_some());
+    assert!(store.hit(&key(1), |_| Some(())).is_some());
 }
 
 /// mini-moka may evict a value during a write. The value must be dropped afterwards, or its `Drop` could cause a
@@ -326,7 +326,7 @@ fn concurrent_reads_writes_and_removals_leave_no_rows() {
                         1 => store.invalidate(&key(n)),
                         2 => {
                             if let Some(row) = store.get(&key(n)) {
-                                store.attach(&row, key(n + NAMES));
+                                store.add_alias(&row, key(n + NAMES));
                             }
                         }
                         3 => drop(version(store, n + NAMES)),
