@@ -23,6 +23,9 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// in which nodes compare log positions (1 s), and 0.5 s for the request itself on a busy machine.
 pub const BLINDNESS: Duration = Duration::from_millis(7_100);
 
+/// How often a scenario runs at most, if its fault could not be staged.
+pub const MAX_ATTEMPTS: usize = 3;
+
 /// A scenario of the suite.
 #[derive(Debug)]
 pub struct Scenario {
@@ -102,6 +105,9 @@ pub struct FaultProof {
 pub struct Outcome {
     /// Why it was skipped. Empty if it ran.
     pub skipped: String,
+    /// Why the intended fault did not happen, so that the scenario proves nothing. Empty if it happened.
+    #[serde(default)]
+    pub not_staged: String,
     /// Violations that the checker or the scenario itself found, and statistics.
     pub findings: Findings,
     /// The faults.
@@ -122,6 +128,46 @@ impl Outcome {
     pub fn passed(&self) -> bool {
         self.findings.violations.is_empty()
     }
+
+    /// What the run proves. A violation counts even if the intended fault did not happen.
+    pub fn status(&self) -> Status {
+        if !self.passed() {
+            Status::Broke
+        } else if !self.skipped.is_empty() {
+            Status::Skipped
+        } else if !self.not_staged.is_empty() {
+            Status::NotStaged
+        } else {
+            Status::Held
+        }
+    }
+}
+
+/// What a run of a scenario proves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// The fault happened, and no rule was violated.
+    Held,
+    /// A rule was violated.
+    Broke,
+    /// No rule was violated, but the fault did not happen.
+    NotStaged,
+    /// The machine cannot run the scenario.
+    Skipped,
+}
+
+/// Runs a scenario again while its fault could not be staged, up to [`MAX_ATTEMPTS`] times in all. Returns the last
+/// outcome. A run with a violation is never repeated.
+pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
+    let mut outcome = attempt();
+    for _ in 1..MAX_ATTEMPTS {
+        if outcome.status() != Status::NotStaged {
+            break;
+        }
+        eprintln!("not staged, trying again: {}", outcome.not_staged);
+        outcome = attempt();
+    }
+    outcome
 }
 
 /// A running scenario.
@@ -236,18 +282,25 @@ impl Drill {
         }
     }
 
-    /// Records that a fault is over, with proof that it happened. An empty proof is a violation: without a fault, the
-    /// scenario tests nothing.
+    /// Records that a fault is over, with proof that it happened. With an empty proof, the scenario is not staged:
+    /// without a fault, it tests nothing.
     pub fn end_fault(&mut self, fault: Fault, proof: impl Into<String>) {
         let (name, proof) = (fault.name, proof.into());
         if proof.is_empty() {
-            self.violation("fault", format!("{name}: the fault did not happen"));
+            self.not_staged(format!("{name}: the fault did not happen"));
         }
         self.outcome.faults.push(FaultProof {
             fault: name.clone(),
             proof,
         });
         self.recorder.since(fault.began, None, EventKind::Fault { name });
+    }
+
+    /// Records that the intended fault did not happen, for a reason outside of authmesh. Keeps the first reason.
+    pub fn not_staged(&mut self, reason: String) {
+        if self.outcome.not_staged.is_empty() {
+            self.outcome.not_staged = reason;
+        }
     }
 
     /// Reports a violation that the scenario itself found.

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use authmesh_chaos::checker::Violation;
-use authmesh_chaos::drill::{Drill, Outcome, Scenario, panic_message};
+use authmesh_chaos::drill::{Drill, Outcome, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
 use authmesh_chaos::scenarios;
@@ -23,7 +23,8 @@ Environment:
 
 /// Inject faults into a cluster of real processes and check its history.
 ///
-/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments.
+/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a fault could not be
+/// staged.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask chaos", bin_name = "cargo xtask chaos", after_help = AFTER_HELP)]
 struct Options {
@@ -80,7 +81,7 @@ fn main() -> ExitCode {
     let is_selected =
         |scenario: &&Scenario| options.only.is_empty() || options.only.iter().any(|name| has_name(scenario, name));
     let selected: Vec<&Scenario> = all_scenarios.iter().filter(is_selected).collect();
-    let (mut failures, mut report) = (0, Report::new(options.seed));
+    let mut report = Report::new(options.seed);
     for (index, scenario) in selected.iter().enumerate() {
         let label = format!(
             "[{:>2}/{}] {:>3} {}",
@@ -90,8 +91,7 @@ fn main() -> ExitCode {
             scenario.name
         );
         let began = Instant::now();
-        let outcome = run(scenario, &options, &label);
-        failures += usize::from(!outcome.passed());
+        let outcome = run_until_staged(|| run(scenario, &options, &label));
         print!("{}", summary(&label, &outcome, began.elapsed()));
         let millis = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         report.rows.push(Row::new(scenario, millis, outcome));
@@ -109,8 +109,8 @@ fn main() -> ExitCode {
     if let Some(folder) = &options.report {
         println!("\nreport: {}", folder.join("report.md").display());
     }
-    println!("\n{} of {} held", selected.len() - failures, selected.len());
-    ExitCode::from(u8::from(failures > 0))
+    println!("\n{}", report.totals());
+    ExitCode::from(report.exit_code())
 }
 
 fn has_name(scenario: &Scenario, name: &str) -> bool {
@@ -171,11 +171,13 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     } else {
         ""
     };
-    if !outcome.skipped.is_empty() {
-        return format!("{clear_line}{label}  skipped: {}\n", outcome.skipped);
-    }
+    let verdict = match outcome.status() {
+        Status::Held => "held",
+        Status::Broke => "BROKE",
+        Status::NotStaged => return format!("{clear_line}{label}  NOT STAGED: {}\n", outcome.not_staged),
+        Status::Skipped => return format!("{clear_line}{label}  skipped: {}\n", outcome.skipped),
+    };
     let findings = &outcome.findings;
-    let verdict = if outcome.passed() { "held" } else { "BROKE" };
     let mut text = format!(
         "{clear_line}{label}  {verdict} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
         duration.as_secs(),

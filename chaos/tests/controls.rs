@@ -38,6 +38,7 @@ async fn assert_finds(scenario: Scenario, rules: &[&str]) {
     if !outcome.skipped.is_empty() {
         authmesh_tests::tools::missing(&outcome.skipped);
     }
+    assert_eq!(outcome.not_staged, "");
     let violations = &outcome.findings.violations;
     let expected = |rule: &str| rules.contains(&rule);
     assert!(

@@ -1,28 +1,33 @@
 //! Short scenarios (about 20 s each) that run with the other tests. They ignore performance goals, because promises
 //! must hold even on a busy machine.
 
-use authmesh_chaos::drill::Drill;
+use authmesh_chaos::drill::{Drill, run_until_staged};
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::scenarios;
+use tokio::runtime::Runtime;
 
 const SEED: u64 = 1;
 
-async fn assert_passes(name: &str) {
+fn assert_passes(name: &str) {
     let all = scenarios::all();
     let scenario = all.iter().find(|scenario| scenario.name == name).unwrap();
-    let outcome = Drill::run(scenario, SEED, 0.5, Recorder::default()).await;
+    let outcome = run_until_staged(|| {
+        let drill = Drill::run(scenario, SEED, 0.5, Recorder::default());
+        Runtime::new().unwrap().block_on(drill)
+    });
     if !outcome.skipped.is_empty() {
         authmesh_tests::tools::missing(&outcome.skipped);
     }
     assert!(outcome.passed(), "{:#?}", outcome.findings.violations);
+    assert_eq!(outcome.not_staged, "");
 }
 
 macro_rules! scenarios {
     ($($test:ident: $name:literal,)*) => {
         $(
-            #[tokio::test(flavor = "multi_thread")]
-            async fn $test() {
-                assert_passes($name).await;
+            #[test]
+            fn $test() {
+                assert_passes($name);
             }
         )*
     };

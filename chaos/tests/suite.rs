@@ -5,3 +5,4 @@
 mod controls;
 mod embedded;
 mod short;
+mod staging;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{Report, Row, format_duration};
-use crate::drill::Figure;
+use crate::drill::{Figure, Status};
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = format!(
@@ -28,20 +28,17 @@ pub(super) fn page(report: &Report) -> String {
 }
 
 fn verdict(row: &Row) -> String {
-    if !row.outcome.skipped.is_empty() {
-        return format!("skipped: {}", cell(&row.outcome.skipped));
+    let outcome = &row.outcome;
+    match outcome.status() {
+        Status::Held => "held".to_owned(),
+        Status::Skipped => format!("skipped: {}", cell(&outcome.skipped)),
+        Status::NotStaged => format!("**not staged**: {}", cell(&outcome.not_staged)),
+        Status::Broke => {
+            let violations = outcome.findings.violations.iter();
+            let rules: Vec<&str> = violations.map(|violation| violation.rule.as_str()).collect();
+            format!("**broke**: {}", rules.join(", "))
+        }
     }
-    if row.outcome.passed() {
-        return "held".to_owned();
-    }
-    let rules: Vec<&str> = row
-        .outcome
-        .findings
-        .violations
-        .iter()
-        .map(|violation| violation.rule.as_str())
-        .collect();
-    format!("**broke**: {}", rules.join(", "))
 }
 
 fn proofs(row: &Row) -> String {

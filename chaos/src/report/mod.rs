@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::drill::{Outcome, Scenario};
+use crate::drill::{Outcome, Scenario, Status};
 
 /// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -67,6 +67,34 @@ impl Report {
             machine: describe_machine(),
             seed,
             rows: Vec::new(),
+        }
+    }
+
+    fn count(&self, status: Status) -> usize {
+        self.rows.iter().filter(|row| row.outcome.status() == status).count()
+    }
+
+    /// One line that says how many scenarios held, and what became of the others.
+    pub fn totals(&self) -> String {
+        let mut line = format!("{} of {} held", self.count(Status::Held), self.rows.len());
+        for (status, label) in [
+            (Status::Broke, "broke"),
+            (Status::NotStaged, "not staged"),
+            (Status::Skipped, "skipped"),
+        ] {
+            if self.count(status) > 0 {
+                line += &format!(", {} {label}", self.count(status));
+            }
+        }
+        line
+    }
+
+    /// 1 if a rule was violated, else 3 if a fault could not be staged, else 0.
+    pub fn exit_code(&self) -> u8 {
+        match (self.count(Status::Broke), self.count(Status::NotStaged)) {
+            (1.., _) => 1,
+            (0, 1..) => 3,
+            (0, 0) => 0,
         }
     }
 

@@ -121,17 +121,25 @@ async fn control(drill: &mut Drill) {
     });
 }
 
-/// Waits until another node becomes the primary of a slot.
-async fn await_failover(redis: &RedisCluster, slot: u16, old_primary: usize) -> usize {
+/// Waits until another node becomes the primary of a slot, and returns it. If none does, the scenario is not staged.
+async fn await_failover(drill: &mut Drill, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
-    loop {
-        let primary = redis.primary_of(slot).await;
+    while began.elapsed() < FAILOVER_TIMEOUT {
+        let primary = drill.world.redis().primary_of(slot).await;
         if primary != old_primary {
-            return primary;
+            return Some(primary);
         }
-        assert!(began.elapsed() < FAILOVER_TIMEOUT, "no replica took over in time");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        drill.wait(Duration::from_millis(20)).await;
     }
+    drill.not_staged(format!("no replica took over within {FAILOVER_TIMEOUT:?}"));
+    None
+}
+
+/// How many bytes of the replication stream a Redis node has.
+async fn replication_offset(redis: &RedisCluster, node: usize) -> u64 {
+    let info = redis.cli(node, &["INFO", "replication"]).await.unwrap();
+    let offset = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
+    offset.unwrap().trim().parse().unwrap()
 }
 
 async fn kill_primary(drill: &mut Drill) {
@@ -140,7 +148,9 @@ async fn kill_primary(drill: &mut Drill) {
     let (slot, began) = (0, Instant::now());
     let primary = redis.primary_of(slot).await;
     redis.kill(primary);
-    let new_primary = await_failover(redis, slot, primary).await;
+    let Some(new_primary) = await_failover(drill, slot, primary).await else {
+        return;
+    };
     let promoted_at = Instant::now();
     drill.wait(Duration::from_secs(6)).await;
     let failover_time = promoted_at - began;
@@ -315,23 +325,30 @@ async fn lost_writes(drill: &mut Drill) {
     let redis = drill.world.redis();
     let primary = redis.primary_of(0).await;
     let replica = redis.replica_of(primary).await;
+    // By default, a replica does not take over once it has been cut off for about 20 node timeouts. On a slow machine,
+    // the revocations below take that long.
+    let any_data_age = ["CONFIG", "SET", "cluster-replica-validity-factor", "0"];
+    redis.cli(replica, &any_data_age).await.unwrap();
     let fault = drill.begin_fault("a primary dies before its replica has received all writes");
     let (primary_space, replica_space) = (drill.world.space_of_redis(primary), drill.world.space_of_redis(replica));
     drill.world.spaces().cut(primary_space, replica_space);
     let acknowledged = drill.load.revoke_many(0, 15_000, Duration::from_secs(10)).await;
+    let written = replication_offset(redis, primary).await;
+    let lost_bytes = written.saturating_sub(replication_offset(redis, replica).await);
     redis.kill(primary);
-    await_failover(redis, 0, primary).await;
+    if await_failover(drill, 0, primary).await.is_none() {
+        return;
+    }
     drill.world.spaces().heal();
     drill.wait(Duration::from_secs(5)).await;
-    let lost = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
-    drill.end_fault(
-        fault,
-        proof_if(lost > 0, format!("the nodes detected lost writes in {lost} channels")),
-    );
-    let is_enough = acknowledged >= 5_000;
-    drill.check(is_enough, "load", || {
-        format!("only {acknowledged} revocations were committed")
-    });
+    let proof = format!("the replica took over without {lost_bytes} bytes of writes");
+    drill.end_fault(fault, proof_if(lost_bytes > 0, proof));
+    if acknowledged < 5_000 {
+        drill.not_staged(format!("only {acknowledged} revocations were committed"));
+    } else if lost_bytes > 0 {
+        let channels = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
+        drill.check(channels > 0, "noticed", || "no node noticed the lost writes".to_owned());
+    }
     drill.figure(
         "revocations committed while the replica was cut off",
         to_f64(acknowledged),
