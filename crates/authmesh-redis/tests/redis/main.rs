@@ -10,6 +10,7 @@ mod demoted;
 mod faults;
 mod fixture;
 mod hostile;
+mod model;
 mod nodes;
 mod receipts;
 mod refusals;

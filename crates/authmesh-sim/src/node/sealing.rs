@@ -8,11 +8,12 @@ use std::time::Duration;
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::marks::Buckets;
 use authmesh_proto::node;
+use authmesh_proto::statement::Body;
 use authmesh_proto::time::{Moment, Now};
 
 use super::{Job, L2_TIMEOUT, Node};
 use crate::names;
-use crate::redis::{Answer, Element, MarkId, Op, SealingKey, Table};
+use crate::redis::{Answer, Element, Op, Payload, SealingKey, Table};
 
 /// The delay after a failed call, and after a change of the key ring so that the other nodes can reload it too.
 const RESEAL_DELAY: Duration = Duration::from_secs(5);
@@ -113,10 +114,18 @@ impl Node {
         if other_keys.iter().any(is_old) {
             sealing.mark_outdated(now, [table.channel]);
         }
+        let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {
+            Payload::Statement { statement, .. } => match &statement.body {
+                Body::Mark(mark) => Some((mark.clone(), entry.head.incarnation, entry.head.position)),
+                Body::Drop(_) => None,
+            },
+            Payload::NewEpoch => None,
+        });
         Some(node::Table {
             head: table.head,
             marks,
             same: Buckets::NONE,
+            log_only: log_only.collect(),
             whole: table.root_matches,
             proves: true,
             ..node::Table::default()
@@ -142,13 +151,10 @@ impl Node {
             return;
         };
         let key = self.sealing.first();
-        let elements = table.marks.iter().filter(|element| element.key != key);
-        let ids: Vec<MarkId> = elements
-            .filter(|element| self.can_read(element))
-            .map(|element| (element.mark.expires / 3600, element.mark.key.field()))
-            .collect();
-        if !ids.is_empty() {
-            self.start_call(Job::IgnoreResponse, Op::Reseal { channel, ids, key }, L2_TIMEOUT);
+        let mut elements = table.marks;
+        elements.retain(|element| element.key != key && self.can_read(element));
+        if !elements.is_empty() {
+            self.start_call(Job::IgnoreResponse, Op::Reseal { channel, elements, key }, L2_TIMEOUT);
         }
     }
 }

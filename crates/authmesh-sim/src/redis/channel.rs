@@ -19,6 +19,11 @@ use super::{Answer, CallError, LogSlice, Op, Table};
 use crate::clock::Nanos;
 use crate::names;
 
+/// How old a log-only entry may be to be returned with the table, in milliseconds.
+const MAX_LOG_ONLY_AGE: u64 = 9 * 24 * 3600 * 1000;
+/// How long before the last new epoch a log-only entry may have been appended to be returned, in milliseconds.
+const LOG_ONLY_BEFORE_EPOCH: u64 = 600 * 1000;
+
 /// The expiry hour and the field, which identify an element of the revocation table.
 pub type MarkId = (u64, [u8; 33]);
 
@@ -26,7 +31,7 @@ pub type MarkId = (u64, [u8; 33]);
 pub type SealingKey = u8;
 
 /// An element of the revocation table.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
     /// The revocation.
     pub mark: Rc<Mark>,
@@ -34,6 +39,22 @@ pub struct Element {
     pub digest: Digest,
     /// The key that encrypted it.
     pub key: SealingKey,
+}
+
+impl Element {
+    /// Encrypts a revocation with `key`.
+    #[must_use]
+    pub fn new(mark: &Mark, key: SealingKey) -> Self {
+        Self {
+            mark: Rc::new(mark.clone()),
+            digest: names::mark_digest(mark),
+            key,
+        }
+    }
+
+    fn id(&self) -> MarkId {
+        (self.mark.expires / 3600, self.mark.key.field())
+    }
 }
 
 /// The content of a log entry.
@@ -101,6 +122,11 @@ impl State {
     /// The revocation table.
     pub fn marks(&self) -> impl Iterator<Item = &Mark> + '_ {
         self.marks.values().map(|element| &*element.mark)
+    }
+
+    /// The revocation table, with digests and keys.
+    pub fn elements(&self) -> impl Iterator<Item = &Element> + '_ {
+        self.marks.values()
     }
 
     /// The encryption keys of the revocations that expire after `wall`.
@@ -230,27 +256,32 @@ impl State {
                     .map(|(origin, record)| (*origin, (**record).clone()));
                 Ok((Answer::Members(members.collect(), 0), Vec::new()))
             }
-            // The other scripts need several keys of the slot, which Redis rejects while the slot is migrating.
-            _ if script.moving => Err(CallError),
             Op::Load(channel) => {
                 let table = Table {
                     channel: *channel,
                     head: self.head(),
                     root_matches: self.head().map_or(Digest::EMPTY, |head| head.root) == self.root(),
-                    marks: self.marks.values().cloned().collect(),
+                    marks: self.elements().cloned().collect(),
+                    log_only: self.log_only_entries(script.millis),
                 };
                 Ok((Answer::Table(table), Vec::new()))
             }
-            Op::Reseal { ids, key, .. } => {
-                let effects = ids.iter().map(|id| Effect::Reseal(*id, *key));
+            Op::Reseal { elements, key, .. } => {
+                let is_unchanged = |element: &&Element| self.marks.get(&element.id()) == Some(*element);
+                let unchanged = elements.iter().filter(is_unchanged);
+                let effects = unchanged.map(|element| Effect::Reseal(element.id(), *key));
                 Ok((Answer::Done, effects.collect()))
             }
+            // The first entry of a log needs the digest of the whole table, which no server has during a migration.
+            Op::StartEpoch { expected: None, .. } if script.moving => Err(CallError),
             Op::StartEpoch {
                 channel,
                 expected,
                 epoch,
                 nonce,
             } => Ok(self.start_epoch(*channel, *expected, *epoch, *nonce, script)),
+            // The other scripts need the log and an L2 entry, and Redis rejects them while the slot is migrating.
+            _ if script.moving => Err(CallError),
             Op::Lease { name, nonce, over, ttl } => {
                 let (outcome, effects) = self.lease(*name, *nonce, over.as_ref(), *ttl, script.elapsed);
                 Ok((Answer::Leased(outcome), effects))
@@ -295,6 +326,28 @@ impl State {
         }
     }
 
+    fn log_only_entries(&self, now_millis: u64) -> Vec<Rc<Entry>> {
+        // Each log-only entry raises the generation.
+        if self.head().is_none_or(|head| head.generation == 0) {
+            return Vec::new();
+        }
+        let mut oldest = now_millis.saturating_sub(MAX_LOG_ONLY_AGE);
+        let mut entries = Vec::new();
+        for entry in self.log.iter().rev() {
+            let millis = entry.head.position.id.millis;
+            if millis < oldest {
+                break;
+            }
+            match entry.payload {
+                Payload::NewEpoch => oldest = oldest.max(millis.saturating_sub(LOG_ONLY_BEFORE_EPOCH)),
+                Payload::Statement { whole: false, .. } => entries.push(Rc::clone(entry)),
+                Payload::Statement { whole: true, .. } => {}
+            }
+        }
+        entries.reverse();
+        entries
+    }
+
     fn commit(
         &self,
         statement: &Statement,
@@ -308,7 +361,8 @@ impl State {
         let (epoch, mut generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
         let mut effects = Vec::new();
         if script.moving {
-            if announced || !script.announces || previous.is_none() {
+            let is_repeated = announced && matches!(statement.body, Body::Mark(_));
+            if is_repeated || !script.announces || previous.is_none() {
                 return Err(CallError);
             }
             // The script has only one key, so it cannot change the table or L2. It invalidates the channel's L2.
@@ -317,16 +371,15 @@ impl State {
             match &statement.body {
                 Body::Drop(name) => effects.push(Effect::Delete(*name)),
                 Body::Mark(mark) => {
-                    let id = (mark.expires / 3600, mark.key.field());
-                    let mut digest = names::mark_digest(mark);
+                    let element = Element::new(mark, key);
+                    let (id, mut digest) = (element.id(), element.digest);
                     match self.marks.get(&id) {
                         Some(old) if old.mark.not_before >= mark.not_before => digest = old.digest,
                         old => {
                             root = old
                                 .iter()
                                 .fold(root.toggled(digest), |root, old| root.toggled(old.digest));
-                            let mark = Rc::new(mark.clone());
-                            effects.push(Effect::Merge(id, Element { mark, digest, key }));
+                            effects.push(Effect::Merge(id, element));
                         }
                     }
                     for (expired_id, digest) in self.expired((id, digest), script.civil) {

@@ -1,7 +1,8 @@
 //! A model of Redis Cluster: primaries that own channels, each with a replica that may lag.
 //!
-//! The scripts behave like the in-memory cluster of the SDK. This model adds the faults of a cluster: a replica that
-//! takes over without the newest writes, a deposed primary that responds for a while, migrating slots, and lost data.
+//! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults of
+//! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
+//! migrating slots, and lost data.
 
 mod channel;
 
@@ -52,9 +53,9 @@ pub enum Op {
     Reseal {
         /// The channel.
         channel: ChannelId,
-        /// The elements.
-        ids: Vec<MarkId>,
-        /// The key.
+        /// The elements as the caller has read them. Those that have changed since are left alone.
+        elements: Vec<Element>,
+        /// The new key.
         key: SealingKey,
     },
     /// Append a new epoch.
@@ -161,6 +162,8 @@ pub struct Table {
     pub root_matches: bool,
     /// The revocations.
     pub marks: Vec<Element>,
+    /// The recent log-only entries, oldest first. The table may lack their revocations.
+    pub log_only: Vec<Rc<Entry>>,
 }
 
 /// The response to a call.

@@ -1,0 +1,219 @@
+//! Sends the model's commands to the adapter, and converts the responses of both to one type.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use authmesh::ports::{
+    Commit, Effect, LeaseOutcome, Log, LogSlice, MarkTable, MemberEntry, Members, PortError, Store, StoreRead,
+    StoredMark,
+};
+use authmesh_proto::log::{LogEntry, Payload};
+use authmesh_proto::marks::Buckets;
+use authmesh_proto::member::MemberRecord;
+use authmesh_proto::statement::Body;
+use authmesh_redis::RedisAdapter;
+use authmesh_sim::redis::{self as model, Answer, Element, Op, READ_LIMIT};
+
+/// A response in the types of the ports.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reply {
+    Committed(LogEntry),
+    /// A revocation is in the log, but not in the table.
+    LogOnly,
+    Slice(LogSlice),
+    Table(MarkTable),
+    Value(StoreRead),
+    Lease(LeaseOutcome),
+    /// Whether a lease was renewed, or replaced by a value.
+    Written(bool),
+    EpochStarted(bool),
+    Members(Vec<MemberEntry>),
+    /// Whether a member had a record.
+    Listed(bool),
+    Done,
+    Rejected,
+}
+
+impl Reply {
+    /// The results of [`Reply::kind`] that a run must see, lest it prove little.
+    pub(super) const KINDS: [&str; 12] = [
+        "log-only",
+        "rejected",
+        "committed",
+        "no log",
+        "lease taken",
+        "lease held",
+        "value present",
+        "written",
+        "not written",
+        "epoch started",
+        "epoch kept",
+        "trimmed",
+    ];
+
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::LogOnly => "log-only",
+            Self::Rejected => "rejected",
+            Self::Committed(_) => "committed",
+            Self::Lease(LeaseOutcome::Unborn) => "no log",
+            Self::Lease(LeaseOutcome::Taken(..)) => "lease taken",
+            Self::Lease(LeaseOutcome::Held(_)) => "lease held",
+            Self::Lease(LeaseOutcome::Present) => "value present",
+            Self::Written(true) => "written",
+            Self::Written(false) => "not written",
+            Self::EpochStarted(true) => "epoch started",
+            Self::EpochStarted(false) => "epoch kept",
+            Self::Slice(LogSlice { first, entries, .. })
+                if entries
+                    .first()
+                    .is_some_and(|entry| Some(entry.head.position) == *first && entry.head.previous.is_some()) =>
+            {
+                "trimmed"
+            }
+            _ => "other",
+        }
+    }
+}
+
+pub(super) async fn redis_reply(adapter: &RedisAdapter, op: &Op) -> Reply {
+    match send(adapter, op.clone()).await {
+        Ok(reply) => reply,
+        Err(PortError::Partly(_)) => Reply::LogOnly,
+        Err(PortError::Unavailable(_)) => Reply::Rejected,
+        Err(error) => panic!("{op:?}: {error}"),
+    }
+}
+
+async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
+    let nanos = Duration::from_nanos;
+    Ok(match op {
+        Op::Commit {
+            statement,
+            nonce,
+            first_epoch,
+            announced,
+            wall,
+            key,
+        } => {
+            let commit = Commit {
+                channel: statement.name.channel,
+                nonce,
+                birth: first_epoch,
+                now: wall,
+                effect: match &statement.body {
+                    Body::Drop(name) => Effect::Drop(*name),
+                    Body::Mark(mark) => Effect::Mark(to_stored_mark(&Element::new(mark, key))),
+                },
+                statement: statement.encode(),
+                bare_done: announced,
+            };
+            Reply::Committed(adapter.commit(commit).await?.entry)
+        }
+        Op::StartEpoch {
+            channel,
+            expected,
+            epoch,
+            nonce,
+        } => Reply::EpochStarted(adapter.mint(channel, expected, epoch, nonce).await?),
+        Op::Read(channel, from) => Reply::Slice(Log::read(adapter, channel, from, READ_LIMIT).await?),
+        Op::Load(channel) => {
+            let mut table = adapter.load(channel, None).await?;
+            table.marks.sort_by_key(|mark| (mark.hour, mark.field));
+            Reply::Table(table)
+        }
+        Op::Reseal { channel, elements, key } => {
+            let replace = |old: Element| (to_stored_mark(&old), to_stored_mark(&Element { key, ..old }).sealed);
+            let elements = elements.into_iter().map(replace).collect();
+            adapter.reseal(channel, elements).await?;
+            Reply::Done
+        }
+        Op::Look(name) => Reply::Value(Store::read(adapter, name).await?),
+        Op::Lease { name, nonce, over, ttl } => Reply::Lease(adapter.lease(name, nonce, over, nanos(ttl)).await?),
+        Op::Renew { name, nonce, ttl } => Reply::Written(adapter.renew(name, nonce, nanos(ttl)).await?),
+        Op::Store {
+            name,
+            nonce,
+            value,
+            ttl,
+        } => Reply::Written(adapter.store(name, nonce, value, nanos(ttl)).await?),
+        Op::Release { name, nonce } => {
+            adapter.release(name, nonce).await?;
+            Reply::Done
+        }
+        Op::Register(origin, record) => Reply::Listed(adapter.register(origin.0.into(), seal(&record)).await?.1),
+        Op::List => Reply::Members(adapter.list_current().await?.members),
+        Op::IsListed(origin) => Reply::Listed(adapter.is_registered(origin.0.into()).await?),
+        Op::Forget(origin) => {
+            adapter.forget(origin.0.into()).await?;
+            Reply::Done
+        }
+        Op::Heads => unreachable!("the head is compared after each command"),
+    })
+}
+
+/// `has_effect` says whether the command changed the model's data.
+pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
+    let to_log_entries = |entries: &[Rc<model::Entry>]| entries.iter().map(|entry| to_log_entry(entry)).collect();
+    match answer {
+        Answer::Committed(entry) => match &entry.payload {
+            model::Payload::Statement {
+                statement,
+                whole: false,
+            } if matches!(statement.body, Body::Mark(_)) => Reply::LogOnly,
+            _ => Reply::Committed(to_log_entry(&entry)),
+        },
+        Answer::Slice(slice) => Reply::Slice(LogSlice {
+            head: slice.head,
+            first: slice.first,
+            entries: to_log_entries(&slice.entries),
+        }),
+        Answer::Table(table) => Reply::Table(MarkTable {
+            head: table.head,
+            marks: table.marks.iter().map(to_stored_mark).collect(),
+            same: Buckets::NONE,
+            bare: to_log_entries(&table.log_only),
+        }),
+        Answer::Looked(head, value) => Reply::Value(StoreRead { head, value }),
+        Answer::Leased(outcome) => Reply::Lease(outcome),
+        Answer::Members(members, _) => {
+            let entries = members.iter().map(|(origin, record)| MemberEntry {
+                id: origin.0.into(),
+                sealed: seal(record),
+            });
+            Reply::Members(entries.collect())
+        }
+        Answer::Listed(is_listed) | Answer::Registered(is_listed, _) => Reply::Listed(is_listed),
+        Answer::EpochStarted(has_started) => Reply::EpochStarted(has_started),
+        Answer::Done if matches!(op, Op::Renew { .. } | Op::Store { .. }) => Reply::Written(has_effect),
+        Answer::Done => Reply::Done,
+        Answer::Heads(_) => unreachable!("the head is compared after each command"),
+    }
+}
+
+fn to_log_entry(entry: &model::Entry) -> LogEntry {
+    LogEntry {
+        channel: entry.channel,
+        head: entry.head,
+        payload: match &entry.payload {
+            model::Payload::Statement { statement, whole: true } => Payload::Statement(statement.encode()),
+            model::Payload::Statement { statement, .. } => Payload::Bare(statement.encode()),
+            model::Payload::NewEpoch => Payload::Mint,
+        },
+    }
+}
+
+/// Redis never decrypts, so the key's number and the plain revocation stand in for the ciphertext.
+fn to_stored_mark(element: &Element) -> StoredMark {
+    StoredMark {
+        hour: element.mark.expires / 3600,
+        field: element.mark.key.field(),
+        rank: element.mark.not_before,
+        digest: element.digest,
+        sealed: [vec![element.key], element.mark.pack()].concat(),
+    }
+}
+
+fn seal(record: &MemberRecord) -> Vec<u8> {
+    record.sequence.to_be_bytes().into()
+}
