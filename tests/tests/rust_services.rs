@@ -1,6 +1,6 @@
 //! Services as Rust programmers write them: outside of this repository, beside a clone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,18 +22,7 @@ static PROJECT: LazyLock<PathBuf> = LazyLock::new(|| {
         std::fs::copy(file, copy).unwrap();
     }
     symlink(root(), folder.join("authmesh")).unwrap();
-    // The versions and profiles of the workspace, so that most dependencies are built already.
-    std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
-    let workspace = read("Cargo.toml");
-    let (_, profiles) = workspace.split_once("[profile.dev]").unwrap();
-    let manifest = std::fs::read_to_string(project.join("Cargo.toml")).unwrap();
-    // Our own crates are built again anyway, and quicker without optimization.
-    let profiles = profiles.replace("authmesh-proto = { opt-level = 1 }", "");
-    std::fs::write(
-        project.join("Cargo.toml"),
-        format!("{manifest}\n[profile.dev]{profiles}"),
-    )
-    .unwrap();
+    reuse_dependencies_of_the_workspace(&project);
 
     let page = "docs/rust.md";
     let first = block(page, "fn list").text;
@@ -59,7 +48,81 @@ static PROJECT: LazyLock<PathBuf> = LazyLock::new(|| {
 fn cargo(project: &Path) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(project).env("CARGO_TARGET_DIR", target_dir());
+    cargo.arg("--offline");
     cargo
+}
+
+/// Gives the project the versions, profiles and features of the workspace, so that cargo finds its dependencies
+/// compiled. A generated crate enables the features.
+fn reuse_dependencies_of_the_workspace(project: &Path) {
+    let workspace = read("Cargo.toml");
+    let (_, profiles) = workspace.split_once("[profile.dev]").unwrap();
+    // Our own crates are built again anyway, and quicker without optimization.
+    let profiles: Vec<&str> = profiles.lines().filter(|line| !line.starts_with("authmesh")).collect();
+    let manifest = format!(
+        "{}workspace-features.path = \"workspace-features\"\n[profile.dev]{}",
+        read("tests/services/Cargo.toml"),
+        profiles.join("\n")
+    );
+    std::fs::write(project.join("Cargo.toml"), manifest).unwrap();
+    let helper = project.join("workspace-features");
+    std::fs::create_dir_all(helper.join("src")).unwrap();
+    std::fs::write(helper.join("src/lib.rs"), "").unwrap();
+
+    // The packages that `cargo xtask peers` selects.
+    let compiled = libraries(&root(), &["--locked", "--workspace", "--exclude=authmesh-chaos"]);
+    let mut needed = BTreeMap::new();
+    // A feature may bring more libraries, which need their features too.
+    loop {
+        let mut manifest = "[package]\nname = \"workspace-features\"\nedition = \"2024\"\n[dependencies]\n".to_owned();
+        let shared = compiled.iter().filter(|(library, _)| needed.contains_key(*library));
+        for (number, ((name, version), features)) in shared.enumerate() {
+            manifest += &format!(
+                "library-{number} = {{ package = {name:?}, version = \"={version}\", default-features = false, \
+                 features = {features:?} }}\n"
+            );
+        }
+        std::fs::write(helper.join("Cargo.toml"), manifest).unwrap();
+        // Each time, because cargo removes the packages that are not needed yet.
+        std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
+        let previous = std::mem::replace(&mut needed, libraries(project, &[]));
+        if needed.len() == previous.len() {
+            return;
+        }
+    }
+}
+
+/// The features of each library from the registry, by name and version.
+fn libraries(folder: &Path, selection: &[&str]) -> BTreeMap<(String, String), Vec<String>> {
+    let tree = [
+        "tree",
+        "--edges=normal,dev,no-proc-macro",
+        "--prefix=none",
+        "--format={p}|{f}",
+    ];
+    let tree = run(cargo(folder).args(tree).args(selection));
+    let parse = |line: &str| {
+        let (package, features) = line.trim_end_matches(" (*)").split_once('|')?;
+        let (name, version) = package.split_once(" v")?;
+        let features = features.split_terminator(',').map(str::to_owned).collect();
+        // A path follows the version of a local package. A requirement must not have build metadata.
+        let library = (name.to_owned(), version.split('+').next()?.to_owned());
+        (!version.contains(' ')).then_some((library, features))
+    };
+    tree.lines().filter_map(parse).collect()
+}
+
+/// Otherwise a new release of some library could fail these tests.
+#[test]
+fn services_need_only_packages_that_the_workspace_has_locked() {
+    let workspace = read("Cargo.lock");
+    let project = std::fs::read_to_string(PROJECT.join("Cargo.lock")).unwrap();
+    let is_unlocked = |package: &&str| {
+        let checksum = package.lines().find(|line| line.starts_with("checksum = "));
+        checksum.is_some_and(|checksum| !workspace.contains(checksum))
+    };
+    let unlocked: String = project.split("[[package]]").filter(is_unlocked).collect();
+    assert!(unlocked.is_empty(), "{unlocked}");
 }
 
 fn program(name: &str) -> String {

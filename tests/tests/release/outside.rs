@@ -134,6 +134,24 @@ fn guide_names_all_dependencies() {
     run(cargo(&project).args(["check", "--quiet"]));
 }
 
+/// `rust_services` runs the tests that need only libraries of the workspace.
+#[test]
+fn services_work_with_other_cryptography_and_newest_libraries() {
+    let folder = folder("services");
+    symlink(repository(), folder.join("authmesh")).unwrap();
+    let project = folder.join("services");
+    run(Command::new("cp")
+        .arg("-R")
+        .arg(repository().join("tests/services"))
+        .arg(&project));
+    let manifest = ["Cargo.toml", "other-libraries.toml"].map(|file| std::fs::read(project.join(file)).unwrap());
+    std::fs::write(project.join("Cargo.toml"), manifest.concat()).unwrap();
+    let printed = run(cargo(&project).args(["test", "--features=other-libraries", "--test=services"]));
+    for test in ["cryptography::", "with_tower_http_07"] {
+        assert!(printed.contains(test), "{printed}");
+    }
+}
+
 #[tokio::test]
 async fn go_middleware_of_the_manual_asks_about_each_request() {
     authmesh_tests::tools::require("go");

@@ -48,4 +48,5 @@ macro_rules! answers_preflights {
 }
 
 answers_preflights!(with_tower_http_06, tower_http);
+#[cfg(feature = "other-libraries")]
 answers_preflights!(with_tower_http_07, tower_http_07);

@@ -2,6 +2,7 @@
 
 mod actix;
 mod claims;
+#[cfg(feature = "other-libraries")]
 mod cryptography;
 mod data;
 mod grpc;
