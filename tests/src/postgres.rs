@@ -1,10 +1,12 @@
 //! Runs a PostgreSQL server, which tests can suspend, kill and restart.
 
 use std::fs::Permissions;
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -161,13 +163,37 @@ pub(crate) fn chown_to_nobody(folder: &Path) {
     }
 }
 
+/// Creates the folder `data` in `folder`. `initdb` is slow, so it runs once per process, and each server gets a copy.
 fn initialize(programs: &Path, folder: &Path) {
+    static ARCHIVE: OnceLock<Vec<u8>> = OnceLock::new();
+    let archive = ARCHIVE.get_or_init(|| {
+        let template = TempDir::new().expect("could not create a folder");
+        run_initdb(programs, template.path());
+        let mut tar = Command::new("tar");
+        let output = tar.args(["-cf", "-", "data"]).current_dir(&template).output();
+        let output = output.expect("`tar` starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    });
+    chown_to_nobody(folder);
+    // As root, `tar` restores the owner.
+    let mut tar = Command::new("tar");
+    let tar = tar.args(["-xpf", "-"]).current_dir(folder).stdin(Stdio::piped());
+    let mut tar = tar.spawn().expect("`tar` starts");
+    let written = tar.stdin.take().expect("stdin is piped").write_all(archive);
+    let status = tar.wait().expect("`tar` can be waited for");
+    assert!(status.success(), "tar: {status}, {written:?}");
+}
+
+fn run_initdb(programs: &Path, folder: &Path) {
     chown_to_nobody(folder);
     let mut initdb = unprivileged(programs.join("initdb"));
     initdb.args([
         "--auth=trust",
         "--username=postgres",
         "--no-sync",
+        // In MiB. The default of 16 would be almost half of each copy.
+        "--wal-segsize=1",
         "--encoding=UTF8",
         "--locale=C",
         "-D",
