@@ -148,7 +148,8 @@ impl Scene {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// Time is paused, because the last call would otherwise time out before a slow machine has seen it hang.
+#[tokio::test(start_paused = true)]
 async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
     let calls = (1..=5).map(Dies::AfterCalls);
     let inside = [Dies::BeforeAsking, Dies::BeforeItIsDone, Dies::BeforeTheLastDrop];

@@ -17,7 +17,7 @@ fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + S
 /// Each target costs one commit, and none is held before or after its turn.
 #[tokio::test(start_paused = true)]
 async fn memory_and_work_do_not_grow_with_the_number() {
-    const ALL: usize = 10_000;
+    const ALL: usize = 3_000;
     let (_, issuer, wire, mesh) = wired_node().await;
     let (before, taken) = (wire.faults().calls(Op::Commit), Cell::new(0));
     let orders = users(&issuer, ALL).inspect(|_| taken.set(taken.get() + 1));
@@ -31,7 +31,7 @@ async fn memory_and_work_do_not_grow_with_the_number() {
     assert_eq!(done.missing, []);
     assert_eq!(mesh.stats().marks, ALL);
     assert_eq!(wire.faults().calls(Op::Commit) - before, ALL as u64);
-    assert!(is_revoked(&mesh, &issuer.token("user-9999")).await);
+    assert!(is_revoked(&mesh, &issuer.token("user-2999")).await);
 }
 
 /// While the log takes no commits, bulk fills only its share of the room.

@@ -7,7 +7,7 @@ use authmesh::proto::crypto::ScopeKind;
 use authmesh::{AuthMesh, KeyPolicy, MarkQuery, Outcome, VerifyError};
 use serde_json::json;
 
-use crate::support::{Place, Site, TestIssuer, accepted, builder_with, eventually, join, namer, pass, refused};
+use crate::support::{Place, Site, TestIssuer, accepted, builder_with, eventually, join, namer, pass, refused, sleepy};
 
 const NODES: usize = 8;
 const CALLERS: usize = 16;
@@ -227,7 +227,8 @@ async fn a_replaced_key_set_does_not_come_back() {
 #[tokio::test(start_paused = true)]
 async fn a_generation_stays_announced_while_its_keys_are_in_use() {
     let place = Place::new();
-    let mesh = start_with(&place, "n", quick_keys()).await;
+    let builder = builder_with(&place.issuer, quick_keys(), place.issuer.rules());
+    let mesh = join(builder.follower(sleepy()), &place.cluster).await;
     accepted(&mesh, place.issuer.token("alice")).await;
     pass(Duration::from_secs(5)).await;
     place.issuer.rotate();

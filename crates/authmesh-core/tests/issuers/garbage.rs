@@ -8,7 +8,7 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, url};
-use crate::support::{Place, accepted, pass, refused};
+use crate::support::{Place, accepted, join, pass, refused, sleepy};
 
 /// How long the caller has to wait before it asks again. Any other result is wrong.
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> Duration {
@@ -140,7 +140,7 @@ async fn a_failed_first_fetch_is_remembered_but_no_verdict() {
 async fn an_issuer_that_verifies_no_token_is_forgotten() {
     let place = Place::new();
     let provider = Provider::new(&place);
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let mesh = join(provider.builder(PATTERN.into()).follower(sleepy()), &place.cluster).await;
     let token = provider.tenant("acme").token_with(json!({}));
     mesh.verifier().verify(with_broken_signature(&token)).await.unwrap_err();
     assert_eq!(learned(&mesh, true), [url("acme")]);

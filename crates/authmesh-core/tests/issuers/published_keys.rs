@@ -10,7 +10,7 @@ use authmesh::{AuthMesh, KeyPolicy, Rules, VerifyError};
 
 use serde_json::{Value, json};
 
-use crate::support::{Place, eventually, pass};
+use crate::support::{Place, eventually, pass, sleepy};
 
 const ISSUER: &str = "https://login.example.com";
 /// The public keys of the first two examples of RFC 8032 section 7.1.
@@ -61,6 +61,7 @@ async fn start(source: &Arc<FixedKeys>, policy: KeyPolicy, store: Arc<Own>) -> A
     AuthMesh::builder()
         .clock(Place::new().issuer.clock())
         .issuer_with(ISSUER, Arc::clone(source) as _, policy, Rules::for_audiences(["api"]))
+        .follower(sleepy())
         .publish_keys(store)
         .start()
         .await

@@ -12,7 +12,7 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, rules, url};
-use crate::support::{Place, TestIssuer, accepted, eventually, is_revoked, pass, policy, refused};
+use crate::support::{Place, TestIssuer, accepted, eventually, is_revoked, join, pass, policy, refused, sleepy};
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_is_learned_from_its_first_token() {
@@ -196,7 +196,7 @@ async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
     let place = Place::new();
     let provider = Provider::new(&place);
     let acme = provider.tenant("acme");
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let mesh = join(provider.builder(PATTERN.into()).follower(sleepy()), &place.cluster).await;
     mesh.verifier().verify(acme.token_with(json!({}))).await.unwrap();
     pass(Duration::from_secs(60)).await;
     acme.rotate();
@@ -222,7 +222,8 @@ async fn a_tenant_that_has_left_is_forgotten() {
         max_trust_age: Duration::from_secs(7_200),
         ..KeyPolicy::default()
     };
-    let mesh = provider.builder_with(PATTERN.into(), policy).start().await.unwrap();
+    let builder = provider.builder_with(PATTERN.into(), policy);
+    let mesh = builder.follower(sleepy()).start().await.unwrap();
     for tenant in [&acme, &globex] {
         accepted(&mesh, tenant.token("alice")).await;
         tenant.fail();

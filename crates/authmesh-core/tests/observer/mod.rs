@@ -272,7 +272,7 @@ async fn a_member_that_serves_another_value_is_found() {
 async fn a_node_observes_by_itself_only_when_configured() {
     let place = Place::new();
     let quiet = alone(&place).await;
-    let watching = builder("watching", &place.issuer).observe_every(Duration::from_secs(10));
+    let watching = place.builder("watching").observe_every(Duration::from_secs(10));
     let watching = join(watching, &place.cluster).await;
     pass(Duration::from_secs(100)).await;
     let rounds = watching.stats().counts.observations;

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;
 use super::world::{Condition, LIFETIME, S, World, outcome, timed};
-use crate::support::{namer, pass};
+use crate::support::{join, namer, pass, sleepy};
 
 /// A token that the node has found inactive.
 async fn disabled_token(world: &World, mesh: &AuthMesh, subject: &str) -> String {
@@ -40,7 +40,8 @@ async fn a_busy_token_ends_on_all_nodes_within_the_lifetime() {
 async fn an_outage_revives_it_on_no_node() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let world = World::new();
-        let (a, b) = (world.node("a").await, world.node("b").await);
+        let node = |name| join(world.builder(name).follower(sleepy()), &world.cluster);
+        let (a, b) = (node("a").await, node("b").await);
         let token = disabled_token(&world, &a, "alice").await;
         world.provider.set(condition);
         b.clear().await.unwrap();

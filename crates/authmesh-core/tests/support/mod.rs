@@ -15,6 +15,7 @@ use authmesh::jose::Algorithm;
 use authmesh::memory::{Cluster, Limits};
 use authmesh::ports::BoxFuture;
 use authmesh::proto::crypto::{Namer, ScopeKind};
+use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::ident::{EntryName, ScopeId};
 use authmesh::proto::time::{Moment, Now, Unix};
 use authmesh::{
@@ -133,6 +134,25 @@ pub(crate) fn policy(issuer: &str, rules: Rules) -> Policy {
 pub(crate) fn builder_with(issuer: &TestIssuer, keys: KeyPolicy, rules: Rules) -> Builder {
     let builder = AuthMesh::builder().key_ring(ring()).clock(issuer.clock());
     builder.issuer_with(issuer.url(), issuer.source(), keys, rules)
+}
+
+/// Periods for tests in which hours pass and nothing happens to the log. Polling it would take most of their time.
+pub(crate) fn sleepy() -> FollowerConfig {
+    FollowerConfig {
+        watermark_period: Duration::from_secs(60),
+        lease: Duration::from_secs(180),
+        audit_period: Duration::from_secs(600),
+        ..FollowerConfig::default()
+    }
+}
+
+/// Periods for tests in paused time, where polling costs more than waiting.
+pub(crate) fn leisurely() -> FollowerConfig {
+    FollowerConfig {
+        watermark_period: Duration::from_millis(250),
+        audit_period: Duration::from_millis(250),
+        ..quick()
+    }
 }
 
 /// A node with one issuer, not in a cluster yet.

@@ -13,7 +13,7 @@ use authmesh::proto::time::Now;
 use authmesh::{AuthMesh, Builder, Member};
 use authmesh_testkit::TestClock;
 
-use super::{START, TestIssuer, Wire, builder, eventually, quick, wired};
+use super::{START, TestIssuer, Wire, builder, eventually, leisurely, wired};
 
 /// A clock whose wall clock is so many seconds ahead.
 #[derive(Debug)]
@@ -47,6 +47,11 @@ impl Place {
         }
     }
 
+    /// A node that is not in the cluster yet.
+    pub(crate) fn builder(&self, name: &str) -> Builder {
+        builder(name, &self.issuer).follower(leisurely())
+    }
+
     /// A node with Redis and gossip, which need not be coherent yet.
     pub(crate) async fn site(&self, name: &str) -> Site {
         self.site_with(name, |builder, _| builder).await
@@ -55,7 +60,7 @@ impl Place {
     /// The same with other settings.
     pub(crate) async fn site_with(&self, name: &str, change: impl FnOnce(Builder, &Arc<Wire>) -> Builder) -> Site {
         let (wire, gossip) = (wired(&self.cluster), Arc::new(self.hub.node()));
-        let builder = builder(name, &self.issuer).join(Arc::clone(&wire));
+        let builder = self.builder(name).join(Arc::clone(&wire));
         let builder = change(builder, &wire).gossip(Arc::clone(&gossip) as _);
         let mesh = builder.start().await.unwrap();
         Site { mesh, wire, gossip }
@@ -63,7 +68,7 @@ impl Place {
 
     /// A node without Redis; `expect` is [`GossipConfig::expect`].
     pub(crate) async fn without_redis(&self, name: &str, expect: usize) -> Site {
-        self.without_redis_at(name, expect, Arc::new(self.hub.node()), quick())
+        self.without_redis_at(name, expect, Arc::new(self.hub.node()), leisurely())
             .await
     }
 
@@ -99,7 +104,7 @@ impl Place {
             expect,
             ..GossipConfig::default()
         };
-        let builder = change(builder(name, &self.issuer)).gossip_config(config);
+        let builder = change(self.builder(name)).gossip_config(config);
         let mesh = builder.gossip(Arc::clone(&gossip) as _).start().await.unwrap();
         let wire = wired(&self.cluster);
         Site { mesh, wire, gossip }

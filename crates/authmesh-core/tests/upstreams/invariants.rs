@@ -14,7 +14,7 @@ use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, askin
 #[tokio::test(start_paused = true)]
 async fn a_revoked_token_is_refused_from_every_level() {
     for (kind, target) in TARGETS {
-        let world = World::new();
+        let world = World::sleepy();
         let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
         for mesh in [&a, &b] {
             outcome(mesh, "good").await;

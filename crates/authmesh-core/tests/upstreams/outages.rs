@@ -80,7 +80,7 @@ async fn served_for(world: &World, token: &str, rules: authmesh::UpstreamRules) 
 async fn a_stale_answer_is_served_up_to_its_limit() {
     for (stale_for, end) in [(0, 300), (60, 360), (300, 600)] {
         let rules = with(|rules| rules.stale_for = stale_for * S);
-        let last = served_for(&World::new(), "good", rules).await;
+        let last = served_for(&World::sleepy(), "good", rules).await;
         assert!((end - 2..end).contains(&last), "{last} of {end}");
     }
 }
@@ -150,7 +150,7 @@ async fn no_stale_answer_after_the_provider_has_ended_the_token() {
 
 #[tokio::test(start_paused = true)]
 async fn after_five_failures_there_is_one_probe_at_a_time() {
-    let world = World::new();
+    let world = World::sleepy();
     let mesh = world.node("a").await;
     world.provider.goes_down();
     for n in 0..5 {

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use authmesh::memory::{Cluster, Limits};
 use authmesh::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh::proto::follower::FollowerConfig;
 use authmesh::{Answer, AuthMesh, Builder, Rules, UpstreamRules, Verifier};
 use authmesh_testkit::{Faulty, Op, TestClock};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::support::{START, ring};
+use crate::support::{START, ring, sleepy};
 
 pub(crate) const ISSUER: &str = "https://idp.test";
 pub(crate) const S: Duration = Duration::from_secs(1);
@@ -164,6 +165,7 @@ pub(crate) struct World {
     pub(crate) clock: Arc<TestClock>,
     pub(crate) cluster: Cluster,
     pub(crate) provider: Arc<Provider>,
+    follower: FollowerConfig,
 }
 
 impl World {
@@ -176,6 +178,15 @@ impl World {
             cluster: Cluster::with(Limits::default(), Arc::clone(&clock) as _),
             clock,
             provider,
+            follower: FollowerConfig::default(),
+        }
+    }
+
+    /// Like [`World::new`], for tests in which minutes pass and Redis stays up.
+    pub(crate) fn sleepy() -> Self {
+        Self {
+            follower: sleepy(),
+            ..Self::new()
         }
     }
 
@@ -183,6 +194,7 @@ impl World {
         AuthMesh::builder()
             .name(name)
             .key_ring(ring())
+            .follower(self.follower)
             .clock(Arc::clone(&self.clock) as _)
             .join(Arc::new(self.cluster.clone()))
     }

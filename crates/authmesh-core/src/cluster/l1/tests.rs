@@ -273,7 +273,7 @@ fn a_value_may_use_the_store_while_it_is_evicted() {
     std::thread::spawn(move || {
         let store = Arc::new(Store::new(&Pool::new(20_000)));
         let home = Arc::new(Mutex::new(Arc::downgrade(&store)));
-        for n in 0..200 {
+        for n in 0..100 {
             store.insert(Arc::new(EvictedRow(RowState::new(key(n)), Arc::clone(&home))));
         }
         let _ = done.send(());

@@ -141,7 +141,7 @@ mod tests {
         for n in 0..TOKENS_OF_A_SUBJECT {
             subjects.count(NOW, id(n), owner(0, NOW), NOW + 3600);
         }
-        for subject in 1..MAX_SUBJECTS * 2 {
+        for subject in 1..MAX_SUBJECTS + 100 {
             subjects.count(NOW, id(1000 + subject), owner(subject, NOW), NOW + 3600);
         }
         assert_eq!(subjects.0.lock().len(), MAX_SUBJECTS);

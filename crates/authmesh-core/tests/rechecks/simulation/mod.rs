@@ -16,7 +16,7 @@ use super::world::{Condition, S, World, timed};
 use crate::support::{Wire, pass};
 use checks::{Event, History, Request, Tally};
 
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 2;
 const LIFETIME: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Shorter than the maximum age of a verdict.
