@@ -146,6 +146,8 @@ fn run_one(
     }
     if let Some(seed) = run_options.seed {
         test.env("PROPTEST_RNG_SEED", seed.to_string());
+        // A run with its own seed searches for new faults, so it also takes the time for more cases and larger sizes.
+        test.env("PROPTEST_CASES", "2000").env("AUTHMESH_SIZE", "full");
     }
     let output = watchdog::capture(&mut test, run_options.hang_timeout, on_progress)?;
     Counts::parse(&output.stdout).ok_or_else(|| {

@@ -171,7 +171,7 @@ const PIECES: &[&str] = &[
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn patterns_refuse_everything_that_a_node_refuses(pieces in prop::collection::vec(prop::sample::select(PIECES), 0..6)) {
@@ -179,10 +179,9 @@ proptest! {
         let text = pieces.concat();
         ALL.with(|all| {
             for constraints in all {
-                let pattern = constraints.rejection(&text);
                 let rule = authmesh::text::unfit(&text).map_or_else(|| (constraints.rule)(&text), Err);
                 prop_assert!(
-                    pattern.is_some() || rule.is_ok(),
+                    rule.is_ok() || constraints.rejection(&text).is_some(),
                     "{}: the patterns accept {text:?}, but a node refuses it: {rule:?}", constraints.setting.path
                 );
             }

@@ -1,5 +1,6 @@
 use std::collections::HashMap;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
 use axum::body::Body;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
@@ -15,8 +16,23 @@ use super::*;
 
 const BASE: &str = "http://127.0.0.1:8600";
 
+impl DevIssuer {
+    /// An issuer with the same keys as all others from this function, because an RSA key takes long to generate.
+    pub(crate) fn with_shared_keys(url: &str) -> Self {
+        static KEYS: LazyLock<Arc<DevKeys>> = LazyLock::new(|| Arc::new(DevKeys::generate().unwrap()));
+        Self {
+            inner: Arc::new(Inner {
+                issuer: url.to_owned(),
+                keys: RwLock::new(Arc::clone(&KEYS)),
+                refresh_tokens: refresh::RefreshTokens::default(),
+                rotation_lock: tokio::sync::Mutex::new(()),
+            }),
+        }
+    }
+}
+
 fn issuer() -> DevIssuer {
-    DevIssuer::new(BASE).unwrap()
+    DevIssuer::with_shared_keys(BASE)
 }
 
 struct IssuerResponse {

@@ -52,7 +52,7 @@ impl World {
         ];
         let config = config(&[&base[..], settings].concat());
         let rules = super::node::issuer::rules(&config.issuers[0], &config.danger).unwrap();
-        let issuer = DevIssuer::new(ISSUER).unwrap();
+        let issuer = DevIssuer::with_shared_keys(ISSUER);
         let jwks = fetch_jwks(&issuer).await;
         let cluster = Arc::new(Cluster::new());
         let metrics = Metrics::new().unwrap();

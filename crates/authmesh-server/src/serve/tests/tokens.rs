@@ -493,7 +493,7 @@ async fn requests_without_an_issuer_are_for_the_identity_provider() {
     assert_eq!(concerned(&apis.operators).await, [true, false]);
     apis.mesh.shutdown().await;
 
-    let provider = DevIssuer::new(super::ISSUER).unwrap();
+    let provider = DevIssuer::with_shared_keys(super::ISSUER);
     let keys = Arc::new(FixedKeys::new(fetch_jwks(&provider).await));
     let apis =
         Fixture::beside(|builder| builder.issuer(super::ISSUER, keys, authmesh::Rules::for_audiences(["dev-api"])));

@@ -373,7 +373,12 @@ fn nothing_is_revoked_without_room_or_from_an_invalid_file() {
 
 /// The numbers of requests and of values sent grow linearly with the list.
 #[test]
-fn a_hundred_thousand_values_take_a_hundred_requests() {
+fn a_thousand_values_take_one_request() {
+    // The timer of the tests counts a second for each request.
+    let (count, line, progress_lines) = match std::env::var("AUTHMESH_SIZE").as_deref() {
+        Ok("full") => (100_000, "50,000 of 100,000 revoked, 1,000 per second, 50 s left", 20),
+        _ => (10_000, "5,000 of 10,000 revoked, 1,000 per second, 5 s left", 2),
+    };
     let seen = Arc::new(Mutex::new((0, 0)));
     let log = Arc::clone(&seen);
     let server = TestServer::start(async move {
@@ -395,16 +400,14 @@ fn a_hundred_thousand_values_take_a_hundred_requests() {
     for live in [false, true] {
         let mut revoke = authmesh(&["revoke", "--from", "-", "--yes", "--rate", "5000"]).at(&server.url);
         revoke.live = live;
-        let ran = revoke.stdin(users(100_000)).run();
+        let ran = revoke.stdin(users(count)).run();
         assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-        assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), (100, 100_000));
-        // The timer of the tests counts a second for each request.
-        let line = "50,000 of 100,000 revoked, 1,000 per second, 50 s left";
+        assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), (count / 1_000, count));
         let lines = ran.stderr.lines().count();
         match live {
             true => assert!(ran.stderr.contains(&format!("\r{line}\x1b[K")) && lines == 1, "{ran:?}"),
             false => assert!(
-                ran.stderr.contains(&format!("authmesh: {line}\n")) && lines == 20,
+                ran.stderr.contains(&format!("authmesh: {line}\n")) && lines == progress_lines,
                 "{ran:?}"
             ),
         }

@@ -216,7 +216,7 @@ const PROXIES: &[ServerModel] = &[
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn all_servers_apply_the_same_rule(parts in proptest::collection::vec(proptest::sample::select(vec![

@@ -86,7 +86,7 @@ fn attributes<P>(points: Vec<P>, of: impl Fn(P) -> Vec<KeyValue>) -> Vec<BTreeMa
 /// Two nodes that use everything: a log, gossip, an issuer with keys, one with introspection, and token records.
 async fn exercise(metrics: &Metrics) -> [AuthMesh; 2] {
     let provider = MockIntrospection::start().await;
-    let issuer = DevIssuer::new(ISSUER).unwrap();
+    let issuer = DevIssuer::with_shared_keys(ISSUER);
     let jwks = fetch_jwks(&issuer).await;
     let (cluster, hub) = (Arc::new(Cluster::new()), Hub::new());
     let other = Metrics::new().unwrap();

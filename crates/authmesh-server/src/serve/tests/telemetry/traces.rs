@@ -33,7 +33,7 @@ impl TraceFixture {
         let provider = MockIntrospection::start().await;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let issuer = DevIssuer::new(&url).unwrap();
+        let issuer = DevIssuer::with_shared_keys(&url);
         let app = issuer.router();
         tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
         let endpoint = format!("{}/introspect", provider.url);
