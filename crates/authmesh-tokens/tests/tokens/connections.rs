@@ -134,12 +134,10 @@ async fn each_connection_reads_the_password_again() {
     store.check().await.unwrap();
 
     run(&server, "ALTER ROLE auth PASSWORD 'second'").await;
-    run(
-        &server,
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'auth'",
-    )
-    .await;
     eventually("the old password is refused", async || {
+        // Each time, because the pool may have been opening a connection while the password changed.
+        let terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'auth'";
+        run(&server, terminate).await;
         let refused = store.check().await;
         matches!(refused, Err(StoreError::Refused(why)) if why.contains("password authentication failed"))
     })

@@ -204,6 +204,14 @@ async fn without_the_database_known_keys_work_and_can_be_refused() {
     .await;
 
     server.restart().await;
+    for tokens in &world.tokens {
+        eventually("the node reaches the database", async || {
+            tokens.unused(Duration::ZERO, None).await.is_ok()
+        })
+        .await;
+    }
+    // After a scan for revoked records has timed out, the nodes pause for 20 times as long.
+    world.mesh.clock().skip(40 * patience);
     eventually("the end is written without another call", async || {
         let read = world.tokens[1].get(key.id).await;
         read.is_ok_and(|key| key.unwrap().ended_at.is_some())

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use authmesh::proto::follower::FollowerConfig;
 use authmesh::{AuthMesh, Builder, KeyRing};
-use authmesh_testkit::{TestClock, TestMesh, key_ring};
+use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
 #[cfg(feature = "sql")]
 use authmesh_tests::postgres::Postgres;
 #[cfg(feature = "sql")]
@@ -12,6 +13,17 @@ use authmesh_tokens::{MemoryStore, Store, Table, Tokens, WithTokens as _};
 
 pub(crate) const ISSUER: &str = "https://auth.example.com";
 pub(crate) const AUDIENCE: &str = "orders-api";
+
+/// Retries quickly, but polls the log as seldom as in production. Polling would take most of the CPU time of tests
+/// with many nodes, or in which minutes pass.
+fn rarely_polling() -> FollowerConfig {
+    let production = FollowerConfig::default();
+    FollowerConfig {
+        watermark_period: production.watermark_period,
+        audit_period: production.audit_period,
+        ..quick()
+    }
+}
 
 /// Nodes in memory whose table is in a database, or in memory too.
 pub(crate) struct World {
@@ -62,7 +74,10 @@ impl World {
         let tables = (0..nodes).map(|node| table(node).ring(ring.clone()).clock(clock.clone()));
         let tables: Arc<[Table]> = tables.collect();
         let of_nodes = Arc::clone(&tables);
-        let build = move |node: usize, builder: Builder| builder.tokens(&of_nodes[node], ISSUER, AUDIENCE);
+        let build = move |node: usize, builder: Builder| {
+            let builder = builder.follower(rarely_polling());
+            builder.tokens(&of_nodes[node], ISSUER, AUDIENCE)
+        };
         let mesh = TestMesh::builder()
             .nodes(nodes)
             // Redis alone is enough here, and half the work.

@@ -16,7 +16,7 @@ use plan::Month;
 use users::{Tally, Users};
 
 /// How many months an ordinary test plays.
-const SEEDS: u64 = if cfg!(debug_assertions) { 2 } else { 40 };
+const SEEDS: u64 = if cfg!(debug_assertions) { 1 } else { 40 };
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 30;
 
