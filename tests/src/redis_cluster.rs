@@ -24,7 +24,8 @@ const SLOTS: usize = 16_384;
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the nodes to agree, long enough for busy machines.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A poll starts `redis-cli` up to 18 times.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running cluster, whose nodes stop when this value is dropped.
 #[derive(Debug)]

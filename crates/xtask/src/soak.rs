@@ -69,7 +69,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         },
     );
     steps.run("cluster", "a Redis Cluster under load and faults, in real time", || {
-        cargo(&["test", "--package=authmesh-redis", "--test=redis", "--", "--ignored"])
+        // One at a time, because they measure time.
+        let harness = ["--", "--ignored", "--test-threads=1"];
+        cargo(&[&["test", "--package=authmesh-redis", "--test=redis"][..], &harness].concat())
     });
     steps.run("simulation", "10,000 clusters in virtual time", || {
         to_outcome(simulate::run_seeds(workspace, 10_000, Scenario::Minute))

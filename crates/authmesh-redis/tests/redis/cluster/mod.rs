@@ -13,31 +13,52 @@ use std::sync::Arc;
 
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::redis_cluster::RedisCluster;
-use tokio::sync::{Mutex, MutexGuard};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::server::new_cluster;
 
-/// One cluster for all tests, which use it one at a time. It ends with the test process.
-static SHARED: Mutex<Option<RedisCluster>> = Mutex::const_new(None);
+/// The clusters that no test uses now. They end with the test process.
+static IDLE: Mutex<Vec<RedisCluster>> = Mutex::new(Vec::new());
+/// One permit for each cluster that may run. The tests mostly wait for timeouts, but a cluster takes seconds to start.
+static PERMITS: Semaphore = Semaphore::const_new(3);
 
-pub(crate) struct Shared(MutexGuard<'static, Option<RedisCluster>>);
+/// A cluster that one test uses alone, and then leaves to the next.
+pub(crate) struct Shared {
+    /// `None` only while this value is dropped.
+    cluster: Option<RedisCluster>,
+    _permit: SemaphorePermit<'static>,
+}
 
 impl std::ops::Deref for Shared {
     type Target = RedisCluster;
 
     fn deref(&self) -> &RedisCluster {
-        self.0.as_ref().expect("the cluster is running")
+        self.cluster.as_ref().expect("the cluster is running")
     }
 }
 
-/// The cluster, repaired after the previous test.
-pub(crate) async fn shared() -> Shared {
-    let mut shared = SHARED.lock().await;
-    match &*shared {
-        Some(cluster) => cluster.heal().await,
-        None => *shared = Some(RedisCluster::start().await),
+impl Drop for Shared {
+    fn drop(&mut self) {
+        IDLE.lock().extend(self.cluster.take());
     }
-    Shared(shared)
+}
+
+/// A new cluster, or one that is repaired after its previous test.
+pub(crate) async fn shared() -> Shared {
+    let permit = PERMITS.acquire().await.unwrap();
+    let idle = IDLE.lock().pop();
+    let cluster = match idle {
+        Some(cluster) => {
+            cluster.heal().await;
+            cluster
+        }
+        None => RedisCluster::start().await,
+    };
+    Shared {
+        cluster: Some(cluster),
+        _permit: permit,
+    }
 }
 
 /// Settings with a cluster name that no other test uses.
