@@ -57,7 +57,8 @@ class Helm:
     def run(self, *arguments):
         # An empty home directory excludes plugins and repositories of the user.
         with tempfile.TemporaryDirectory() as home:
-            environment = {"PATH": "/usr/bin:/bin", "HOME": home}
+            # Helm ends before it has used 100 MB, so collecting garbage only costs time.
+            environment = {"PATH": "/usr/bin:/bin", "HOME": home, "GOGC": "off"}
             command = [self.program, *arguments, "--namespace", NAMESPACE]
             done = subprocess.run(command, capture_output=True, text=True, env=environment)
         if done.returncode != 0:
@@ -84,15 +85,15 @@ def refusal(action, file):
 
 
 def unchecked(chart, scratch):
-    """Copies the chart without its checks of values."""
+    """Copies the chart without its checks of values. Of its manifests, the copy renders only the configuration."""
     copied = Path(scratch) / "unchecked" / Path(chart).name
     shutil.copytree(chart, copied)
     (copied / "values.schema.json").unlink()
-    workload = copied / "templates" / "workload.yaml"
-    check = '{{- include "authmesh.validate" . }}'
-    text = workload.read_text()
-    assert check in text
-    workload.write_text(text.replace(check, ""))
+    # The checks are called by the workload.
+    for template in (copied / "templates").rglob("*.yaml"):
+        if template.name != "configmap.yaml":
+            template.unlink()
+    (copied / "templates" / "NOTES.txt").unlink()
     return str(copied)
 
 
