@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use authmesh_sim::checker::ExcuseCounts;
 use authmesh_sim::issuers;
 use authmesh_sim::rules::{Control, Rules};
 use authmesh_sim::scenario::{Scenario, Transports, Trap};
@@ -226,11 +227,13 @@ fn report<T>(outcome: &Outcome<T>) {
     eprintln!("  {} {}", Seconds(violation.at), violation.message);
 }
 
-/// Runs each seed with `run_one`, and sums the tallies with `add`. Returns whether all invariants held.
+/// Runs each seed with `run_one`, and sums the tallies with `add`. Prints the sum and its `excuses`. Returns whether
+/// all invariants held.
 fn run<T: Default + Debug + Send>(
     options: &Options,
     run_one: impl Fn(u64) -> Outcome<T> + Sync,
     add: impl Fn(&mut T, &T),
+    excuses: impl Fn(&T) -> ExcuseCounts,
 ) -> bool {
     let start = Instant::now();
     let (mut finished, mut failures, mut tally) = (0, 0, T::default());
@@ -279,7 +282,7 @@ fn run<T: Default + Debug + Send>(
         );
         let _ = std::io::stdout().flush();
     }
-    println!("\n{tally:?}");
+    println!("\n{tally:?}\n\n{}", excuses(&tally));
     failures == 0
 }
 
@@ -315,9 +318,15 @@ fn main() -> ExitCode {
                     &options,
                     |seed| issuers::simulate(seed, rules),
                     issuers::IssuerTally::add,
+                    |tally| tally.excuses,
                 )
             } else {
-                run(&options, |seed| run_one(seed, &options), Tally::add)
+                run(
+                    &options,
+                    |seed| run_one(seed, &options),
+                    Tally::add,
+                    |tally| tally.excuses,
+                )
             };
             ExitCode::from(u8::from(!has_passed))
         }

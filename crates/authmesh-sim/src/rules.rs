@@ -98,6 +98,12 @@ pub enum Control {
     KeysNeeded,
     /// Members compare their lists of gone runs.
     EndedCompared,
+    /// A node that has loaded its snapshot does not supply those revocations to members.
+    SnapshotsUnshared,
+    /// A node ignores `cluster.existing`, and serves without the revocations during an outage.
+    ExistingIgnored,
+    /// The cutoff of a revocation is the node's own clock, even if other clocks show that it is behind.
+    ClockUncorrected,
 }
 
 impl Control {
@@ -139,8 +145,8 @@ impl Control {
     /// Controls that need more seeds than a test can run: two primaries must respond in turn while a tag is lost.
     pub const RARELY_SEEN: [Self; 1] = [Self::TagsUnsettled];
 
-    /// Controls for the log and L2.
-    pub const FOR_LOG: [Self; 15] = [
+    /// Controls that random faults of a cluster without gossip reveal.
+    pub const FOR_LOG: [Self; 16] = [
         Self::GapsApplied,
         Self::NoBump,
         Self::NoRecommit,
@@ -156,6 +162,7 @@ impl Control {
         Self::TagsUnsettled,
         Self::DeposedFollowed,
         Self::NoRetry,
+        Self::ClockUncorrected,
     ];
 
     /// Controls for revocations by a claim or by two values.
@@ -170,6 +177,9 @@ impl Control {
         Self::EndedCompared,
     ];
 
+    /// Controls for what only months simulate: snapshots and `cluster.existing`.
+    pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
+
     /// All controls.
     pub fn all() -> impl Iterator<Item = Self> {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
@@ -179,6 +189,7 @@ impl Control {
             .chain(Self::FOR_REPLACEMENT)
             .chain(Self::FOR_OUTAGES)
             .chain(Self::FOR_AGE)
+            .chain(Self::FOR_STARTS)
     }
 
     /// Parses the name of a control, or one of its aliases.

@@ -13,7 +13,7 @@ use super::limits::{
     withdrawn_within,
 };
 use super::{KeyEvent, KeyWorld};
-use crate::checker::Violation;
+use crate::checker::{EXCUSES_ARE_BOUNDED, Excuse, ExcuseCounts, Period, Violation};
 use crate::clock::{Nanos, SECOND};
 use crate::trace::{Seconds, Topic};
 
@@ -38,11 +38,13 @@ pub struct IssuerTally {
     pub warmed: u64,
     /// How often an audit compared a node's JWKS with the issuer's.
     pub audits: u64,
+    /// The failed checks that were excused.
+    pub excuses: ExcuseCounts,
 }
 
 impl IssuerTally {
     /// Adds the numbers of another run.
-    pub const fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.accepted += other.accepted;
         self.refused += other.refused;
         self.could_not_ask += other.could_not_ask;
@@ -51,6 +53,7 @@ impl IssuerTally {
         self.changes += other.changes;
         self.warmed += other.warmed;
         self.audits += other.audits;
+        self.excuses.add(&other.excuses);
     }
 }
 
@@ -138,11 +141,11 @@ impl KeyChecker {
         self.clocks_wrong_until = now;
     }
 
-    /// How long a JWKS may be used. A wrong clock extends this by its error, because nodes misjudge the JWKS's age.
-    const fn max_trust_age(&self, now: Nanos) -> Nanos {
+    /// By how much nodes may misjudge the age of a JWKS, because it was fetched or read with a wrong clock.
+    const fn age_error(&self, now: Nanos) -> Nanos {
         match now < self.clocks_wrong_until + 2 * MAX_TRUST_AGE {
-            true => MAX_TRUST_AGE + self.clock_error,
-            false => MAX_TRUST_AGE,
+            true => self.clock_error,
+            false => 0,
         }
     }
 
@@ -156,10 +159,9 @@ impl KeyChecker {
         self.history[issuer].jwks_lost_at = now;
     }
 
-    /// When nodes must have recovered from the last fault that affects an issuer. This may be in the future.
+    /// When nodes must have recovered from the last fault of an issuer, or of a link to it. This may be in the future.
     fn recovered_at(&self, issuer: usize) -> Nanos {
-        let history = &self.history[issuer];
-        history.fault.1.max(self.disturbed_until).max(self.clocks_wrong_until) + RECOVERED_WITHIN
+        self.history[issuer].fault.1 + RECOVERED_WITHIN
     }
 
     fn fail(&mut self, invariant: &'static str, at: Nanos, issuer: usize, message: String) {
@@ -176,6 +178,30 @@ impl KeyWorld {
     fn fail(&mut self, invariant: &'static str, id: CacheId, message: &str) {
         let message = format!("node {}, issuer {}: {message}", id.node, id.issuer);
         self.checker.fail(invariant, self.now, id.issuer, message);
+    }
+
+    /// Counts the excuse of a failed check, or reports a violation if there is no excuse.
+    fn excuse_or_fail(&mut self, excuse: Option<Excuse>, invariant: &'static str, id: CacheId, message: &str) {
+        let Some(excuse) = excuse else {
+            return self.fail(invariant, id, message);
+        };
+        if let Err(message) = self.checker.tally.excuses.record(excuse, Period::Hour, self.now / HOUR) {
+            self.fail(EXCUSES_ARE_BOUNDED, id, &message);
+        }
+    }
+
+    /// Why a node's JWKS may still lack a change from `changed_at`, although a refresh was due before `now`.
+    fn excuse_for_late_refresh(&self, issuer: usize, changed_at: Nanos, now: Nanos) -> Option<Excuse> {
+        let grace = withdrawn_within(self.issuers[issuer].max_age);
+        let (recovered_at, stale_at) = (self.checker.recovered_at(issuer), self.checker.history[issuer].stale_at);
+        if now <= recovered_at + grace {
+            Some(Excuse::IssuerOutage)
+        } else if now <= stale_at + grace {
+            Some(Excuse::LaggingIssuer)
+        } else {
+            let deadline = changed_at.max(recovered_at).max(stale_at) + grace + self.checker.age_error(now);
+            (now <= deadline).then_some(Excuse::KeysWithWrongClock)
+        }
     }
 
     pub(super) fn check_outcome(&mut self, id: CacheId, caller: &Caller, kid: Kid, outcome: KeyOutcome) {
@@ -209,18 +235,27 @@ impl KeyWorld {
         let history = &self.checker.history[id.issuer];
         let recovered_at = self.checker.recovered_at(id.issuer);
         let is_warmed = history.warmed_at > withdrawn && history.warmed_at > recovered_at.max(history.stale_at);
-        let trust_end = withdrawn.max(history.stale_at) + self.checker.max_trust_age(self.now);
-        let (invariant, deadline) = if since > trust_end {
-            ("a withdrawn key is refused after 24 h, whatever fails", trust_end)
-        } else if is_warmed && since > history.warmed_at + WARMED_WITHIN {
-            ("a withdrawn key is refused after `authmesh warm`", history.warmed_at)
-        } else {
-            let from = withdrawn.max(recovered_at).max(history.stale_at);
-            ("a withdrawn key is refused when the set is due", from + grace)
-        };
-        if since > deadline {
-            let message = format!("accepted key {kid}, withdrawn at {}", Seconds(withdrawn));
-            self.fail(invariant, id, &message);
+        let trust_end = withdrawn.max(history.stale_at) + MAX_TRUST_AGE;
+        let warmed_at = history.warmed_at;
+        let message = format!("accepted key {kid}, withdrawn at {}", Seconds(withdrawn));
+        if since > trust_end {
+            let excuse = (since <= trust_end + self.checker.age_error(self.now)).then_some(Excuse::KeysWithWrongClock);
+            self.excuse_or_fail(
+                excuse,
+                "a withdrawn key is refused after 24 h, whatever fails",
+                id,
+                &message,
+            );
+        }
+        if is_warmed && since > warmed_at + WARMED_WITHIN {
+            // Without gossip, only Redis carries the announcement of the new JWKS.
+            let is_unannounced = !self.has_gossip && since <= self.checker.disturbed_until + RECOVERED_WITHIN;
+            let excuse = is_unannounced.then_some(Excuse::KeysWithoutRedis);
+            self.excuse_or_fail(excuse, "a withdrawn key is refused after `authmesh warm`", id, &message);
+        }
+        if since > withdrawn + grace {
+            let excuse = self.excuse_for_late_refresh(id.issuer, withdrawn, since);
+            self.excuse_or_fail(excuse, "a withdrawn key is refused when the set is due", id, &message);
         }
     }
 
@@ -231,9 +266,12 @@ impl KeyWorld {
         if (from + HOUR..until).contains(&self.now) {
             self.checker.tally.in_outages += 1;
         }
-        if self.now > sent + self.checker.max_trust_age(self.now) {
+        let trust_end = sent + MAX_TRUST_AGE;
+        if self.now > trust_end {
             let message = format!("uses a set of {}", Seconds(sent));
-            self.fail("a set is used for 24 h", id, &message);
+            let excuse =
+                (self.now <= trust_end + self.checker.age_error(self.now)).then_some(Excuse::KeysWithWrongClock);
+            self.excuse_or_fail(excuse, "a set is used for 24 h", id, &message);
         }
     }
 
@@ -241,12 +279,15 @@ impl KeyWorld {
     fn check_unknown(&mut self, id: CacheId, since: Nanos, kid: Kid, published: Nanos) {
         let history = &self.checker.history[id.issuer];
         let grace = withdrawn_within(self.issuers[id.issuer].max_age);
-        // A token may have used the key ID before it was published, and a stale JWKS may lack the key.
-        let is_new = since < published + ABSENT_KID_TTL || history.stale_at < published + grace + RECOVERED_WITHIN;
-        if !(is_new && since < published.max(history.stale_at) + ABSENT_KID_TTL + MAX_CALLER_WAIT) {
-            let message = format!("refused key {kid}, published at {}", Seconds(published));
-            self.fail("a published key is never unknown", id, &message);
-        }
+        let is_soon_after = |at: Nanos| since < at + ABSENT_KID_TTL + MAX_CALLER_WAIT;
+        let excuse = if is_soon_after(published) {
+            Some(Excuse::NewKey)
+        } else {
+            let lacked_key = history.stale_at < published + grace + RECOVERED_WITHIN;
+            (lacked_key && is_soon_after(history.stale_at)).then_some(Excuse::LaggingIssuer)
+        };
+        let message = format!("refused key {kid}, published at {}", Seconds(published));
+        self.excuse_or_fail(excuse, "a published key is never unknown", id, &message);
     }
 
     /// Checks that a node was allowed to return 503 for a valid token.
@@ -258,8 +299,14 @@ impl KeyWorld {
             false => 0,
         };
         let message = format!("could not ask for key {kid}, published at {}", Seconds(published));
-        if since > self.checker.recovered_at(id.issuer) && since > flood_deadline {
-            return self.fail("a published key is accepted while the issuer answers", id, &message);
+        if since > self.checker.recovered_at(id.issuer) {
+            let excuse = (since <= flood_deadline).then_some(Excuse::ForgedKeyIds);
+            return self.excuse_or_fail(
+                excuse,
+                "a published key is accepted while the issuer answers",
+                id,
+                &message,
+            );
         }
         // Every node had the key before the fault began, and trusts its JWKS for the rest of the day.
         let (fault_start, _) = history.fault;
@@ -272,9 +319,12 @@ impl KeyWorld {
         let is_in_redis = self.has_redis && self.checker.disturbed_until + lifetime < fault_start && has_recovered;
         let is_at_members = self.has_gossip && history.jwks_lost_at < fault_start;
         let could_start = since > started + RECOVERED_WITHIN && (is_in_redis || is_at_members);
-        if since > fault_start && was_known && is_trusted && has_right_clock && (started < fault_start || could_start) {
-            self.fail("known keys serve while the issuer is unavailable", id, &message);
-        }
+        let must_serve = since > fault_start && was_known && is_trusted && (started < fault_start || could_start);
+        let excuse = match must_serve {
+            true => (!has_right_clock).then_some(Excuse::KeysWithWrongClock),
+            false => Some(Excuse::IssuerOutage),
+        };
+        self.excuse_or_fail(excuse, "known keys serve while the issuer is unavailable", id, &message);
     }
 
     /// Records the result of `authmesh warm`.
@@ -297,7 +347,8 @@ impl KeyWorld {
         let recovered_at = self.checker.recovered_at(id.issuer);
         let is_shared = self.has_redis && now > self.checker.disturbed_until + HOUR;
         let is_alone = !is_shared && !self.has_gossip;
-        let fetchers = if is_alone || now < self.checker.clocks_wrong_until + HOUR {
+        let has_wrong_clock = now < self.checker.clocks_wrong_until + HOUR;
+        let fetchers = if is_alone || has_wrong_clock {
             self.nodes.len().max(MAX_FETCHERS_WITHOUT_REDIS)
         } else if is_shared {
             1
@@ -311,23 +362,33 @@ impl KeyWorld {
             now,
             HOUR + RECOVERED_WITHIN + withdrawn_within(max_age),
         );
-        let (count, limit) = if why == Why::UnknownKid {
+        let (count, limit, retries) = if why == Why::UnknownKid {
             history.unknown_kid_requests.push_back(now);
             retain_recent(&mut history.unknown_kid_requests, now, UNKNOWN_KID_WINDOW);
-            (history.unknown_kid_requests.len(), MAX_UNKNOWN_KID_FETCHES)
+            (history.unknown_kid_requests.len(), MAX_UNKNOWN_KID_FETCHES, 0)
         } else {
             history.scheduled_requests.push_back(now);
             retain_recent(&mut history.scheduled_requests, now, HOUR);
-            let base = max_hourly_requests(max_age, history.causes.len());
-            let had_fault = now < recovered_at + HOUR;
-            (
-                history.scheduled_requests.len(),
-                if had_fault { base + MAX_HOURLY_RETRIES } else { base },
-            )
+            let limit = max_hourly_requests(max_age, history.causes.len());
+            let retries = if now < recovered_at + HOUR {
+                MAX_HOURLY_RETRIES
+            } else {
+                0
+            };
+            (history.scheduled_requests.len(), limit, retries)
         };
-        if count > limit * fetchers {
-            let message = format!("request {count}, {why:?}; {limit} of each of {fetchers} are allowed");
-            self.fail("one node asks the issuer for all", id, &message);
+        if count > limit {
+            let excuse = match count {
+                _ if count <= limit + retries => Some(Excuse::IssuerOutage),
+                _ if count > (limit + retries) * fetchers => None,
+                _ if has_wrong_clock => Some(Excuse::KeysWithWrongClock),
+                _ => Some(Excuse::KeysWithoutRedis),
+            };
+            let message = format!(
+                "request {count}, {why:?}; {} of each of {fetchers} are allowed",
+                limit + retries
+            );
+            self.excuse_or_fail(excuse, "one node asks the issuer for all", id, &message);
         }
     }
 
@@ -335,12 +396,8 @@ impl KeyWorld {
     pub(super) fn audit(&mut self) {
         self.after(HOUR, KeyEvent::Audit);
         for issuer in 0..self.issuers.len() {
-            let history = &self.checker.history[issuer];
-            let last_event = history
-                .changed_at
-                .max(history.stale_at)
-                .max(self.checker.recovered_at(issuer));
-            let is_settled = self.now > last_event + withdrawn_within(self.issuers[issuer].max_age);
+            let changed_at = self.checker.history[issuer].changed_at;
+            let is_settled = self.now > changed_at + withdrawn_within(self.issuers[issuer].max_age);
             let issuer_kids = self.issuers[issuer].published();
             for node in (0..self.nodes.len())
                 .filter(|node| self.nodes[*node].is_up)
@@ -357,7 +414,13 @@ impl KeyWorld {
                     self.checker.tally.audits += 1;
                     if kids.as_ref() != Some(&issuer_kids) {
                         let message = format!("has {kids:?}, and the issuer {issuer_kids:?}");
-                        self.fail("every node has the present set after the last fault", id, &message);
+                        let excuse = self.excuse_for_late_refresh(issuer, changed_at, self.now);
+                        self.excuse_or_fail(
+                            excuse,
+                            "every node has the present set after the last fault",
+                            id,
+                            &message,
+                        );
                     }
                 }
             }

@@ -48,7 +48,7 @@ impl Behavior {
 pub(super) enum FetchResult {
     Keys(BTreeSet<Kid>),
     Failed {
-        /// Whether another attempt may help.
+        /// Whether the issuer did not respond at all. Only then does a node retry within the same refresh.
         transient: bool,
         retry_after: Option<Duration>,
     },
@@ -158,8 +158,7 @@ impl Issuer {
                 (wait, FetchResult::Keys(BTreeSet::new()))
             }
             Behavior::Down => (MS, failure(true, None)),
-            Behavior::ServerError => (wait, failure(true, None)),
-            Behavior::Html | Behavior::Empty => (wait, failure(false, None)),
+            Behavior::ServerError | Behavior::Html | Behavior::Empty => (wait, failure(false, None)),
             Behavior::Slow => (3600 * SECOND, failure(true, None)),
             Behavior::RateLimited => (wait, failure(false, Some(Duration::from_secs(60)))),
         }

@@ -7,6 +7,7 @@ use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Memb
 use authmesh_proto::statement::Body;
 use authmesh_proto::time::{Moment, Now};
 
+use super::shared::ClockReading;
 use super::{Job, Node, Output};
 use crate::redis::{self, Entry, Op, Payload};
 use crate::rules::Control;
@@ -158,7 +159,11 @@ impl Node {
             redis::Answer::Registered(was_listed, redis_time) => {
                 // Without Redis, `redis_time` is this node's own clock. A response from before a suspend is outdated.
                 if self.machine.config().shares_log && now.boot.since(sent_at) < 2 * CALL_TIMEOUT {
-                    self.shared.other_clock.set(Some((redis_time, now.boot)));
+                    self.shared.redis_clock.set(Some(ClockReading {
+                        time: redis_time,
+                        sent_at,
+                        received_at: now.boot,
+                    }));
                 }
                 Answer::Registered(was_listed)
             }

@@ -5,8 +5,10 @@
 
 mod cache;
 mod calls;
+mod cutoff;
 mod sealing;
 mod shared;
+mod snapshot;
 
 use std::cell::Ref;
 use std::collections::BTreeMap;
@@ -234,6 +236,11 @@ pub struct Node {
     limit: u16,
     sealing: KeyRingState,
     was_coherent: bool,
+    has_snapshot: bool,
+    /// The latest time of issue among the tokens that the node has accepted.
+    highest_iat: Unix,
+    /// Whether the node gossiped before it had read the clock of Redis, and so took the members' clocks instead.
+    has_used_members_clocks: bool,
     /// Whether this node is recommitting its revocations to an empty Redis.
     is_recommitting: bool,
     /// A node without gossip ignores a first lease that ends before this time.
@@ -311,6 +318,9 @@ impl Node {
             limit,
             sealing: KeyRingState::new(ring, is_older || rules.has_defect(Control::KeysNeeded)),
             was_coherent: false,
+            has_snapshot: false,
+            highest_iat: 0,
+            has_used_members_clocks: false,
             is_recommitting: false,
             min_lease_end: Moment::ORIGIN,
             value_ttl: bounds.value_ttl,
@@ -367,6 +377,7 @@ impl Node {
 
     /// Gives an input to the machine.
     pub fn handle(&mut self, now: Now, input: Input) {
+        self.has_used_members_clocks |= matches!(input, Input::Gossip(_)) && self.shared.redis_clock.get().is_none();
         self.machine.handle(now, input, &self.shared);
         self.drive(now);
     }
@@ -374,6 +385,12 @@ impl Node {
     /// Handles a log notification.
     pub fn on_notification(&mut self, now: Now, entry: &Entry) {
         self.handle(now, Input::Notification(self.open(entry)));
+    }
+
+    /// Whether the members' clocks have served as this node's second clock, instead of the clock of Redis.
+    #[must_use]
+    pub const fn has_used_members_clocks(&self) -> bool {
+        self.has_used_members_clocks
     }
 
     /// Whether it was ever coherent.
@@ -537,6 +554,7 @@ impl Node {
             return TokenResult::TooLong;
         }
         self.verdicts.insert(number, revocation_counter);
+        self.highest_iat = self.highest_iat.max(token.iat);
         TokenResult::Accepted
     }
 
@@ -549,16 +567,6 @@ impl Node {
         };
         let limit = lifetimes::limit(&guarantees, Some(token.iat), now.wall);
         token.hours > self.limit || lifetime > limit
-    }
-
-    /// The expiry of a revocation that is created now.
-    #[must_use]
-    pub fn revocation_expires(&self, now: Now) -> Unix {
-        if self.machine.config().max_token_lifetime.is_none() {
-            return lifetimes::expires(now.wall, self.limit);
-        }
-        let from = self.machine.latest_civil(now, &self.shared);
-        self.machine.revocation_expires(now, from, &self.shared)
     }
 
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.

@@ -14,14 +14,21 @@ use super::Output;
 use crate::names;
 use crate::rng::Rng;
 
+/// The time that Redis returned when the node registered.
+#[derive(Clone, Copy)]
+pub(super) struct ClockReading {
+    pub(super) time: Unix,
+    pub(super) sent_at: Moment,
+    pub(super) received_at: Moment,
+}
+
 pub(super) struct NodeState {
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<Revocations>,
     pub(super) standing: Cell<Standing>,
     pub(super) rng: RefCell<Rng>,
-    /// The last reading of the Redis clock, and when it was taken.
-    pub(super) other_clock: Cell<Option<(Unix, Moment)>>,
+    pub(super) redis_clock: Cell<Option<ClockReading>>,
     pub(super) outputs: RefCell<Vec<Output>>,
     /// For the control `NoBump`: invalidating a channel has no effect.
     pub(super) keeps_channels: bool,
@@ -35,7 +42,7 @@ impl NodeState {
             revocations: RefCell::new(Revocations::new(max_marks)),
             standing: Cell::default(),
             rng: RefCell::new(rng),
-            other_clock: Cell::new(None),
+            redis_clock: Cell::new(None),
             outputs: RefCell::default(),
             keeps_channels,
         }
@@ -80,8 +87,8 @@ impl SharedState for NodeState {
     }
 
     fn other_clock(&self, now: Now) -> Option<Unix> {
-        let (redis_time, at) = self.other_clock.get()?;
-        Some(redis_time + now.boot.since(at).as_secs())
+        let reading = self.redis_clock.get()?;
+        Some(reading.time + now.boot.since(reading.received_at).as_secs())
     }
 
     fn namer(&self) -> &Namer {

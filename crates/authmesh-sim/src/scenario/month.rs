@@ -57,6 +57,11 @@ pub enum ClusterEvent {
     Scale(usize),
     /// This many nodes crash at once, and restart at the same addresses.
     Crash(usize),
+    /// All nodes crash at once, and restart at the same addresses with their snapshots.
+    FullRestart {
+        /// Whether there are no new statements until the next node has joined, so that only the snapshots supply it.
+        is_quiet: bool,
+    },
     /// A machine with this many nodes dies, and replacements start elsewhere.
     MachineLost(usize),
     /// Redis is unavailable for this many seconds.
@@ -97,6 +102,8 @@ pub struct Month {
     pub limits: [u16; 2],
     /// Whether the first nodes run an older version. The first canary runs the current version.
     pub is_older: bool,
+    /// Whether nodes that start after the first ones have the setting `cluster.existing`.
+    pub is_existing: bool,
     /// Whether the time between windows is fast-forwarded.
     pub fast_forwards: bool,
     /// The windows, in order.
@@ -188,6 +195,7 @@ impl MonthPlanner {
                 replicas: rng.between(2, 4) as usize,
                 limits,
                 is_older,
+                is_existing: rng.per_mille(500),
                 fast_forwards: true,
                 windows: Vec::new(),
             },
@@ -249,7 +257,23 @@ impl MonthPlanner {
         self.month.windows.sort_by_key(|window| window.at);
     }
 
+    /// All nodes restart. Redis, if there is one, may fail with them.
+    fn full_restart(&self, rng: &mut Rng) -> Vec<ClusterEvent> {
+        let recovery = *pick(rng, &[None, Some(RedisRecovery::Intact), Some(RedisRecovery::Empty)]);
+        let outage = recovery
+            .filter(|_| self.has_log)
+            .map(|recovery| ClusterEvent::Outage(rng.between(2, 40), recovery));
+        let is_quiet = rng.per_mille(500);
+        outage
+            .into_iter()
+            .chain([ClusterEvent::FullRestart { is_quiet }])
+            .collect()
+    }
+
     fn random_fault(&self, rng: &mut Rng) -> Vec<ClusterEvent> {
+        if rng.per_mille(60) {
+            return self.full_restart(rng);
+        }
         let node_faults = [
             ClusterEvent::Crash(1),
             ClusterEvent::Crash(2),

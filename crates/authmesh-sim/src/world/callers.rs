@@ -6,7 +6,7 @@ use authmesh_proto::statement::Body;
 
 use super::{Event, World};
 use crate::bearer::{self, Bearer};
-use crate::checker::{RunId, Token};
+use crate::checker::{Excuse, RevocationTime, RunId, Token};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::TokenResult;
 use crate::scenario::HEALED_WITHIN;
@@ -18,11 +18,12 @@ const ACTIVE_TOKENS: usize = 16;
 /// A node that has not loaded the revocations may serve only after an outage of at least this length.
 const MIN_OUTAGE: Nanos = 5 * SECOND;
 
-/// Tracks whether a run of a node can reach Redis.
+/// Tracks whether a run of a node can reach Redis and the members.
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
     /// Since when the node has been able to reach all shards. `None` while it cannot.
     connected_since: Option<Nanos>,
+    /// Since when it has reached neither all shards nor a coherent member.
     cut_since: Option<Nanos>,
     /// Whether the node was ever cut off for at least `MIN_OUTAGE`.
     was_cut_off: bool,
@@ -39,6 +40,7 @@ impl World {
     pub(super) fn run_workload(&mut self) {
         let pause = self.rng.between(1, 2 * self.scenario.call_interval);
         self.after(pause, Event::Work);
+        self.track_guarantees();
         let node = match self.month.is_active {
             true => self.pick_running(),
             false => self.rng.index(self.hosts.len()),
@@ -146,11 +148,13 @@ impl World {
             TokenResult::Accepted => {
                 self.tally.accepted += 1;
                 self.tally.by_gossip += u64::from(has_gossip_lease);
-                self.checker.check_accepted(run.0, token, self.now);
+                let excuse = self.checker.check_accepted(run.0, token, self.now);
+                self.excuse(excuse);
             }
             TokenResult::Revoked => {
                 self.tally.revoked += 1;
-                self.checker.check_rejected(run.0, token, self.now);
+                let excuse = self.checker.check_rejected(run.0, token, self.now);
+                self.excuse(excuse);
             }
             TokenResult::Blind => {
                 self.tally.blind += 1;
@@ -163,17 +167,29 @@ impl World {
 
     fn update_reachability(&mut self, node: usize) {
         let now = self.now;
-        let host = &mut self.hosts[node];
-        let is_connected = self.shards.iter().all(|shard| shard.down_until <= now)
+        let host = &self.hosts[node];
+        let reaches_redis = self.shards.iter().all(|shard| shard.down_until <= now)
             && host.links.iter().all(|link| link.fault.is_none());
-        let reach = &mut host.reach;
-        if is_connected {
-            reach.cut_since = None;
-            reach.connected_since.get_or_insert(now);
-        } else {
-            reach.connected_since = None;
-            reach.was_cut_off |= now - *reach.cut_since.get_or_insert(now) >= MIN_OUTAGE;
-        }
+        let is_cut_off = !reaches_redis && !self.reaches_coherent_member(node);
+        let reach = &mut self.hosts[node].reach;
+        reach.connected_since = reaches_redis.then(|| reach.connected_since.unwrap_or(now));
+        reach.cut_since = is_cut_off.then(|| reach.cut_since.unwrap_or(now));
+        reach.was_cut_off |= reach.cut_since.is_some_and(|since| now - since >= MIN_OUTAGE);
+    }
+
+    fn reaches_coherent_member(&self, node: usize) -> bool {
+        let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
+        self.scenario.mesh.is_some()
+            && others.any(|(other, host)| {
+                let is_coherent = host
+                    .node
+                    .as_ref()
+                    .is_some_and(|member| member.is_coherent(self.local_time(other)));
+                is_coherent
+                    && host.suspended_until <= self.now
+                    && self.can_reach(node, other)
+                    && self.can_reach(other, node)
+            })
     }
 
     /// Verifies the same token on a route that is served while the node is blind.
@@ -189,15 +205,18 @@ impl World {
             return;
         };
         let reach = &host.reach;
-        let has_healed = |since: Nanos| self.now - since > HEALED_WITHIN;
-        let is_excused = match result.loaded {
-            // A node with loaded revocations may miss newer ones until it has had time to heal.
-            true => self.scenario.mesh.is_some() || !reach.connected_since.is_some_and(has_healed),
-            false => reach.was_cut_off && !reach.connected_since.is_some_and(has_healed),
+        let has_healed = reach
+            .connected_since
+            .is_some_and(|since| self.now - since > HEALED_WITHIN);
+        let excuse = match result.loaded {
+            // With gossip, a node may also be blind because it waits for a member. The checks of liveness bound that.
+            true => (!has_healed || self.scenario.mesh.is_some()).then_some(Excuse::BlindNode),
+            false => (!has_healed && reach.was_cut_off && !host.is_existing).then_some(Excuse::StartInOutage),
         };
         if result.accepted {
             self.tally.served_blind += 1;
-            self.checker.check_accepted_blind(node, token, self.now, is_excused);
+            let excuse = self.checker.check_accepted_blind(node, token, self.now, excuse);
+            self.excuse(excuse);
         }
     }
 
@@ -231,7 +250,7 @@ impl World {
         }
         let now = self.local_time(run.0);
         let Some(node) = &self.hosts[run.0].node else { return };
-        let mark = bearer::mark(tag, ScopeKind::Tag, 0, now.wall, node.revocation_expires(now));
+        let mark = bearer::mark(tag, ScopeKind::Tag, 0, now.wall, node.revocation_expires(now, 0));
         self.submit_invalidation(run, Body::Mark(mark), keys);
     }
 
@@ -280,16 +299,25 @@ impl World {
         let session = self.rng.below(SESSIONS_PER_SUBJECT) as usize;
         let choice = self.rng.below(3);
         let now = self.local_time(run.0);
-        let expires = match &self.hosts[run.0].node {
-            Some(node) => node.revocation_expires(now),
-            None => return,
+        let host = &self.hosts[run.0];
+        let Some(node) = &host.node else { return };
+        // One node fetches the JWKS for all, so only some nodes have seen the issuer's `Date` header.
+        let knows_issuer_time = node.machine.origin().as_bytes()[1].is_multiple_of(2);
+        let (corrected_now, not_before) = node.choose_cutoff(now, knows_issuer_time.then(|| self.wall_time()));
+        let expires = node.revocation_expires(corrected_now, not_before);
+        let clock_error = host.clock_error.ahead_secs;
+        let time = RevocationTime {
+            at: self.wall_time(),
+            clock_error,
+            is_correctable: node.can_correct(clock_error.min(0).unsigned_abs(), knows_issuer_time),
         };
         // Revocations by claim cover the tokens of many users, and would mask other missing revocations.
         let variant = match self.month.is_active && self.rng.per_mille(900) {
             true => 0,
             false => self.tally.marks,
         };
-        let mark = bearer::revocation(variant, subject, session, choice, now.wall, expires);
+        let mut mark = bearer::revocation(variant, subject, session, choice, corrected_now.wall, expires);
+        mark.not_before = not_before;
         let (kind, scope) = (mark.kind, mark.key.scope);
         self.tally.marks += 1;
         let topics = [
@@ -298,7 +326,7 @@ impl World {
             Topic::Subject(subject),
         ];
         self.trace.record(self.now, &topics, 14, || {
-            format!("node {} revokes {kind} {subject} up to {}", run.0, now.wall)
+            format!("node {} revokes {kind} {subject} up to {not_before}", run.0)
         });
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
@@ -306,8 +334,13 @@ impl World {
         let name = node.next_name(scope.slot().channel);
         match node.submit(now, Body::Mark(mark.clone())) {
             Ok(()) => {
-                self.checker.on_revoke(name, &mark, subject, self.wall_time());
-                self.note_clock_ahead(now.wall);
+                self.checker.on_revoke(name, &mark, subject, time);
+                self.track_revocation(run.0, &mark);
+                self.tally.corrected_cutoffs += u64::from(clock_error < 0 && not_before >= time.at);
+                if self.month.is_active && !self.has_log() {
+                    // A node without Redis appends each of its revocations to its snapshot at once.
+                    self.hosts[run.0].snapshot.push(mark);
+                }
             }
             Err(Rejected::Full(full)) => {
                 let message = format!("node {} cannot revoke: it holds {} revocations", run.0, full.cap);

@@ -40,9 +40,9 @@ impl World {
                     self.hosts[node].clock.miss_time(end - self.now);
                 }
             }
-            Fault::ClockJump(node, seconds) => self.hosts[node].clock.jump(seconds),
+            Fault::ClockJump(node, seconds) => self.jump_clock(node, seconds),
             Fault::FastForward(seconds) => self.fast_forward(seconds),
-            Fault::Limit(node, hours) => self.set_limit(node, hours),
+            Fault::Limit(node, hours) => self.hosts[node].limit = hours,
             Fault::Link(node, shard, link_fault, duration) => {
                 let end = (self.now + duration).min(self.scenario.faults_end);
                 let link = &mut self.hosts[node].links[shard];
@@ -139,9 +139,7 @@ impl World {
 
     pub(super) fn stop_node(&mut self, node: usize) {
         self.checker.on_stop((node, self.hosts[node].run));
-        if let Some(instance) = &self.hosts[node].node {
-            self.network.ended.insert(instance.machine.origin(), self.now);
-        }
+        self.record_end(node);
         self.hosts[node].node = None;
         self.hosts[node].run += 1;
     }
@@ -263,6 +261,8 @@ impl World {
         host.will_restart = false;
         let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded;
         host.is_older = self.month.is_older || starts_older;
+        host.is_existing = self.month.is_existing && !host.is_older;
+        host.coherent_since = None;
         host.wake = None;
         host.suspended_until = 0;
         let (run, now) = ((node, host.run), host.clock.at(self.now));
@@ -276,9 +276,11 @@ impl World {
             bounds: self.scenario.bounds,
             mesh: self.gossip_setup(node),
         };
-        let instance = Node::new(now, self.scenario.shards, keys, rng, setup);
+        let mut instance = Node::new(now, self.scenario.shards, keys, rng, setup);
         let origin = instance.machine.origin();
         let host = &mut self.hosts[node];
+        instance.start(now, &host.snapshot, host.is_existing);
+        self.tally.snapshots_loaded += u64::from(instance.has_snapshot());
         host.last_origin = Some(origin);
         host.joined = None;
         host.node = Some(instance);

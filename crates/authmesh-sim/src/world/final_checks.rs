@@ -6,8 +6,8 @@ use authmesh_proto::ident::{ChannelId, Digest, Origin};
 use authmesh_proto::statement::MarkKey;
 
 use super::World;
-use crate::bearer::LIFETIME_HOURS;
-use crate::clock::{Nanos, SECOND};
+use crate::checker::Excuse;
+use crate::clock::SECOND;
 use crate::node::{L2Lookup, Node};
 use crate::trace::Topic;
 
@@ -17,16 +17,13 @@ impl World {
         self.check_nodes();
         self.check_values();
         self.check_marks();
+        self.check_node_digests();
         self.check_expired();
         if self.scenario.mesh.is_some() {
             self.check_gossip();
         } else {
             self.check_epoch_starts();
         }
-    }
-
-    fn fail(&mut self, invariant: &'static str, topics: Vec<Topic>, message: String) {
-        self.checker.fail(invariant, self.now, topics, message);
     }
 
     fn check_nodes(&mut self) {
@@ -39,19 +36,9 @@ impl World {
             let has_log = self.scenario.mesh.as_ref().is_none_or(|gossip| gossip.has_log);
             let unsettled = ChannelId::all().find(|id| has_log && node.machine.follower().settled(*id).is_none());
             if node.is_forgotten() {
+                self.check_removed(n);
                 continue;
             }
-            // Without Redis, a dead member is only removed by a later run of the same node, or by an operator.
-            let is_replaced = self
-                .scenario
-                .mesh
-                .as_ref()
-                .is_some_and(|gossip| gossip.replaced.is_some());
-            let waits_for_operator = !is_replaced
-                && node.machine.gossip().is_some_and(|gossip| {
-                    let mut members = gossip.members();
-                    members.any(|(peer, ..)| self.may_wait_for(n, peer.origin))
-                });
             let topics = |channel: Option<ChannelId>| {
                 let channel = channel.map(Topic::Channel);
                 channel
@@ -59,11 +46,13 @@ impl World {
                     .chain([Topic::Node(n), Topic::Mesh])
                     .collect::<Vec<_>>()
             };
+            let excuse = self.excuse_for_stall(n).filter(|_| !is_coherent);
+            self.excuse(excuse);
             let secs = (self.scenario.end - self.scenario.faults_end) / SECOND;
             if let Some(channel) = unsettled {
                 let message = format!("node {n} does not follow {channel:?}, {secs} s after the last fault");
                 self.fail("liveness: every channel is repaired", topics(unsettled), message);
-            } else if !is_coherent && !waits_for_operator && self.has_enough_nodes() {
+            } else if !is_coherent && excuse.is_none() {
                 let message = format!("node {n} is not coherent, {secs} s after the last fault");
                 self.fail("liveness: nodes become coherent again", topics(None), message);
             } else if uncommitted > 0 {
@@ -76,7 +65,7 @@ impl World {
     }
 
     pub(super) fn check_values(&mut self) {
-        let required = self.checker.required_versions(|(node, run)| self.is_alive(node, run));
+        let required = self.checker.required_versions(|run| self.is_alive(run));
         for n in 0..self.hosts.len() {
             let now = self.local_time(n);
             for (key, required) in required.iter().copied().enumerate() {
@@ -106,18 +95,8 @@ impl World {
         }
     }
 
-    fn is_alive(&self, node: usize, run: u32) -> bool {
-        // A node that an operator removed does not count.
-        self.hosts[node].run == run && self.hosts[node].node.as_ref().is_some_and(is_member)
-    }
-
     pub(super) fn check_marks(&mut self) {
-        let mut required = self
-            .checker
-            .required_marks(self.wall_time(), |(node, run)| self.is_alive(node, run));
-        if !self.month.is_active {
-            required.retain(|_, (not_before, _)| !self.is_past_lifetime(*not_before, LIFETIME_HOURS));
-        }
+        let required = self.checker.required_marks(self.wall_time(), |run| self.is_alive(run));
         let newest_cutoffs = |marks: &mut dyn Iterator<Item = (MarkKey, u64)>| {
             let mut cutoffs: BTreeMap<MarkKey, u64> = BTreeMap::new();
             for (key, not_before) in marks {
@@ -155,30 +134,25 @@ impl World {
                 self.fail("5: marks survive Redis", topics, message);
             }
         }
-        self.check_digests();
+        self.check_table_digests();
     }
 
-    /// Whether a node may wait for a dead member until the run ends. It may without Redis, or if the member died before
-    /// the node joined, because the member may then have held a lease without knowing the node.
-    fn may_wait_for(&self, node: usize, member: Origin) -> bool {
-        let stopped_at = self.network.ended.get(&member);
-        let knew_node = |stopped_at: &Nanos| self.hosts[node].joined.is_some_and(|joined_at| joined_at < *stopped_at);
-        stopped_at.is_some_and(|stopped_at| !self.has_log() || !self.drops_dead_in_time() && !knew_node(stopped_at))
+    /// Why a node may be unable to become coherent, or to get its statements confirmed, after all repairs.
+    fn excuse_for_stall(&self, node: usize) -> Option<Excuse> {
+        let mut members = self.hosts[node].node.as_ref()?.machine.gossip()?.members();
+        let waits = members.find_map(|(peer, ..)| self.excuse_for_waiting(node, peer.origin));
+        waits.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
     }
 
-    /// Whether dead members that some nodes never knew are dropped before the run ends.
-    fn drops_dead_in_time(&self) -> bool {
-        let limit = self.scenario.mesh.as_ref().map(|gossip| gossip.redis_limit.as_secs());
-        limit.is_none_or(|limit| limit < 60)
-    }
-
-    /// Whether enough nodes are running to bootstrap a cluster without Redis. Always true with Redis.
-    fn has_enough_nodes(&self) -> bool {
-        // A node that an operator removed does not count until it is restarted.
-        let live_nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
-        let live_nodes = live_nodes.filter(|node| is_member(node)).count();
+    /// Whether there is neither Redis nor a running cluster, and too few nodes are running to bootstrap one.
+    fn cannot_bootstrap(&self) -> bool {
+        let members = || {
+            self.hosts
+                .iter()
+                .filter(|host| host.node.as_ref().is_some_and(is_member))
+        };
         let gossip = self.scenario.mesh.as_ref().filter(|gossip| !gossip.has_log);
-        gossip.is_none_or(|gossip| live_nodes >= gossip.expect)
+        gossip.is_some_and(|gossip| members().count() < gossip.expect && members().all(|host| host.joined.is_none()))
     }
 
     pub(super) fn has_log(&self) -> bool {
@@ -188,6 +162,7 @@ impl World {
     /// Checks that all views are equal, all statements are confirmed, and dead members are gone.
     fn check_gossip(&mut self) {
         let mut problems: Vec<(&'static str, usize, String)> = Vec::new();
+        let mut excuses = Vec::new();
         let live_runs: Vec<Origin> = self
             .hosts
             .iter()
@@ -203,10 +178,13 @@ impl World {
             let (me, unconfirmed) = (node.machine.origin(), node.machine.unconfirmed());
             let view: Vec<Origin> = gossip.members().map(|(peer, ..)| peer.origin).collect();
             let missing_run = live_runs.iter().find(|origin| **origin != me && !view.contains(origin));
-            let dead_run = view
-                .iter()
-                .find(|origin| !live_runs.contains(origin))
-                .filter(|origin| !self.may_wait_for(n, **origin));
+            let mut dead_runs = view.iter().filter(|origin| !live_runs.contains(origin));
+            excuses.extend(
+                dead_runs
+                    .clone()
+                    .filter_map(|origin| self.excuse_for_waiting(n, *origin)),
+            );
+            let dead_run = dead_runs.find(|origin| self.excuse_for_waiting(n, **origin).is_none());
             if let Some(origin) = missing_run {
                 problems.push((
                     "gossip: all nodes know each other",
@@ -219,18 +197,23 @@ impl World {
                     n,
                     format!("still has {origin:?} in its view"),
                 ));
-            } else if unconfirmed > 0 && self.has_log() && gossip.joined() && self.drops_dead_in_time() {
+            } else if unconfirmed > 0
+                && let Some(excuse) = self.excuse_for_stall(n)
+            {
+                excuses.push(excuse);
+            } else if unconfirmed > 0 {
                 let message = format!("still waits for the confirmation of {unconfirmed} statements");
                 problems.push(("liveness: every statement is confirmed", n, message));
             }
         }
+        excuses.into_iter().for_each(|excuse| self.excuse(excuse));
         for (invariant, n, message) in problems {
             let message = format!("after all repairs node {n} {message}");
             self.fail(invariant, vec![Topic::Mesh, Topic::Node(n)], message);
         }
     }
 
-    fn check_digests(&mut self) {
+    fn check_table_digests(&mut self) {
         for id in ChannelId::all() {
             let state = self.shards[self.owner[id.index()]].state(id);
             let head = state.head().map_or(Digest::EMPTY, |head| head.root);
@@ -238,20 +221,33 @@ impl World {
                 let message = format!("the head of {id:?} does not have the digest of its table");
                 self.fail("5: digests are equal", vec![Topic::Channel(id)], message);
             }
-            // If revocations of one scope have different lifetimes, a late joiner loads only the unexpired ones.
-            if self.scenario.older_nodes > 0 || self.month.is_active {
+        }
+    }
+
+    /// Checks that all members have exactly the same revocations, including the expired ones.
+    fn check_node_digests(&mut self) {
+        let tables = self.hosts.iter().enumerate().filter_map(|(n, host)| {
+            let table = host.node.as_ref().filter(|node| is_member(node))?.revocations();
+            Some((n, ChannelId::all().map(|id| table.root(id)).collect()))
+        });
+        let mut tables: Vec<(usize, Vec<Digest>)> = tables.collect();
+        // Without a fast-forward nothing expires, so no clock can make a difference.
+        let is_misled = |world: &Self, node: usize| world.skipped.0 > 0 && world.expiry_lag(node) > 0;
+        tables.sort_by_key(|(node, _)| is_misled(self, *node));
+        let Some(((first, expected), others)) = tables.split_first() else {
+            return;
+        };
+        for (node, roots) in others {
+            let Some(id) = ChannelId::all().find(|id| roots[id.index()] != expected[id.index()]) else {
                 continue;
-            }
-            let roots: Vec<(usize, Digest)> = self
-                .hosts
-                .iter()
-                .enumerate()
-                .filter_map(|(n, host)| Some((n, host.node.as_ref()?)))
-                .filter(|(n, node)| is_member(node) && (self.skipped.0 == 0 || self.has_right_clock(*n)))
-                .map(|(n, node)| (n, node.revocations().root(id)))
-                .collect();
-            if let Some(((a, _), (b, _))) = roots.iter().zip(roots.iter().skip(1)).find(|(a, b)| a.1 != b.1) {
-                let message = format!("nodes {a} and {b} have different revocations in {id:?}");
+            };
+            if is_misled(self, *node) {
+                self.excuse(Excuse::ExpiryWithWrongClock);
+            } else if self.scenario.older_nodes > 0 {
+                // Older versions give revocations of one scope different lifetimes. A late joiner misses the expired ones.
+                self.excuse(Excuse::OlderVersion);
+            } else {
+                let message = format!("nodes {first} and {node} have different revocations in {id:?}");
                 self.fail("5: digests are equal", vec![Topic::Channel(id)], message);
             }
         }

@@ -9,7 +9,7 @@ use authmesh_proto::node::{self, Message};
 use super::{Event, World};
 use crate::checker::RunId;
 use crate::clock::{MS, Nanos, SECOND};
-use crate::node::GossipSetup;
+use crate::node::{GossipSetup, Node};
 use crate::redis::Op;
 use crate::rules::Control;
 use crate::scenario::{Direction, GossipScenario};
@@ -75,8 +75,6 @@ pub(super) struct Network {
     pub(super) cuts: Vec<Cut>,
     pending: std::collections::BTreeMap<u64, PendingRequest>,
     next_request_id: u64,
-    /// When runs of nodes ended.
-    pub(super) ended: std::collections::BTreeMap<Origin, Nanos>,
     /// For each pair of nodes: the run that the first node's SWIM has found, and the number of failed probes since.
     swim_peers: std::collections::BTreeMap<(usize, usize), (Origin, u32)>,
     /// How many bytes, and how many datagrams and streams, were sent.
@@ -132,7 +130,7 @@ impl World {
         }
     }
 
-    fn can_reach(&self, from: usize, to: usize) -> bool {
+    pub(super) fn can_reach(&self, from: usize, to: usize) -> bool {
         let cut = |cut: &Cut| (cut.from, cut.to) == (from, to) && self.now < cut.until;
         !self.network.cuts.iter().any(cut)
     }
@@ -239,6 +237,11 @@ impl World {
         if !self.can_reach(run.0, request.run.0) || is_lost || is_broken || request.responder != run.0 {
             return;
         }
+        let has_snapshot = self.hosts[run.0].node.as_ref().is_some_and(Node::has_snapshot);
+        let answer = match has_snapshot && self.has_defect(Control::SnapshotsUnshared) {
+            true => hide_differences(answer),
+            false => answer,
+        };
         let delay = self.draw_latency();
         let step = GossipStep::Response(request.exchange, Some(answer));
         if !request.by_stream && self.draw_duplicate() {
@@ -322,6 +325,9 @@ impl World {
         let host = &mut self.hosts[run.0];
         if host.run != run.1 {
             return;
+        }
+        if let Input::Gone(origin) | Input::Forget(origin) = input {
+            self.departures.add_witness(origin, run);
         }
         if let Some(node) = &mut host.node {
             node.handle(now, node::Input::Gossip(input));
@@ -509,6 +515,7 @@ impl World {
             return;
         }
         let contact = survivors[self.rng.index(survivors.len())];
+        self.departures.removed_by_operator.insert(origin);
         let shard = self.owner[0];
         if self.now >= self.shards[shard].down_until {
             self.shards[shard].remove_member(&origin);
@@ -521,9 +528,20 @@ fn node_at(address: &str) -> Option<usize> {
     address.strip_prefix('n')?.split('.').next()?.parse().ok()
 }
 
+/// For the control `SnapshotsUnshared`: a full sync finds no revocations except those of recent statements.
+fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
+    let Ok(mut answer) = Answer::decode(&bytes) else {
+        return bytes;
+    };
+    if let Answer::Everything { differing, .. } = &mut answer {
+        differing.clear();
+    }
+    answer.encode()
+}
+
 /// Alters a member's response as the disabled rule requires.
 fn alter_response(defect: Option<Control>, bytes: Vec<u8>) -> Vec<u8> {
-    let Ok(mut answer) = Answer::decode(&bytes) else {
+    let Some(Ok(mut answer)) = defect.map(|_| Answer::decode(&bytes)) else {
         return bytes;
     };
     match (defect, &mut answer) {

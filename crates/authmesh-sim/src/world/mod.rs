@@ -1,9 +1,12 @@
 //! The simulated world: one queue of events in virtual time.
 
 mod callers;
+mod clocks;
 mod expiry;
 mod faults;
 mod final_checks;
+mod limits;
+mod members;
 mod mesh;
 mod month;
 mod net;
@@ -15,10 +18,13 @@ use authmesh_proto::follower::Event as FollowerEvent;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Nonce, Origin, ScopeId};
 use authmesh_proto::node::Input;
 use authmesh_proto::notice::Notice;
-use authmesh_proto::time::Now;
+use authmesh_proto::statement::Mark;
+use authmesh_proto::time::{Now, Unix};
 
 use crate::bearer::{Bearer, LIFETIME_HOURS};
-use crate::checker::{Checker, Expectation, RunId, Token, Violation};
+use crate::checker::{
+    Checker, EXCUSES_ARE_BOUNDED, Excuse, ExcuseCounts, Expectation, Period, RunId, Token, Violation,
+};
 use crate::clock::{Clock, MS, Nanos, SECOND};
 use crate::names;
 use crate::node::{CacheKey, Node, Output};
@@ -86,21 +92,17 @@ pub struct Tally {
     pub windows: u64,
     /// How many nodes were started in these windows.
     pub starts: u64,
-    /// How often operators had to forget members after Redis lost its data, because at least half of them were silent.
-    pub silent_majorities: u64,
-    /// How often operators had to forget a member, because there was no Redis and no node had heard it leave.
-    pub unheard_leaves: u64,
-    /// How often a backup restored revocations under a former key, which delayed new nodes or required a restart.
-    pub keys_of_backups: u64,
-    /// Tokens rejected because a node whose clock was ahead had created a revocation that expires too soon.
-    pub revoked_ahead: u64,
-    /// Windows with a wrong or recently corrected clock, in which nodes may keep and compare expired revocations.
-    pub wrong_clocks: u64,
+    /// How many nodes loaded revocations from their disks.
+    pub snapshots_loaded: u64,
+    /// Revocations whose node corrected its slow clock.
+    pub corrected_cutoffs: u64,
+    /// The failed checks that were excused.
+    pub excuses: ExcuseCounts,
 }
 
 impl Tally {
     /// Adds the numbers of another run.
-    pub const fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.hits += other.hits;
         self.from_l2 += other.from_l2;
         self.loads += other.loads;
@@ -120,11 +122,9 @@ impl Tally {
         self.too_long += other.too_long;
         self.windows += other.windows;
         self.starts += other.starts;
-        self.silent_majorities += other.silent_majorities;
-        self.unheard_leaves += other.unheard_leaves;
-        self.keys_of_backups += other.keys_of_backups;
-        self.revoked_ahead += other.revoked_ahead;
-        self.wrong_clocks += other.wrong_clocks;
+        self.snapshots_loaded += other.snapshots_loaded;
+        self.corrected_cutoffs += other.corrected_cutoffs;
+        self.excuses.add(&other.excuses);
     }
 }
 
@@ -191,6 +191,9 @@ struct Link {
 /// A place where one node runs at a time. It outlives the node's restarts.
 struct Host {
     clock: Clock,
+    clock_error: clocks::ClockError,
+    /// The revocations on its disk. Only hosts in a month have disks.
+    snapshot: Vec<Mark>,
     node: Option<Node>,
     run: u32,
     suspended_until: Nanos,
@@ -202,8 +205,10 @@ struct Host {
     limit: u16,
     /// Whether its last run has an older software version.
     is_older: bool,
-    /// Whether `limit` was raised, or may have been unknown to other nodes.
-    was_raised: bool,
+    /// Whether its last run has the setting `cluster.existing`.
+    is_existing: bool,
+    /// Since when its node has been coherent without a break, sampled once a second.
+    coherent_since: Option<Nanos>,
     /// How often the node was replaced. Each replacement gets a new address.
     replacements: u32,
     /// Which of two services runs on it. Their limits may differ.
@@ -255,6 +260,10 @@ pub struct World {
     /// For each channel: how many epochs were started on the current primary, and how many were justified.
     epoch_starts: Vec<(u64, u64)>,
     network: mesh::Network,
+    departures: members::Departures,
+    /// By token lifetime in hours.
+    lifetimes: BTreeMap<u16, limits::LifetimeHistory>,
+    guarantees_tracked_at: Unix,
     /// The total of fast-forwarded seconds, and the time of the last fast-forward.
     skipped: (u64, Nanos),
     /// The encryption keys. The first one encrypts.
@@ -310,7 +319,10 @@ impl World {
                 local_log: Shard::new(scenario.log_cap),
                 limit: LIFETIME_HOURS,
                 is_older: false,
-                was_raised: false,
+                is_existing: false,
+                coherent_since: None,
+                clock_error: clocks::ClockError::default(),
+                snapshot: Vec::new(),
                 replacements: 0,
                 service: 0,
                 will_restart: false,
@@ -341,6 +353,9 @@ impl World {
             tally: Tally::default(),
             epoch_starts: vec![(0, 1); CHANNELS],
             network: mesh::Network::default(),
+            departures: members::Departures::default(),
+            lifetimes: BTreeMap::new(),
+            guarantees_tracked_at: 0,
             skipped: (0, 0),
             ring: vec![0],
             backup: Vec::new(),
@@ -570,7 +585,8 @@ impl World {
             "L2" => self.tally.from_l2 += 1,
             _ => self.tally.loads += 1,
         }
-        self.checker.check_read(node, key, version, expected, from, self.now);
+        let excuse = self.checker.check_read(node, key, version, expected, from, self.now);
+        self.excuse(excuse);
     }
 
     fn on_follower_event(&mut self, node: usize, event: FollowerEvent) {
@@ -682,6 +698,23 @@ impl World {
                 }
                 self.on_gossip_step(run, step);
             }
+        }
+    }
+
+    /// Reports a violation.
+    fn fail(&mut self, invariant: &'static str, topics: Vec<Topic>, message: String) {
+        self.checker.fail(invariant, self.now, topics, message);
+    }
+
+    /// Counts the excuse of a failed check, if there is one. Reports a violation if the run needs it too often.
+    fn excuse(&mut self, excuse: impl Into<Option<Excuse>>) {
+        let Some(excuse) = excuse.into() else { return };
+        let (period, number) = match self.month.is_active {
+            true => (Period::Window, self.tally.windows),
+            false => (Period::Second, self.now / SECOND),
+        };
+        if let Err(message) = self.tally.excuses.record(excuse, period, number) {
+            self.fail(EXCUSES_ARE_BOUNDED, vec![Topic::World], message);
         }
     }
 

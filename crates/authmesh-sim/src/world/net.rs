@@ -248,7 +248,7 @@ impl World {
             self.check_idle_commit(writer, entry);
             let deposed = self.shards[shard].deposed.as_ref();
             let since = deposed.map_or(self.now, |deposed| deposed.until.max(self.now));
-            self.checker.on_append(entry, since);
+            self.checker.on_append(entry, self.now, since);
             if entry.payload == Payload::NewEpoch {
                 self.checker
                     .on_new_epoch((writer, self.hosts[writer].run), entry, since);

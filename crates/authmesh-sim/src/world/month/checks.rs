@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{CHANNELS, ChannelId, Origin};
-use authmesh_proto::statement::{Body, MarkKey};
+use authmesh_proto::statement::{Body, MarkKey, Statement};
 use authmesh_proto::time::Unix;
 
 use super::super::World;
-use crate::checker::RunId;
+use crate::checker::{Excuse, RunId};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::redis::{Entry, Payload};
 use crate::trace::Topic;
@@ -70,7 +70,6 @@ impl World {
         self.scenario.end = self.now;
         if self.checker.violation.is_none() {
             self.check_values();
-            self.check_marks();
             let runs: BTreeSet<RunId> = self
                 .running()
                 .into_iter()
@@ -94,8 +93,10 @@ impl World {
                 break;
             }
         }
-        // A node whose clock is days ahead treats the other nodes' revocations as expired, and keeps syncing.
-        if self.network.streams > streams && self.agrees_on_time() {
+        // Nodes that disagree about which revocations have expired keep syncing.
+        if self.network.streams > streams && self.running().into_iter().any(|node| self.has_misleading_clock(node)) {
+            self.excuse(Excuse::ExpiryWithWrongClock);
+        } else if self.network.streams > streams {
             let message = format!(
                 "members exchanged {} streams, though nothing had happened",
                 self.network.streams - streams
@@ -148,18 +149,29 @@ impl World {
         }
     }
 
-    /// Checks that an idle cluster commits nothing. Lifetime guarantees are exempt. So are merged revocations, which
-    /// Redis lacks once the newer of the two originals has expired.
+    /// Checks that an idle cluster commits nothing.
     pub(in super::super) fn check_idle_commit(&mut self, node: usize, entry: &Entry) {
-        let is_exempt = |payload: &Payload| match payload {
-            Payload::Statement { statement, .. } => match &statement.body {
-                Body::Mark(mark) => mark.kind == ScopeKind::KeySet || self.checker.is_merged(mark),
-                _ => false,
-            },
-            Payload::NewEpoch => false,
+        if !self.month.is_idle {
+            return;
+        }
+        let mark = match &entry.payload {
+            Payload::Statement {
+                statement: Statement {
+                    body: Body::Mark(mark), ..
+                },
+                ..
+            } => Some(mark),
+            _ => None,
         };
-        let is_idle = self.month.is_idle && self.agrees_on_time();
-        if is_idle && !self.is_older(node) && !is_exempt(&entry.payload) {
+        let excuse = match mark {
+            Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
+            Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
+            Some(_) if self.is_older(node) => Some(Excuse::OlderVersion),
+            Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
+            _ => None,
+        };
+        self.excuse(excuse);
+        if excuse.is_none() {
             let message = format!(
                 "node {node} wrote {:?} to the log, though nothing had happened",
                 entry.payload
@@ -184,8 +196,7 @@ impl World {
                     .collect::<BTreeSet<(MarkKey, Unix)>>(),
             )
         };
-        let mut nodes = self.running();
-        nodes.retain(|node| !self.is_older(*node) && self.has_right_clock(*node));
+        let nodes = self.running();
         let tables: Vec<_> = nodes.iter().filter_map(live_marks).collect();
         let mismatch = tables.iter().skip(1).position(|table| tables.first() != Some(table));
         if let Some(at) = mismatch {

@@ -7,7 +7,9 @@ use authmesh_proto::ident::{ChannelId, Origin};
 use authmesh_proto::time::Unix;
 
 use super::super::{Event, World};
+use crate::checker::Excuse;
 use crate::clock::{MS, Nanos, SECOND};
+use crate::node::Node;
 use crate::scenario::{ClusterEvent, Direction, Fault, RedisRecovery, Rotation};
 use crate::trace::Topic;
 
@@ -17,6 +19,8 @@ const RING_READ_WITHIN: Nanos = 5 * SECOND;
 const RESEALED_WITHIN: Nanos = 12 * SECOND;
 /// How long other nodes may enforce a revocation after its expiry, in seconds.
 const EXPIRY_GRACE: Unix = 3600;
+/// How often a node writes its snapshot, if its revocations have changed.
+const SNAPSHOT_PERIOD: Nanos = SECOND;
 /// The longest time before operators forget members that do not return.
 const MAX_OPERATOR_DELAY: Nanos = 10 * SECOND;
 
@@ -27,7 +31,16 @@ impl World {
             ClusterEvent::Deployment => self.deploy(usize::MAX),
             ClusterEvent::Canary => self.deploy(1),
             ClusterEvent::Scale(replicas) => self.scale(replicas),
-            ClusterEvent::Crash(nodes) => self.crash(nodes),
+            ClusterEvent::Crash(nodes) => {
+                let victims = self.pick_victims(nodes);
+                self.crash(victims);
+            }
+            ClusterEvent::FullRestart { is_quiet } => {
+                self.crash(self.running());
+                if is_quiet {
+                    self.scenario.faults_end = self.now;
+                }
+            }
             ClusterEvent::MachineLost(nodes) => self.lose_machine(nodes),
             ClusterEvent::Outage(seconds, recovery) => {
                 self.stop_redis(seconds * SECOND, recovery);
@@ -48,25 +61,18 @@ impl World {
                 self.extend_window(duration);
             }
             ClusterEvent::Ring(step) => self.rotate(step),
-            ClusterEvent::Limit(service, hours) => {
-                let limit = &mut self.month.limits[service];
-                let is_raised = std::mem::replace(limit, hours) < hours;
-                self.month.raised_at = if is_raised {
-                    Some(self.wall_time())
-                } else {
-                    self.month.raised_at
-                };
-            }
+            ClusterEvent::Limit(service, hours) => self.month.limits[service] = hours,
             ClusterEvent::Clock(error_secs) => {
                 let running = self.running();
                 let node = running[self.rng.index(running.len())];
                 self.inject(Fault::ClockJump(node, error_secs));
-                self.month.wrong_clocks.push((node, error_secs));
             }
             ClusterEvent::FixClocks => {
-                self.month.clocks_fixed_at = self.wall_time();
-                for (node, error_secs) in std::mem::take(&mut self.month.wrong_clocks) {
-                    self.inject(Fault::ClockJump(node, -error_secs));
+                for node in 0..self.hosts.len() {
+                    let error_secs = self.hosts[node].clock_error.ahead_secs;
+                    if error_secs != 0 {
+                        self.inject(Fault::ClockJump(node, -error_secs));
+                    }
                 }
             }
             ClusterEvent::Backup => self.backup = self.shards.iter().map(|shard| shard.back_up()).collect(),
@@ -112,8 +118,27 @@ impl World {
         victims
     }
 
-    fn crash(&mut self, nodes: usize) {
-        for node in self.pick_victims(nodes) {
+    fn write_snapshot(&mut self, node: usize) {
+        let host = &mut self.hosts[node];
+        if let Some(snapshot) = host.node.as_ref().and_then(Node::snapshot) {
+            host.snapshot = snapshot;
+        }
+    }
+
+    /// An operator restarts a node, which keeps its address and its disk.
+    pub(super) fn restart_in_place(&mut self, node: usize) {
+        self.write_snapshot(node);
+        self.stop_node(node);
+        self.restart(node);
+    }
+
+    /// Kills nodes at once, and restarts them one by one with their disks.
+    fn crash(&mut self, victims: Vec<usize>) {
+        // Only the last write before a crash matters, so the earlier ones are not simulated.
+        victims.iter().for_each(|node| self.write_snapshot(*node));
+        let snapshot_age = self.rng.below(SNAPSHOT_PERIOD);
+        self.run_for(snapshot_age);
+        for node in victims {
             self.stop_node(node);
             self.hosts[node].will_restart = true;
             let downtime = self.rng.between(SECOND, 20 * SECOND);
@@ -151,18 +176,20 @@ impl World {
     /// Handles two known limitations, in which operators must forget dead members. Returns whether any was forgotten.
     ///
     /// - After Redis is emptied or restored, nodes wait an hour for silent members, unless those are a minority.
-    /// - Without Redis, nodes wait for a member whose leave message was lost.
-    pub(super) fn forget_silent(&mut self) -> bool {
-        let silent = self.silent_members();
+    /// - Without Redis, nodes wait for a member whose end no running node has learned of.
+    pub(super) fn forget_silent(&mut self, waiting_node: usize) -> bool {
         let is_majority = self.month.max_silent > 1 && self.month.max_silent >= self.running().len();
-        let lacks_redis = !self.has_log();
-        let must_forget = (is_majority || lacks_redis) && !silent.is_empty();
-        if must_forget {
-            self.tally.silent_majorities += u64::from(is_majority);
-            self.tally.unheard_leaves += u64::from(lacks_redis);
-            silent.iter().for_each(|origin| self.forget_run(usize::MAX, *origin));
+        let excuse_member = |origin: Origin| match self.has_log() {
+            true => is_majority.then_some((origin, Excuse::SilentMajority)),
+            false => Some((origin, self.excuse_for_waiting(waiting_node, origin)?)),
+        };
+        let excused: Option<Vec<_>> = self.silent_members().into_iter().map(excuse_member).collect();
+        let excused = excused.unwrap_or_default();
+        for (origin, excuse) in &excused {
+            self.excuse(*excuse);
+            self.forget_run(usize::MAX, *origin);
         }
-        must_forget
+        !excused.is_empty()
     }
 
     /// Tracks the peak number of silent (dead but not dropped) members after a data loss. Nodes drop them one by one.
@@ -184,7 +211,7 @@ impl World {
         members.filter(|origin| !live_runs.contains(origin)).collect()
     }
 
-    /// Whether Redis has an unexpired revocation under a key that was removed from the ring.
+    /// Whether a backup has restored an unexpired revocation under a key that was removed from the ring.
     pub(super) fn has_unknown_keys(&self) -> bool {
         self.has_unknown_keys_at(self.wall_time())
     }
@@ -192,7 +219,7 @@ impl World {
     fn has_unknown_keys_at(&self, wall: Unix) -> bool {
         let states = ChannelId::all().map(|id| self.shards[self.owner[id.index()]].state(id));
         let mut keys = states.flat_map(|state| state.keys(wall));
-        keys.any(|key| !self.ring.contains(&key))
+        keys.any(|key| !self.ring.contains(&key) && self.month.restored_keys.contains(&key))
     }
 
     /// Handles a known limitation: a backup has expired revocations under a removed key. A node whose clock is behind
@@ -201,10 +228,9 @@ impl World {
         let wall = self.local_time(node).wall;
         let is_held_back = wall < self.wall_time() && self.has_unknown_keys_at(wall - EXPIRY_GRACE);
         if is_held_back {
-            self.tally.keys_of_backups += 1;
+            self.excuse(Excuse::KeyOfBackup);
             self.play_event(ClusterEvent::FixClocks, true);
-            self.stop_node(node);
-            self.restart(node);
+            self.restart_in_place(node);
         }
         is_held_back
     }
@@ -212,6 +238,11 @@ impl World {
     fn stop_redis(&mut self, time: Nanos, recovery: RedisRecovery) {
         self.inject(Fault::RedisDown(time));
         self.extend_window(time);
+        if recovery == RedisRecovery::Backup {
+            let keys = self.backup.iter().flatten().flat_map(|state| state.keys(0));
+            let former_keys = keys.filter(|key| self.ring.first() != Some(key));
+            self.month.restored_keys.extend(former_keys);
+        }
         let fault = match recovery {
             RedisRecovery::Intact => None,
             RedisRecovery::Behind(lose) => Some(Fault::LoseWrites(lose)),
@@ -246,9 +277,10 @@ impl World {
                 self.ring.sort_by_key(|key| *key != newest);
             }
             Rotation::Remove => {
-                if self.count_under_former_keys() > 0 {
+                let was_restored = self.ring.iter().any(|key| self.month.restored_keys.contains(key));
+                if was_restored && self.count_under_former_keys() > 0 {
                     // Redis was restored from a backup meanwhile. The manual tells operators to restart a node.
-                    self.tally.keys_of_backups += 1;
+                    self.excuse(Excuse::KeyOfBackup);
                     if let Some(node) = self.add_node(0) {
                         self.await_ready(node);
                         self.run_for(RESEALED_WITHIN);

@@ -4,10 +4,12 @@
 mod checks;
 mod events;
 
+use std::collections::BTreeSet;
+
 use authmesh_proto::ident::Origin;
-use authmesh_proto::time::Unix;
 
 use super::World;
+use crate::checker::Excuse;
 use crate::clock::{Nanos, SECOND, START_TIME};
 use crate::redis::SealingKey;
 use crate::scenario::{ClusterEvent, Fault, Month, RedisRecovery, Window};
@@ -19,8 +21,6 @@ const BOOTSTRAP_TIME: Nanos = 18 * SECOND;
 const HEALED_WITHIN: Nanos = 60 * SECOND;
 /// How long nodes need to find each other again after a fast-forward.
 const WAKE_UP_TIME: Nanos = 3 * SECOND;
-/// How long nodes distrust a corrected clock.
-const CLOCK_DISTRUST_SECS: u64 = 6 * 3600;
 /// How long nodes need to audit all tables.
 const AUDITED_WITHIN: Nanos = 330 * SECOND;
 /// The minimum duration of the workload in each window.
@@ -32,9 +32,10 @@ pub(super) struct MonthState {
     /// `false` in short runs.
     pub(super) is_active: bool,
     replicas: usize,
-    /// The maximum token lifetime of each service in hours, and when one of them was last raised.
+    /// The maximum token lifetime of each service in hours.
     limits: [u16; 2],
-    raised_at: Option<Unix>,
+    /// Whether new nodes have the setting `cluster.existing`.
+    pub(super) is_existing: bool,
     /// Whether new nodes run the older version.
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
@@ -45,11 +46,8 @@ pub(super) struct MonthState {
     max_silent: usize,
     /// Nodes that died permanently, with their hosts.
     dead: Vec<(usize, Origin)>,
-    /// Hosts whose clocks are wrong, with the error in seconds.
-    wrong_clocks: Vec<(usize, i64)>,
-    clocks_fixed_at: Unix,
-    /// The latest `not_before` of the revocations made by nodes whose clocks were ahead.
-    pub(super) revoked_ahead: Unix,
+    /// The encryption keys that backups have brought back to Redis after they were replaced.
+    restored_keys: BTreeSet<SealingKey>,
     newest_key: SealingKey,
     /// Whether the cluster has been idle for so long that there must be nothing to commit.
     pub(super) is_idle: bool,
@@ -89,6 +87,7 @@ impl World {
         });
         self.scenario.faults_end = Nanos::MAX;
         self.run_for(BOOTSTRAP_TIME);
+        self.month.is_existing = month.is_existing;
         for window in &month.windows {
             self.wait_until(window.at, month.fast_forwards);
             self.play_window(window);
@@ -119,7 +118,6 @@ impl World {
         self.heal();
         self.try_new_node();
         self.check_window();
-        self.tally.wrong_clocks += u64::from(!self.agrees_on_time());
     }
 
     fn run_for(&mut self, time: Nanos) {
@@ -157,15 +155,7 @@ impl World {
         }
         self.heal();
         // Nodes remove expired revocations channel by channel, and have had enough time for that.
-        if self.agrees_on_time() {
-            self.check_expired();
-        }
-    }
-
-    /// Whether all clocks have been right for some hours. A known limitation: nodes keep revocations that have expired
-    /// by only one clock, even if that is a member's clock.
-    pub(super) fn agrees_on_time(&self) -> bool {
-        self.month.wrong_clocks.is_empty() && self.wall_time() > self.month.clocks_fixed_at + CLOCK_DISTRUST_SECS
+        self.check_expired();
     }
 
     /// Runs without new statements until everything is repaired.
@@ -179,7 +169,7 @@ impl World {
             self.count_silent();
             let Some(problem) = self.find_problem() else { return };
             let is_late = self.now > since + HEALED_WITHIN;
-            if is_late && (self.forget_silent() || self.fix_late_clock(problem.node)) {
+            if is_late && (self.forget_silent(problem.node) || self.fix_late_clock(problem.node)) {
                 since = self.now;
             } else if is_late {
                 let message = format!("{}, {} s after the last fault", problem.message, HEALED_WITHIN / SECOND);
@@ -194,18 +184,20 @@ impl World {
         for node in 0..self.hosts.len() {
             let host = &self.hosts[node];
             if host.node.as_ref().is_some_and(|node| node.is_forgotten()) && !host.is_leaving {
-                self.stop_node(node);
-                self.restart(node);
+                self.check_removed(node);
+                self.restart_in_place(node);
             }
         }
     }
 
-    /// Checks that a new node becomes ready, and commits nothing.
+    /// Checks that a new node becomes ready, that it and all other nodes have all revocations, and that it commits
+    /// nothing.
     fn try_new_node(&mut self) {
         let service = self.rng.index(2);
         self.month.is_idle = true;
         if let Some(node) = self.add_node(service) {
             self.await_ready(node);
+            self.check_marks();
             self.remove_node(node);
         }
         self.heal();
@@ -223,19 +215,17 @@ impl World {
         running.get(self.rng.index(running.len())).copied().unwrap_or_default()
     }
 
-    /// Starts a node of a service on a free host.
+    /// Starts a node of a service on a free host, with a new address and an empty disk.
     fn add_node(&mut self, service: usize) -> Option<usize> {
         let index = self
             .hosts
             .iter()
             .position(|host| host.node.is_none() && !host.will_restart)?;
-        let grace = MAX_TOKEN_LIFETIME_SECS + 24 * 3600;
-        let was_raised = self.month.raised_at.is_some_and(|at| self.wall_time() < at + grace);
         let host = &mut self.hosts[index];
         host.replacements += 1;
         host.service = service;
         host.limit = self.month.limits[service];
-        host.was_raised = was_raised;
+        host.snapshot.clear();
         self.tally.starts += 1;
         self.restart(index);
         Some(index)
@@ -253,7 +243,7 @@ impl World {
             let is_late = self.now > since + HEALED_WITHIN;
             if is_late && !awaits_audit && self.has_unknown_keys() {
                 // A known limitation: only audits read tables whose logs have not changed.
-                self.tally.keys_of_backups += 1;
+                self.excuse(Excuse::KeyOfBackup);
                 (awaits_audit, since) = (true, self.now + AUDITED_WITHIN);
             } else if is_late {
                 let message = format!(

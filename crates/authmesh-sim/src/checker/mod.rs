@@ -6,6 +6,8 @@
 //! coherent node may accept a token that it covers. If only Redis fails, all nodes must stay coherent. At the end, all
 //! views must be equal and free of dead members, and all nodes must have the same revocations.
 
+mod excuses;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -18,11 +20,15 @@ use crate::clock::{MS, Nanos, SECOND};
 use crate::redis::{Entry, Payload};
 use crate::trace::{Seconds, Topic};
 
+pub use excuses::{EXCUSES_ARE_BOUNDED, Excuse, ExcuseCounts, Period};
+
 /// The coherence lease in true time, by the slowest clock, with a small margin.
 pub const LEASE: Nanos = 3 * SECOND + 2 * MS + MS;
 
 /// The tolerated clock skew, in seconds.
 const MAX_SKEW: Unix = 300;
+/// A node that corrects its slow clock errs on the late side, by up to the round trip to Redis. In seconds.
+const MAX_OVERCORRECTION: Unix = 5;
 
 /// Identifies one run of a node: the node's index and the run's number.
 pub type RunId = (usize, u32);
@@ -36,6 +42,8 @@ pub struct Expectation {
     pub applied: u64,
     /// The oldest valid version according to the invalidations that were binding on coherent nodes at that time.
     pub binding: u64,
+    /// Like `binding`, but includes the confirmed invalidations that were lost afterwards.
+    pub confirmed: u64,
 }
 
 /// A violated invariant.
@@ -58,10 +66,13 @@ struct Copies {
     entries: BTreeMap<Nonce, (ChannelId, Nanos)>,
     /// The runs that have applied the statement.
     holders: BTreeSet<RunId>,
-    /// Both times are recorded only in runs with gossip.
-    log_confirmed_at: Option<Nanos>,
+    /// When the statement was first confirmed. Without gossip, that is when it first reached the log.
+    confirmed_at: Option<Nanos>,
+    /// When its receipt became complete, which means that every member had confirmed it.
+    receipt_at: Option<Nanos>,
+    /// Like `receipt_at`, but `None` after a failover has lost the statement, or its last copy is gone.
     all_confirmed_at: Option<Nanos>,
-    /// Since when every coherent node must have the statement.
+    /// Since when every coherent node must have the statement, without the delay of a lease.
     required_since: Option<Nanos>,
     /// Since when all nodes have had the statement, so that they recommit it if Redis loses it.
     settled_at: Option<Nanos>,
@@ -75,15 +86,33 @@ impl Copies {
             return logged_at.into_iter().chain(self.settled_at).min();
         }
         let logged_at = logged_at
-            .zip(self.log_confirmed_at)
+            .zip(self.confirmed_at)
             .map(|(since, confirmed_at)| since.max(confirmed_at));
-        // A statement that only dead nodes knew is lost, and no node can notice.
-        let has_copy = !self.holders.is_empty() || !self.entries.is_empty();
-        logged_at
-            .into_iter()
-            .chain(self.all_confirmed_at.filter(|_| has_copy))
-            .min()
+        logged_at.into_iter().chain(self.all_confirmed_at).min()
     }
+
+    /// Whether the statement was confirmed at least a lease ago, even if it was lost afterwards.
+    fn is_overdue(&self, now: Nanos) -> bool {
+        self.confirmed_at.is_some_and(|at| at + LEASE <= now)
+    }
+
+    /// A statement that only dead nodes knew is lost, and no node can notice.
+    fn release_if_lost(&mut self) {
+        if self.holders.is_empty() && self.entries.is_empty() {
+            (self.all_confirmed_at, self.required_since) = (None, None);
+        }
+    }
+}
+
+/// When a revocation was really made, and what its node could know about the time.
+#[derive(Debug, Clone, Copy)]
+pub struct RevocationTime {
+    /// The true time. The caller means to revoke the tokens that were issued up to then.
+    pub at: Unix,
+    /// By how many seconds the node's clock was ahead. Negative if it was behind.
+    pub clock_error: i64,
+    /// Whether the node had enough other clocks to correct that error, if its own was behind.
+    pub is_correctable: bool,
 }
 
 #[derive(Debug)]
@@ -99,8 +128,8 @@ struct MarkRecord {
     kind: ScopeKind,
     subject: usize,
     expires: Unix,
-    /// The true time of creation. If the origin's clock was ahead, the revocation also covers later tokens.
-    created_at: Unix,
+    /// One entry for each time that a node made this revocation.
+    times: Vec<RevocationTime>,
     copies: Copies,
 }
 
@@ -182,7 +211,9 @@ impl Checker {
     pub fn on_stop(&mut self, run: RunId) {
         let drops = self.drops.values_mut().map(|record| &mut record.copies);
         for copies in drops.chain(self.marks.values_mut().map(|record| &mut record.copies)) {
-            copies.holders.remove(&run);
+            if copies.holders.remove(&run) {
+                copies.release_if_lost();
+            }
         }
     }
 
@@ -195,17 +226,17 @@ impl Checker {
         self.drops.insert(name, DropRecord { at, keys, copies });
     }
 
-    /// Records an upcoming revocation. `created_at` is the true wall-clock time.
-    pub fn on_revoke(&mut self, name: StatementName, mark: &Mark, subject: usize, created_at: Unix) {
+    /// Records an upcoming revocation.
+    pub fn on_revoke(&mut self, name: StatementName, mark: &Mark, subject: usize, time: RevocationTime) {
         let record = self.marks.entry((mark.key, mark.not_before)).or_insert(MarkRecord {
             kind: mark.kind,
             subject,
             expires: 0,
-            created_at: 0,
+            times: Vec::new(),
             copies: Copies::default(),
         });
         record.expires = record.expires.max(mark.expires);
-        record.created_at = record.created_at.max(created_at);
+        record.times.push(time);
         self.names.insert(name, (mark.key, mark.not_before));
     }
 
@@ -241,12 +272,11 @@ impl Checker {
             None => self.drops.get_mut(&name).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
-        let confirmed_at = if by_all {
-            &mut copies.all_confirmed_at
-        } else {
-            &mut copies.log_confirmed_at
-        };
-        confirmed_at.get_or_insert(now);
+        copies.confirmed_at.get_or_insert(now);
+        if by_all {
+            copies.receipt_at.get_or_insert(now);
+            copies.all_confirmed_at.get_or_insert(now);
+        }
         if by_all && now >= self.misled_until {
             copies.required_since.get_or_insert(now);
         }
@@ -298,9 +328,11 @@ impl Checker {
     }
 
     /// Records an append to the current primary's log. From `since` on, every read must see the entry.
-    pub fn on_append(&mut self, entry: &Entry, since: Nanos) {
+    pub fn on_append(&mut self, entry: &Entry, now: Nanos, since: Nanos) {
         let (channel, nonce) = (entry.channel, entry.head.position.nonce);
+        let needs_receipt = self.needs_receipt;
         if let Some(copies) = self.copies(entry) {
+            copies.confirmed_at = copies.confirmed_at.or((!needs_receipt).then_some(now));
             copies.entries.insert(nonce, (channel, since));
         }
     }
@@ -339,6 +371,7 @@ impl Checker {
             copies.entries.retain(|_, (channel, _)| !is_wiped(*channel));
             if copies.entries.len() < old_len {
                 copies.required_since = None;
+                copies.release_if_lost();
             }
         }
     }
@@ -354,23 +387,35 @@ impl Checker {
     /// The oldest versions of a key that a node may return now.
     #[must_use]
     pub fn expectation(&self, node: usize, key: usize, now: Nanos, is_coherent: bool) -> Expectation {
-        // Versions only increase, so the newest binding invalidation decides.
-        let binding_version = self.drops_by_key[key].iter().rev().find_map(|(name, version)| {
-            let since = self.drops.get(name)?.copies.binding_since(self.needs_receipt)?;
-            (since + LEASE <= now).then_some(*version)
-        });
+        // Versions only increase, so the newest invalidation that counts decides.
+        let newest_version = |counts: &dyn Fn(&Copies) -> bool| {
+            let mut drops = self.drops_by_key[key].iter().rev().take_while(|_| is_coherent);
+            let newest = drops.find(|(name, _)| self.drops.get(name).is_some_and(|record| counts(&record.copies)));
+            newest.map_or(0, |(_, version)| *version)
+        };
+        let is_binding = |copies: &Copies| {
+            let since = copies.binding_since(self.needs_receipt);
+            since.is_some_and(|since| since + LEASE <= now)
+        };
         Expectation {
             at: now,
             applied: self.applied_states[node].versions[key],
-            binding: match is_coherent {
-                true => binding_version.unwrap_or(0),
-                false => 0,
-            },
+            binding: newest_version(&is_binding),
+            confirmed: newest_version(&|copies| copies.is_overdue(now)),
         }
     }
 
     /// Checks the version that a node returned to a caller.
-    pub fn check_read(&mut self, node: usize, key: usize, version: u64, expected: Expectation, from: &str, now: Nanos) {
+    #[must_use]
+    pub fn check_read(
+        &mut self,
+        node: usize,
+        key: usize,
+        version: u64,
+        expected: Expectation,
+        from: &str,
+        now: Nanos,
+    ) -> Option<Excuse> {
         if version < expected.applied {
             let message = format!(
                 "node {node} answered key {key} from {from} with version {version}, but when the caller came at {} it had \
@@ -393,29 +438,36 @@ impl Checker {
             );
             self.fail("4: no lost statement is silent", now, vec![Topic::Key(key)], message);
         }
+        (version < expected.confirmed).then_some(Excuse::LostCommit)
     }
 
-    fn covers(kind: ScopeKind, key: &MarkKey, not_before: Unix, token: &Token) -> bool {
-        let meets_condition = match key.condition {
-            Condition::None => true,
-            Condition::Except(except) => !token.scopes.contains(&except),
-            Condition::Only(only) => token.scopes.contains(&only),
-        };
-        token.scopes.contains(&key.scope) && meets_condition && (!kind.compares_time() || token.iat <= not_before)
-    }
-
-    /// Checks a token that a blind node accepted. `is_excused` means that the node is or recently was in an outage.
-    pub fn check_accepted_blind(&mut self, node: usize, token: &Token, now: Nanos, is_excused: bool) {
-        if self.check_none_applied(node, token, now) && !is_excused {
-            self.check_none_binding(node, token, now);
+    /// Checks a token that a blind node accepted. `excuse` says why the node may have missed a revocation, if it may.
+    #[must_use]
+    pub fn check_accepted_blind(
+        &mut self,
+        node: usize,
+        token: &Token,
+        now: Nanos,
+        excuse: Option<Excuse>,
+    ) -> Option<Excuse> {
+        self.check_none_applied(node, token, now);
+        match excuse {
+            Some(_) => excuse.filter(|_| self.overdue_mark(token, now).is_some()),
+            None => {
+                self.check_none_binding(node, token, now);
+                None
+            }
         }
     }
 
     /// Checks a token that a coherent node accepted.
-    pub fn check_accepted(&mut self, node: usize, token: &Token, now: Nanos) {
-        if !self.check_none_applied(node, token, now) || !self.check_none_binding(node, token, now) {
-            return;
+    #[must_use]
+    pub fn check_accepted(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
+        if self.covering_marks(token).next().is_none() {
+            return self.check_cutoffs(node, token, now);
         }
+        self.check_none_applied(node, token, now);
+        self.check_none_binding(node, token, now);
         let required_since = |copies: &Copies| copies.required_since.filter(|since| *since < now);
         if let Some((key, not_before, since)) = self.binding_mark(token, required_since) {
             let message = format!(
@@ -430,20 +482,66 @@ impl Checker {
             let topics = vec![Topic::Node(node), Topic::Subject(token.subject), channel];
             self.fail("2: a receipt means refused everywhere", now, topics, message);
         }
+        // The checks above ignore a revocation from its loss until it is written back.
+        let promised_since = |copies: &Copies| {
+            let receipt_at = copies.receipt_at.filter(|at| *at < now);
+            receipt_at.or(copies.confirmed_at.filter(|_| copies.is_overdue(now)))
+        };
+        self.binding_mark(token, promised_since).map(|_| Excuse::LostCommit)
     }
 
-    fn covering_marks<'a>(&'a self, token: &'a Token) -> impl Iterator<Item = (&'a (MarkKey, Unix), &'a MarkRecord)> {
+    /// Checks by the true time that no revocation was meant for a token that it does not cover.
+    fn check_cutoffs(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
+        let times = self.matching_marks(token).flat_map(|(_, record)| &record.times);
+        let later_times = times.filter(|time| token.iat <= time.at);
+        let time = *later_times.max_by_key(|time| time.is_correctable)?;
+        if time.is_correctable {
+            let message = format!(
+                "node {node} accepted a token of subject {} (iat {}), which was revoked at {} by a node whose clock was \
+                 off by {} s",
+                token.subject, token.iat, time.at, time.clock_error
+            );
+            let topics = vec![Topic::Subject(token.subject)];
+            self.fail("1: a revocation covers all earlier tokens", now, topics, message);
+        }
+        Some(Excuse::ClockBehind)
+    }
+
+    /// The revocations whose scope and condition match the token, whatever their cutoff.
+    fn matching_marks<'a>(&'a self, token: &'a Token) -> impl Iterator<Item = (&'a (MarkKey, Unix), &'a MarkRecord)> {
         let marks_in_scope = |scope: &'a ScopeId| {
             let marks = self.marks.range((MarkKey::from(*scope), 0)..);
             marks.take_while(move |((key, _), _)| key.scope == *scope)
         };
         let marks = token.scopes.iter().flat_map(marks_in_scope);
-        marks.filter(|((key, not_before), record)| Self::covers(record.kind, key, *not_before, token))
+        marks.filter(|((key, _), _)| match key.condition {
+            Condition::None => true,
+            Condition::Except(except) => !token.scopes.contains(&except),
+            Condition::Only(only) => token.scopes.contains(&only),
+        })
     }
 
-    /// Checks a token that a node rejected as revoked.
-    pub fn check_rejected(&mut self, node: usize, token: &Token, now: Nanos) {
-        if self.covering_marks(token).next().is_none() {
+    fn covering_marks<'a>(&'a self, token: &'a Token) -> impl Iterator<Item = (&'a (MarkKey, Unix), &'a MarkRecord)> {
+        let marks = self.matching_marks(token);
+        marks.filter(|((_, not_before), record)| !record.kind.compares_time() || token.iat <= *not_before)
+    }
+
+    /// Checks by the true time a token that a node rejected as revoked.
+    #[must_use]
+    pub fn check_rejected(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
+        let mut excuse = None;
+        for (_, record) in self.covering_marks(token) {
+            for time in &record.times {
+                if token.iat <= time.at || !record.kind.compares_time() {
+                    return None;
+                } else if token.iat <= time.at.saturating_add_signed(time.clock_error) {
+                    excuse = Some(Excuse::ClockAhead);
+                } else if time.clock_error < 0 && token.iat <= time.at + MAX_OVERCORRECTION {
+                    excuse = Some(Excuse::ClockBehind);
+                }
+            }
+        }
+        if excuse.is_none() {
             let message = format!(
                 "node {node} refused a token of subject {} (iat {}), which no revocation voids",
                 token.subject, token.iat
@@ -451,22 +549,30 @@ impl Checker {
             let topics = vec![Topic::Node(node), Topic::Subject(token.subject)];
             self.fail("5: only revoked tokens are refused", now, topics, message);
         }
+        excuse
     }
 
-    /// Finds a revocation that covers the token and for which `since` returns a time.
+    /// Finds a revocation that covers the token and for which `since` returns a time. Ignores revocations that are much
+    /// older than the token, and cover it only because a clock was ahead.
     fn binding_mark(&self, token: &Token, since: impl Fn(&Copies) -> Option<Nanos>) -> Option<(MarkKey, Unix, Nanos)> {
-        let mut candidates = self
-            .covering_marks(token)
-            .filter(|(_, record)| token.iat <= record.created_at + MAX_SKEW);
+        let is_meant = |record: &MarkRecord| record.times.iter().any(|time| token.iat <= time.at + MAX_SKEW);
+        let mut candidates = self.covering_marks(token).filter(|(_, record)| is_meant(record));
         candidates.find_map(|((key, not_before), record)| Some((*key, *not_before, since(&record.copies)?)))
     }
 
-    /// Reports a violation and returns `false` if the token's revocation has been binding for longer than a lease.
-    fn check_none_binding(&mut self, node: usize, token: &Token, now: Nanos) -> bool {
-        let needs_receipt = self.needs_receipt;
-        let overdue_since = |copies: &Copies| copies.binding_since(needs_receipt).filter(|since| since + LEASE <= now);
-        let Some((key, not_before, since)) = self.binding_mark(token, overdue_since) else {
-            return true;
+    /// Finds a revocation that covers the token, and has been binding for longer than a lease.
+    fn overdue_mark(&self, token: &Token, now: Nanos) -> Option<(MarkKey, Unix, Nanos)> {
+        self.binding_mark(token, |copies| {
+            copies
+                .binding_since(self.needs_receipt)
+                .filter(|since| since + LEASE <= now)
+        })
+    }
+
+    /// Reports a violation if the token's revocation has been binding for longer than a lease.
+    fn check_none_binding(&mut self, node: usize, token: &Token, now: Nanos) {
+        let Some((key, not_before, since)) = self.overdue_mark(token, now) else {
+            return;
         };
         let message = format!(
             "node {node} considered itself coherent or cut off, and accepted a token of subject {} (iat {}), but the \
@@ -479,16 +585,15 @@ impl Checker {
         let channel = Topic::Channel(key.scope.slot().channel);
         let topics = vec![Topic::Node(node), Topic::Subject(token.subject), channel];
         self.fail("2: bounded blindness", now, topics, message);
-        false
     }
 
-    /// Reports a violation and returns `false` if the node has applied a revocation of the token that it accepted.
-    fn check_none_applied(&mut self, node: usize, token: &Token, now: Nanos) -> bool {
+    /// Reports a violation if the node has applied a revocation of the token that it accepted.
+    fn check_none_applied(&mut self, node: usize, token: &Token, now: Nanos) {
         let cutoffs = &self.applied_states[node].marks;
         let is_applied = |(key, not_before): &(MarkKey, Unix)| cutoffs.get(key).is_some_and(|at| at >= not_before);
         let applied_mark = self.covering_marks(token).map(|(mark, _)| *mark).find(is_applied);
         let Some((key, not_before)) = applied_mark else {
-            return true;
+            return;
         };
         let message = format!(
             "node {node} accepted a token of subject {} (iat {}), although it had applied the revocation of {:?} up to {not_before}",
@@ -496,7 +601,6 @@ impl Checker {
         );
         let topics = vec![Topic::Node(node), Topic::Subject(token.subject)];
         self.fail("1: revoked is never served", now, topics, message);
-        false
     }
 
     /// The oldest version of each key that nodes may serve after all repairs. An invalidation counts if it is in a log

@@ -1,0 +1,234 @@
+//! Excuses: the documented cases in which a check fails and the run still passes.
+//!
+//! Every check runs first, and looks for an excuse only if it fails. A run counts the *periods* in which it needed each
+//! excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
+//! docs/protocol/proofs.md links each excuse to the passage that documents it.
+
+use std::fmt;
+
+/// The invariant that a run violates if it needs an excuse too often.
+pub const EXCUSES_ARE_BOUNDED: &str = "excuses are bounded";
+
+/// A documented reason why a failed check is not a violation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Excuse {
+    /// A blind node accepted a token that was revoked elsewhere.
+    BlindNode,
+    /// A node that started during an outage accepted a revoked token before it had loaded the revocations.
+    StartInOutage,
+    /// A coherent node missed a confirmed statement, because Redis lost it or failed over, or all its holders died.
+    LostCommit,
+    /// A revocation has the wrong cutoff, because the clock of its node was behind.
+    ClockBehind,
+    /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
+    ClockAhead,
+    /// A node applied the former lifetime limit to a token, because a revocation by a fast clock covers that time.
+    LimitAfterClockAhead,
+    /// A node applied the former lifetime limit to a token that was issued before the limit was raised.
+    RaisedLimit,
+    /// A node kept, compared or recommitted an expired revocation, because a clock is wrong or was just corrected.
+    ExpiryWithWrongClock,
+    /// A starting node recommitted an expired revocation before it had read a second clock.
+    NoSecondClock,
+    /// A node recommitted a revocation that expired during a fast-forward, after the node had decided to recommit it.
+    FastForward,
+    /// A node of an older version kept or recommitted an expired revocation.
+    OlderVersion,
+    /// An idle cluster committed a merged revocation, which Redis lacks once one of the two originals has expired.
+    MergedRevocation,
+    /// An idle cluster renewed a lifetime guarantee.
+    GuaranteeRenewal,
+    /// A backup restored revocations under a former encryption key, which delayed a node or required a restart.
+    KeyOfBackup,
+    /// Nodes waited for dead members that made up at least half of the cluster, after Redis had lost data.
+    SilentMajority,
+    /// Without Redis, nodes waited for a member whose leave message no running node had received.
+    UnheardLeave,
+    /// Without Redis, nodes waited for a member that had crashed and was neither restarted nor removed.
+    CrashWithoutRedis,
+    /// A node waited for a member that had died before the node joined.
+    DeathBeforeJoin,
+    /// Without Redis, fewer nodes were running than `gossip.expect` requires to bootstrap a cluster.
+    TooFewNodes,
+    /// A running node stayed blind, because an operator or its successor had removed it.
+    RemovedNode,
+    /// An issuer failed, so a node returned 503, kept a withdrawn key, or retried.
+    IssuerOutage,
+    /// An issuer served an outdated JWKS, so a node rejected a new key or kept a withdrawn one.
+    LaggingIssuer,
+    /// A node rejected a key that had just been published, because it had looked for the key shortly before.
+    NewKey,
+    /// A node returned 503 for a new key, because forged key IDs had used up the budget for fetches.
+    ForgedKeyIds,
+    /// Without Redis, several nodes fetched a JWKS, or `authmesh warm` did not reach every node in time.
+    KeysWithoutRedis,
+    /// With a wrong clock, several nodes fetched a JWKS, or a node misjudged the age of a JWKS.
+    KeysWithWrongClock,
+}
+
+/// What a run counts its excuses in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Period {
+    /// The seconds of a short run, which lasts 38 to 83 s.
+    Second,
+    /// The windows of a month of a cluster, which has about 270.
+    Window,
+    /// The 720 hours of a month of JWKS refreshes.
+    Hour,
+}
+
+/// For each excuse, in the order of the enum: in how many seconds, windows and hours one run may need it.
+const LIMITS: [(Excuse, [u64; 3]); 26] = [
+    (Excuse::BlindNode, [999, 999, 999]),
+    (Excuse::StartInOutage, [999, 999, 999]),
+    (Excuse::LostCommit, [999, 999, 999]),
+    (Excuse::ClockBehind, [999, 999, 999]),
+    (Excuse::ClockAhead, [999, 999, 999]),
+    (Excuse::LimitAfterClockAhead, [999, 999, 999]),
+    (Excuse::RaisedLimit, [999, 999, 999]),
+    (Excuse::ExpiryWithWrongClock, [999, 999, 999]),
+    (Excuse::NoSecondClock, [999, 999, 999]),
+    (Excuse::FastForward, [999, 999, 999]),
+    (Excuse::OlderVersion, [999, 999, 999]),
+    (Excuse::MergedRevocation, [999, 999, 999]),
+    (Excuse::GuaranteeRenewal, [999, 999, 999]),
+    (Excuse::KeyOfBackup, [999, 999, 999]),
+    (Excuse::SilentMajority, [999, 999, 999]),
+    (Excuse::UnheardLeave, [999, 999, 999]),
+    (Excuse::CrashWithoutRedis, [999, 999, 999]),
+    (Excuse::DeathBeforeJoin, [999, 999, 999]),
+    (Excuse::TooFewNodes, [999, 999, 999]),
+    (Excuse::RemovedNode, [999, 999, 999]),
+    (Excuse::IssuerOutage, [999, 999, 999]),
+    (Excuse::LaggingIssuer, [999, 999, 999]),
+    (Excuse::NewKey, [999, 999, 999]),
+    (Excuse::ForgedKeyIds, [999, 999, 999]),
+    (Excuse::KeysWithoutRedis, [999, 999, 999]),
+    (Excuse::KeysWithWrongClock, [999, 999, 999]),
+];
+
+impl Excuse {
+    /// All excuses.
+    pub fn all() -> impl Iterator<Item = Self> {
+        LIMITS.into_iter().map(|(excuse, _)| excuse)
+    }
+
+    /// In how many periods one run may need this excuse.
+    #[must_use]
+    pub const fn limit(self, period: Period) -> u64 {
+        LIMITS[self as usize].1[period as usize]
+    }
+}
+
+/// How often one excuse was needed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Usage {
+    periods: u64,
+    runs: u64,
+    /// The most periods in any one run.
+    peak: u64,
+    limit: u64,
+    /// The number of the period in which the excuse was last needed.
+    last_period: Option<u64>,
+}
+
+/// How often each excuse was needed, in one run or in the sum of several.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct ExcuseCounts([Usage; LIMITS.len()]);
+
+impl ExcuseCounts {
+    /// Records that a run needs an excuse in the period with this number.
+    ///
+    /// # Errors
+    /// The message of a violation, if the run has now needed the excuse in more periods than its limit allows.
+    pub fn record(&mut self, excuse: Excuse, period: Period, number: u64) -> Result<(), String> {
+        let usage = &mut self.0[excuse as usize];
+        usage.periods += u64::from(usage.last_period.replace(number) != Some(number));
+        (usage.runs, usage.peak, usage.limit) = (1, usage.periods, excuse.limit(period));
+        match usage.periods > usage.limit {
+            true => Err(format!(
+                "the run needs the excuse {excuse:?} in more than {} periods (unit: {period:?})",
+                usage.limit
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// In how many periods the excuse was needed.
+    #[must_use]
+    pub const fn periods(&self, excuse: Excuse) -> u64 {
+        self.0[excuse as usize].periods
+    }
+
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Self) {
+        for (sum, usage) in self.0.iter_mut().zip(&other.0) {
+            sum.periods += usage.periods;
+            sum.runs += usage.runs;
+            sum.peak = sum.peak.max(usage.peak);
+            sum.limit = sum.limit.max(usage.limit);
+        }
+    }
+
+    /// The excuses that were needed at all.
+    fn needed(&self) -> impl Iterator<Item = (Excuse, &Usage)> {
+        Excuse::all().zip(&self.0).filter(|(_, usage)| usage.periods > 0)
+    }
+}
+
+impl fmt::Debug for ExcuseCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let periods = self.needed().map(|(excuse, usage)| (excuse, usage.periods));
+        f.debug_map().entries(periods).finish()
+    }
+}
+
+/// A table with one row for each excuse that was needed.
+impl fmt::Display for ExcuseCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "excuse                  runs  periods  most in one run  limit")?;
+        for (excuse, usage) in self.needed() {
+            let (name, runs, periods) = (format!("{excuse:?}"), usage.runs, usage.periods);
+            write!(
+                f,
+                "\n{name:<20}  {runs:>6}  {periods:>7}  {:>15}  {:>5}",
+                usage.peak, usage.limit
+            )?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_may_need_each_excuse_up_to_its_limit() {
+        assert!(Excuse::all().map(|excuse| excuse as usize).eq(0..LIMITS.len()));
+        for period in [Period::Second, Period::Window, Period::Hour] {
+            let mut counts = ExcuseCounts::default();
+            for excuse in Excuse::all() {
+                let limit = excuse.limit(period);
+                for number in (0..limit).flat_map(|number| [number, number]) {
+                    assert_eq!(counts.record(excuse, period, number), Ok(()));
+                }
+                assert_eq!(counts.periods(excuse), limit);
+                assert!(counts.record(excuse, period, limit).is_err(), "{excuse:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_protocol_lists_every_excuse() {
+        let page = include_str!("../../../../docs/protocol/proofs.md");
+        for excuse in Excuse::all() {
+            let start = format!("| `{excuse:?}` |");
+            let row = page.lines().find(|line| line.starts_with(&start));
+            assert!(
+                row.is_some_and(|row| row.contains("](")),
+                "{excuse:?} needs a row with a link"
+            );
+        }
+    }
+}

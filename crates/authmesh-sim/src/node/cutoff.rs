@@ -1,0 +1,62 @@
+//! Chooses the times of a new revocation from the clocks that a node can read.
+//!
+//! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in docs/protocol/formats.md.
+
+use authmesh_proto::lifetimes;
+use authmesh_proto::node::SharedState as _;
+use authmesh_proto::time::{Now, Unix};
+
+use super::Node;
+use crate::rules::Control;
+
+/// By how many seconds one other clock may move a cutoff past the node's own clock.
+const MAX_TIME_AHEAD: Unix = 300;
+/// By how many seconds the clocks of Redis and the issuer may differ, and still count as agreeing.
+const MAX_CLOCK_DIFFERENCE: Unix = 60;
+
+impl Node {
+    /// The node's time for a revocation, and the revocation's `not_before`. `issuer_time` is the issuer's clock, which
+    /// a node knows only if it has fetched the JWKS itself.
+    #[must_use]
+    pub fn choose_cutoff(&self, now: Now, issuer_time: Option<Unix>) -> (Now, Unix) {
+        if self.rules.has_defect(Control::ClockUncorrected) {
+            return (now, now.wall);
+        }
+        let redis_time = self.shared.other_clock(now);
+        let agreed_time = issuer_time
+            .zip(redis_time)
+            .filter(|(issuer, redis)| issuer.abs_diff(*redis) <= MAX_CLOCK_DIFFERENCE)
+            .map(|(issuer, redis)| issuer.max(redis))
+            .filter(|agreed_time| *agreed_time > now.wall + MAX_TIME_AHEAD);
+        let wall = agreed_time.unwrap_or(now.wall);
+        let latest = wall + MAX_TIME_AHEAD;
+        let is_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= latest);
+        let reading = self.shared.redis_clock.get().filter(|_| is_ahead);
+        // The reading was rounded down, and may date from the moment of the request.
+        let by_redis = reading.map(|reading| reading.time + 1 + now.boot.since(reading.sent_at).as_secs());
+        let by_others = by_redis.max(issuer_time).map_or(0, |time| time.min(latest));
+        (Now { wall, ..now }, wall.max(self.highest_iat).max(by_others))
+    }
+
+    /// Whether the documented rule lets this node correct a clock that is `lag` seconds behind: a small error needs one
+    /// other clock, and a large error needs both.
+    #[must_use]
+    pub fn can_correct(&self, lag: u64, knows_issuer_time: bool) -> bool {
+        let knows_redis_time = self.shared.redis_clock.get().is_some();
+        match lag {
+            0 => true,
+            1..=MAX_TIME_AHEAD => knows_redis_time || knows_issuer_time,
+            _ => knows_redis_time && knows_issuer_time,
+        }
+    }
+
+    /// The expiry of a revocation that is created now, and covers the tokens that were issued up to `not_before`.
+    #[must_use]
+    pub fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
+        if self.machine.config().max_token_lifetime.is_none() {
+            return lifetimes::expires(now.wall.max(not_before), self.limit);
+        }
+        let from = self.machine.latest_civil(now, &self.shared).max(not_before);
+        self.machine.revocation_expires(now, from, &self.shared)
+    }
+}

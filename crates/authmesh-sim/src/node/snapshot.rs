@@ -1,0 +1,46 @@
+//! The snapshot, which is a node's revocations on its disk, and the rule that decides what a starting node waits for.
+//!
+//! The rules match the SDK's `cluster/snapshot` and `cluster/node/startup.rs`. A simulated snapshot is always readable.
+
+use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::ident::ChannelId;
+use authmesh_proto::statement::Mark;
+use authmesh_proto::time::Now;
+
+use super::{Node, Output};
+use crate::names;
+use crate::rules::Control;
+
+impl Node {
+    /// Loads the snapshot, before the first tick. `is_existing` is the setting `cluster.existing`.
+    pub fn start(&mut self, now: Now, snapshot: &[Mark], is_existing: bool) {
+        for mark in snapshot {
+            let mut revocations = self.shared.revocations.borrow_mut();
+            revocations.apply_kept(now, mark.clone(), names::namer());
+            self.outputs.push(Output::RevocationApplied(mark.key, mark.not_before));
+        }
+        self.has_snapshot = !snapshot.is_empty();
+        if self.has_snapshot {
+            self.machine.restored();
+        }
+        if is_existing && !self.rules.has_defect(Control::ExistingIgnored) {
+            self.machine.expect_revocations();
+            self.machine.await_cluster(!self.has_snapshot);
+        }
+    }
+
+    /// Whether the node started with revocations from its disk.
+    #[must_use]
+    pub const fn has_snapshot(&self) -> bool {
+        self.has_snapshot
+    }
+
+    /// What the node writes to its disk. `None` while it waits for the cluster's revocations.
+    #[must_use]
+    pub fn snapshot(&self) -> Option<Vec<Mark>> {
+        let revocations = self.revocations();
+        let marks = ChannelId::all().flat_map(|channel| revocations.of_channel(channel));
+        let marks = marks.filter(|mark| mark.kind != ScopeKind::Tag);
+        (!self.machine.awaits_cluster()).then(|| marks.collect())
+    }
+}

@@ -1,0 +1,60 @@
+//! Wrong wall clocks, and which nodes they may mislead.
+
+use authmesh_proto::time::Unix;
+
+use super::World;
+use crate::node::Node;
+
+/// For how many seconds a wrong clock has effects after its correction. A node remembers two hours of readings, and
+/// replaces them only while it is simulated, which may be hours apart.
+const AFTEREFFECT_SECS: u64 = 6 * 3600;
+
+/// The error of a host's wall clock.
+#[derive(Debug, Default)]
+pub(super) struct ClockError {
+    /// By how many seconds the clock is ahead. Negative if it is behind.
+    pub(super) ahead_secs: i64,
+    /// The most seconds by which it has been behind.
+    max_lag: u64,
+    /// The true time of its last jump.
+    jumped_at: Unix,
+}
+
+impl World {
+    pub(super) fn jump_clock(&mut self, node: usize, seconds: i64) {
+        let wall = self.wall_time();
+        self.hosts[node].clock.jump(seconds);
+        let error = &mut self.hosts[node].clock_error;
+        error.ahead_secs += seconds;
+        error.max_lag = error.max_lag.max(error.ahead_secs.min(0).unsigned_abs());
+        error.jumped_at = wall;
+    }
+
+    /// The errors of the clocks that a node relies on, if they are wrong or were corrected in the last hours. These are
+    /// the node's own clock and, in place of the clock of Redis, the members' clocks.
+    fn misleading_clocks(&self, node: usize) -> impl Iterator<Item = &ClockError> {
+        let uses_all = self.hosts[node]
+            .node
+            .as_ref()
+            .is_some_and(Node::has_used_members_clocks);
+        let hosts = if uses_all {
+            &self.hosts[..]
+        } else {
+            &self.hosts[node..=node]
+        };
+        let errors = hosts.iter().map(|host| &host.clock_error);
+        errors.filter(|error| error.ahead_secs != 0 || self.wall_time() < error.jumped_at + AFTEREFFECT_SECS)
+    }
+
+    pub(super) fn has_misleading_clock(&self, node: usize) -> bool {
+        self.misleading_clocks(node).next().is_some()
+    }
+
+    /// By how many seconds slow clocks may delay the moment at which a node considers a revocation expired.
+    pub(super) fn expiry_lag(&self, node: usize) -> u64 {
+        self.misleading_clocks(node)
+            .map(|error| error.max_lag)
+            .max()
+            .unwrap_or(0)
+    }
+}

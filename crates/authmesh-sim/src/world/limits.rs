@@ -1,0 +1,129 @@
+//! Checks the tokens that nodes reject because their lifetime is too long.
+//!
+//! A node may reject a token within its own limit only if revocations did not yet live that long when the token was
+//! issued. Nodes learn that from *lifetime guarantees*. This module keeps its own record of when each limit took effect.
+
+use authmesh_proto::lifetimes;
+use authmesh_proto::statement::Mark;
+use authmesh_proto::time::Unix;
+
+use super::World;
+use crate::checker::Excuse;
+use crate::clock::{Nanos, SECOND};
+use crate::names;
+use crate::trace::Topic;
+
+/// How long a coherent node may take to publish its guarantee. It looks every 5 s, and may wait for two periods of 10 s.
+const PUBLISHED_WITHIN: Nanos = 30 * SECOND;
+/// For how many seconds a guarantee stays valid at least, after a node with that limit has run.
+const MIN_GUARANTEE_SECS: u64 = 7 * 24 * 3600;
+/// A node publishes no guarantee that begins more than this many seconds in the future.
+const MAX_GUARANTEE_LEAD: i64 = 330;
+
+/// When the cluster accepted tokens of one lifetime. All times are true times.
+#[derive(Debug, Default)]
+pub(super) struct LifetimeHistory {
+    /// Until when a guarantee covers this lifetime.
+    guaranteed_until: Unix,
+    /// Tokens that were issued up to this time keep the former limit.
+    raised_at: Unix,
+    /// The latest cutoff among the shorter revocations of nodes whose clocks were ahead.
+    cutoff_ahead: Unix,
+}
+
+impl World {
+    /// Records which lifetimes are guaranteed, at most once a second.
+    pub(super) fn track_guarantees(&mut self) {
+        let wall = self.wall_time();
+        if std::mem::replace(&mut self.guarantees_tracked_at, wall) == wall {
+            return;
+        }
+        for host in &mut self.hosts {
+            let is_coherent = host
+                .node
+                .as_ref()
+                .is_some_and(|node| node.is_coherent(host.clock.at(self.now)));
+            host.coherent_since = is_coherent.then(|| host.coherent_since.unwrap_or(self.now));
+        }
+        let leads = self.hosts.iter().map(|host| host.clock_error.ahead_secs);
+        let lead = leads
+            .filter(|lead| (0..=MAX_GUARANTEE_LEAD).contains(lead))
+            .max()
+            .unwrap_or(0);
+        for hours in self.scenario.lifetimes.clone() {
+            let until = self.published_until(hours).max(self.due_until(hours));
+            let history = self.lifetimes.entry(hours).or_default();
+            if history.guaranteed_until <= wall {
+                history.raised_at = history.raised_at.max(wall.saturating_add_signed(lead));
+            }
+            history.guaranteed_until = history.guaranteed_until.max(until);
+        }
+    }
+
+    /// Until when every running node has a guarantee of at least `hours`. 0 if a node has none.
+    fn published_until(&self, hours: u16) -> Unix {
+        let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
+        let ends = nodes.map(|node| {
+            let guarantees = lifetimes::known(&node.revocations(), names::lifetimes_scope());
+            let sufficient = guarantees.into_iter().filter(|guarantee| guarantee.hours >= hours);
+            sufficient.map(|guarantee| guarantee.until).max().unwrap_or(0)
+        });
+        ends.min().unwrap_or(0)
+    }
+
+    /// Until when a guarantee of `hours` must exist, because a node has had the time to publish it. 0 if no node has.
+    fn due_until(&self, hours: u16) -> Unix {
+        let is_due = self.hosts.iter().enumerate().any(|(node, host)| {
+            let had_time = host
+                .coherent_since
+                .is_some_and(|since| since + PUBLISHED_WITHIN < self.now);
+            had_time && host.limit >= hours && !host.is_older && !self.has_misleading_clock(node)
+        });
+        if is_due {
+            self.wall_time() + MIN_GUARANTEE_SECS
+        } else {
+            0
+        }
+    }
+
+    /// Records a new revocation. It delays every longer limit that its node could not know.
+    pub(super) fn track_revocation(&mut self, node: usize, mark: &Mark) {
+        let (wall, host) = (self.wall_time(), &self.hosts[node]);
+        let (hours, cutoff) = lifetimes::hours_of(mark);
+        for (_, history) in self.lifetimes.range_mut(hours + 1..) {
+            if history.guaranteed_until <= wall || host.is_older {
+                let excused_until = match host.clock_error.ahead_secs > 0 {
+                    true => &mut history.cutoff_ahead,
+                    false => &mut history.raised_at,
+                };
+                *excused_until = cutoff.max(*excused_until);
+            }
+        }
+    }
+
+    /// Checks the token with this index, which a node rejected because its lifetime is too long.
+    pub(super) fn check_too_long(&mut self, node: usize, index: usize) {
+        self.tally.too_long += 1;
+        let (limit, token) = (self.hosts[node].limit, &self.tokens[index].0);
+        if token.hours > limit {
+            return;
+        }
+        let history = self.lifetimes.entry(token.hours).or_default();
+        if token.iat <= history.raised_at {
+            self.excuse(Excuse::RaisedLimit);
+        } else if token.iat <= history.cutoff_ahead {
+            self.excuse(Excuse::LimitAfterClockAhead);
+        } else {
+            let message = format!(
+                "node {node} accepts tokens of {limit} h, and refused one of {} h (iat {}): {history:?}",
+                token.hours, token.iat
+            );
+            let topics = vec![Topic::Channel(names::lifetimes_scope().slot().channel)];
+            self.fail(
+                "availability: only raised limits concern tokens of before",
+                topics,
+                message,
+            );
+        }
+    }
+}
