@@ -73,8 +73,8 @@ impl Bearer {
     }
 }
 
-/// Builds a revocation. `target` selects a subject, a subject except one session, or one session. `variant` may
-/// narrow the revocation to a client or an organization, or make it revoke a whole organization.
+/// Builds a revocation of a subject (`target` 0), of a subject except one session (1), or of one session (2). `variant`
+/// modulo 8 may narrow it to a client (1) or an organization (5), or make it revoke a whole organization (3).
 pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u64, wall: Unix, expires: Unix) -> Mark {
     let (scope, condition, kind) = match (variant % 8, target) {
         (3, _) => (org(variant / 8), Condition::None, ScopeKind::Claim),

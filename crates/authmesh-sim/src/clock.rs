@@ -17,8 +17,11 @@ pub const MAX_DRIFT: u64 = 500;
 /// The clocks of one node.
 #[derive(Debug, Clone)]
 pub struct Clock {
-    base: u64,
+    /// The monotonic time at the start of the simulation.
+    base: Nanos,
+    /// In parts per million.
     drift: i64,
+    /// In seconds.
     wall_offset: i64,
     /// Time that the monotonic clock has missed. Zero unless a control stops the clock during a suspend.
     missed_time: u64,

@@ -51,6 +51,7 @@ pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     EntryName(name)
 }
 
+/// The scope of a tag in a channel. Its invalidation version differs from those of all keys.
 #[must_use]
 pub(crate) fn tag(number: usize, channel: ChannelId) -> ScopeId {
     let mut scope = [0xdd; 16];

@@ -1,4 +1,6 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
+//!
+//! docs/protocol/glossary.md defines the terms of the protocol that their descriptions use.
 
 use authmesh_proto::node::{self, Rule};
 
@@ -54,7 +56,7 @@ pub enum Control {
     RedisLeaseUnregistered,
     /// Members are dropped before their registrations have lapsed.
     DroppedEarly,
-    /// Relayed evidence has no age.
+    /// What a member relays about other members counts as fresh, however old it is.
     AgesLost,
     /// A Redis proof is passed to gossip before the statements that it relies on.
     ProvenBeforeApplied,
@@ -96,7 +98,7 @@ pub enum Control {
     /// A revocation under a missing encryption key makes its table unreadable, even if expired. Nothing is
     /// re-encrypted.
     KeysNeeded,
-    /// Members compare their lists of gone runs.
+    /// Two views count as equal only if they also list the same departed members.
     EndedCompared,
     /// A node that has loaded its snapshot does not supply those revocations to members.
     SnapshotsUnshared,

@@ -14,13 +14,13 @@ pub enum Topic {
     Node(usize),
     /// A channel.
     Channel(ChannelId),
-    /// A cache key, by its number.
+    /// A cache key or, in the JWKS simulation, an issuer, by its number.
     Key(usize),
     /// A subject, by its number.
     Subject(usize),
     /// Losses and repairs in a channel.
     Repair(ChannelId),
-    /// Membership.
+    /// Gossip and membership.
     Mesh,
     /// An event that concerns every topic, such as a fault.
     World,
@@ -57,7 +57,7 @@ impl Trace {
         }
     }
 
-    /// Records an event.
+    /// Records an event. `code` is any number that distinguishes it in the hash from other kinds of event.
     pub fn record(&mut self, at: Nanos, topics: &[Topic], code: u64, text: impl FnOnce() -> String) {
         self.count(at, topics, code);
         if let Some(lines) = &mut self.lines {

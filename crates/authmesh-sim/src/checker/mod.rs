@@ -1,6 +1,7 @@
 //! The true history, and the invariants that are checked after each step.
 //!
 //! The checker knows more than any node: when and where a statement was committed, and whether it still exists.
+//! A *statement* carries a revocation (a *mark*) or an invalidation of cached keys (a *drop*).
 //!
 //! With gossip, a revocation is binding once the log or every member of the view has confirmed it. One lease later, no
 //! coherent node may accept a token that it covers. If only Redis fails, all nodes must stay coherent. At the end, all
@@ -146,9 +147,12 @@ pub struct Token {
     pub scopes: Vec<ScopeId>,
 }
 
+/// What one node has applied.
 #[derive(Debug, Clone, Default)]
 struct AppliedState {
+    /// The oldest valid version of each key.
     versions: Vec<u64>,
+    /// The latest cutoff of each revocation.
     marks: BTreeMap<MarkKey, Unix>,
 }
 
@@ -158,11 +162,13 @@ pub struct Checker {
     drops: BTreeMap<StatementName, DropRecord>,
     /// The invalidations of each key in order, each with the oldest version that remains valid.
     drops_by_key: Vec<Vec<(StatementName, u64)>>,
+    /// By key and cutoff (`not_before`).
     marks: BTreeMap<(MarkKey, Unix), MarkRecord>,
     applied_states: Vec<AppliedState>,
     /// Maps the names of statements to the keys of `marks`.
     names: BTreeMap<StatementName, (MarkKey, Unix)>,
     key_count: usize,
+    /// Whether a statement binds only once its node has confirmed it, as in a cluster with gossip.
     needs_receipt: bool,
     /// Until when a deposed primary may have misled a node that the other nodes do not know.
     misled_until: Nanos,
@@ -632,6 +638,7 @@ impl Checker {
     }
 }
 
+/// Whether the log or a running node still has a statement.
 fn survives(copies: &Copies, is_alive: &impl Fn(RunId) -> bool) -> bool {
     !copies.entries.is_empty() || copies.holders.iter().any(|run| is_alive(*run))
 }

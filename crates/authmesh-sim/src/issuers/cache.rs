@@ -33,6 +33,7 @@ pub(super) struct ActionId {
     pub(super) id: CacheId,
     /// The number of the node's run.
     pub(super) run: u64,
+    /// The numbers of the refresh, and of the action within the refresh.
     refresh: u64,
     action: u64,
 }
@@ -68,7 +69,9 @@ pub(super) enum ActionResult {
 struct ActiveRefresh {
     refresh: KeyRefresh,
     request: RefreshRequest,
+    /// The number of the action whose result is awaited.
     action: u64,
+    /// The members to which the refresh may delegate its fetch.
     owners: Vec<usize>,
     /// The compare-and-set version and the generation of the JWKS that the last L2 read found.
     l2_version: (Option<u64>, u64),
@@ -104,6 +107,7 @@ pub(super) struct JwksCache {
     /// The callers that wait for a refresh.
     pub(super) callers: Vec<Caller>,
     refreshes: BTreeMap<u64, ActiveRefresh>,
+    /// When the timer is set to fire.
     timer: Option<Nanos>,
 }
 

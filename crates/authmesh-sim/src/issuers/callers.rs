@@ -68,11 +68,13 @@ pub(super) enum KeyOutcome {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Caller {
     pub(super) goal: Goal,
+    /// When the caller arrived.
     pub(super) since: Nanos,
     /// The awaited refresh, and whether its result can prove that a key does not exist.
     waits_for: (u64, bool),
     /// A refresh that ended while the caller waited. All later refreshes began after the caller arrived.
     last_refresh: u64,
+    /// How many refreshes it has waited for.
     rounds: u8,
     /// Whether the node has no trusted JWKS, so that the caller waits for any JWKS.
     is_cold: bool,
@@ -210,6 +212,7 @@ impl KeyWorld {
         self.serve(id, caller);
     }
 
+    /// `proof` means that the JWKS was fetched after the caller arrived.
     fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
         match caller.goal {
             Goal::Verify(kid) => self.check_outcome(id, caller, kid, outcome),

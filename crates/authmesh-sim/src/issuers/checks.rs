@@ -25,9 +25,9 @@ pub struct IssuerTally {
     /// Tokens accepted.
     pub accepted: u64,
     /// Tokens rejected because their key is unknown.
-    pub refused: u64,
+    pub rejected: u64,
     /// Tokens that could not be verified because the issuer was unavailable.
-    pub could_not_ask: u64,
+    pub unavailable: u64,
     /// Tokens accepted while the issuer had been failing for an hour or longer.
     pub in_outages: u64,
     /// Requests to issuers.
@@ -46,8 +46,8 @@ impl IssuerTally {
     /// Adds the numbers of another run.
     pub fn add(&mut self, other: &Self) {
         self.accepted += other.accepted;
-        self.refused += other.refused;
-        self.could_not_ask += other.could_not_ask;
+        self.rejected += other.rejected;
+        self.unavailable += other.unavailable;
         self.in_outages += other.in_outages;
         self.requests += other.requests;
         self.changes += other.changes;
@@ -84,8 +84,8 @@ pub(super) struct KeyChecker {
     pub(super) violation: Option<Violation>,
     pub(super) tally: IssuerTally,
     history: Vec<IssuerHistory>,
-    /// When the last fault of Redis, or of a link to an issuer, ends.
-    disturbed_until: Nanos,
+    /// When the last fault of Redis, or of a link to an issuer, ends or ended.
+    disruption_until: Nanos,
     /// Until when wall clocks are wrong, and their largest error.
     clocks_wrong_until: Nanos,
     clock_error: Nanos,
@@ -97,7 +97,7 @@ impl KeyChecker {
             violation: None,
             tally: IssuerTally::default(),
             history: (0..issuers).map(|_| IssuerHistory::default()).collect(),
-            disturbed_until: 0,
+            disruption_until: 0,
             clocks_wrong_until: 0,
             clock_error: 0,
         }
@@ -129,7 +129,7 @@ impl KeyChecker {
 
     /// Records a fault of Redis or of a link to an issuer.
     pub(super) fn on_disruption(&mut self, until: Nanos) {
-        self.disturbed_until = self.disturbed_until.max(until);
+        self.disruption_until = self.disruption_until.max(until);
     }
 
     pub(super) fn on_clock_error(&mut self, seconds: i64) {
@@ -174,6 +174,7 @@ impl KeyChecker {
     }
 }
 
+// In these checks, `since` is the time at which the caller arrived.
 impl KeyWorld {
     fn fail(&mut self, invariant: &'static str, id: CacheId, message: &str) {
         let message = format!("node {}, issuer {}: {message}", id.node, id.issuer);
@@ -208,8 +209,8 @@ impl KeyWorld {
         let tally = &mut self.checker.tally;
         *match outcome {
             KeyOutcome::Accepted => &mut tally.accepted,
-            KeyOutcome::UnknownKey => &mut tally.refused,
-            KeyOutcome::Unavailable => &mut tally.could_not_ask,
+            KeyOutcome::UnknownKey => &mut tally.rejected,
+            KeyOutcome::Unavailable => &mut tally.unavailable,
         } += 1;
         let Some(key) = self.issuers[id.issuer].keys.get(usize::from(kid)).copied() else {
             if outcome == KeyOutcome::Accepted {
@@ -249,7 +250,7 @@ impl KeyWorld {
         }
         if is_warmed && since > warmed_at + WARMED_WITHIN {
             // Without gossip, only Redis carries the announcement of the new JWKS.
-            let is_unannounced = !self.has_gossip && since <= self.checker.disturbed_until + RECOVERED_WITHIN;
+            let is_unannounced = !self.has_gossip && since <= self.checker.disruption_until + RECOVERED_WITHIN;
             let excuse = is_unannounced.then_some(Excuse::KeysWithoutRedis);
             self.excuse_or_fail(excuse, "a withdrawn key is refused after `authmesh warm`", id, &message);
         }
@@ -314,9 +315,9 @@ impl KeyWorld {
         let is_trusted = since + lifetime + RECOVERED_WITHIN < fault_start + nanos(POLICY.max_trust_age);
         let has_right_clock = self.checker.clocks_wrong_until + nanos(POLICY.max_trust_age) < fault_start;
         let started = self.nodes[id.node].started;
-        let has_recovered = since > self.checker.disturbed_until + RECOVERED_WITHIN;
+        let has_recovered = since > self.checker.disruption_until + RECOVERED_WITHIN;
         // After a Redis fault, Redis has the newest JWKS only once another refresh has run.
-        let is_in_redis = self.has_redis && self.checker.disturbed_until + lifetime < fault_start && has_recovered;
+        let is_in_redis = self.has_redis && self.checker.disruption_until + lifetime < fault_start && has_recovered;
         let is_at_members = self.has_gossip && history.jwks_lost_at < fault_start;
         let could_start = since > started + RECOVERED_WITHIN && (is_in_redis || is_at_members);
         let must_serve = since > fault_start && was_known && is_trusted && (started < fault_start || could_start);
@@ -345,7 +346,7 @@ impl KeyWorld {
         self.checker.tally.requests += 1;
         self.note(id, || format!("node {} asks: {why:?}", id.node));
         let recovered_at = self.checker.recovered_at(id.issuer);
-        let is_shared = self.has_redis && now > self.checker.disturbed_until + HOUR;
+        let is_shared = self.has_redis && now > self.checker.disruption_until + HOUR;
         let is_alone = !is_shared && !self.has_gossip;
         let has_wrong_clock = now < self.checker.clocks_wrong_until + HOUR;
         let fetchers = if is_alone || has_wrong_clock {

@@ -65,6 +65,7 @@ pub(super) struct SigningKey {
 pub(super) struct Issuer {
     /// All keys, including withdrawn ones.
     pub(super) keys: Vec<SigningKey>,
+    /// The key that signs new tokens.
     pub(super) signing: Kid,
     /// The `max-age` of its JWKS responses.
     pub(super) max_age: Option<Duration>,

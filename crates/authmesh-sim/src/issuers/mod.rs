@@ -2,7 +2,8 @@
 //! Redis, and issuers that rotate their keys and fail.
 //!
 //! This simulation is separate from the cluster simulation and far smaller, so that it can play every refresh of a
-//! month. Users arrive all the time: often in the minute after an event, and rarely in between.
+//! month. Users arrive all the time: often in the minute after an event, and rarely in between. A
+//! *generation* is the cluster-wide version number of an issuer's JWKS, which nodes announce to each other.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -64,7 +65,9 @@ pub fn simulate(seed: u64, rules: KeyRules) -> Outcome<IssuerTally> {
 #[derive(Debug)]
 enum KeyEvent {
     Planned(PlanEvent),
+    /// The node with this index starts.
     Start(usize),
+    /// The next user's token arrives at a random node.
     User,
     /// A token with a forged key ID arrives for this issuer. That repeats until the given time.
     ForgedToken(usize, Nanos),
@@ -74,6 +77,7 @@ enum KeyEvent {
     Redis(ActionId, KeyOp),
     /// A request reaches the issuer.
     Request(ActionId),
+    /// The result of an action reaches its node.
     Finished(ActionId, ActionResult),
     /// A request reaches a member.
     MemberRequest(usize, ActionId, MemberRequest),
@@ -81,6 +85,7 @@ enum KeyEvent {
     Announcement(CacheId, u64, (u64, Unix)),
     /// Nodes tell each other the newest generations again.
     Recommit,
+    /// The hourly comparison of each node's JWKS with the issuer's.
     Audit,
 }
 
@@ -307,6 +312,7 @@ impl KeyWorld {
         }
     }
 
+    /// Lets the issuer respond to a request that has reached it.
     fn fetch(&mut self, action_id: ActionId) {
         let issuer = action_id.id.issuer;
         if self.now < self.nodes[action_id.id.node].cut_off_until {
@@ -326,7 +332,7 @@ impl KeyWorld {
         self.after(wait, KeyEvent::Finished(action_id, ActionResult::Issuer(result)));
     }
 
-    /// The first two members that outrank a node as owners of an issuer.
+    /// The first two members that outrank a node as *owners* of an issuer. Without Redis, owners fetch for all nodes.
     fn owners_before(&self, id: CacheId) -> Vec<usize> {
         let rank = |node: usize| {
             let seed = (self.nodes[node].run << 16) | (node << 8 | id.issuer) as u64;

@@ -1,4 +1,6 @@
 //! The Redis state for one issuer: the newest JWKS, a fetch lease or ticket, and the counters of the budget.
+//!
+//! A *ticket* tells other nodes how the last fetch ended. The *budget* limits the fetches for unknown key IDs.
 
 use core::time::Duration;
 
@@ -23,6 +25,7 @@ enum TicketSlot {
 pub(super) enum KeyOp {
     /// Reads the ticket (the outcome of the last fetch) and the JWKS.
     Read,
+    /// Takes the fetch lease, with this TTL.
     Lease(Nonce, Duration),
     /// Takes an attempt from the budget for unknown keys.
     TakeAttempt,
@@ -32,7 +35,7 @@ pub(super) enum KeyOp {
     Renew(Nonce, Duration, bool),
     /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-set).
     Put(CachedJwks, Option<u64>, Duration),
-    /// Replaces the lease by a ticket.
+    /// Replaces the lease by a ticket, with its expiry by the writer's clock and its TTL.
     Settle(Ticket, Unix, Duration),
     Release(Nonce),
 }

@@ -1,4 +1,6 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
+//!
+//! A *stamp* is the value of an invalidation counter from before a fill. An entry is valid while its stamps are current.
 
 use std::time::Duration;
 
@@ -30,9 +32,12 @@ pub(super) struct Flight {
     /// Callers may join the fill while these stamps are current.
     start_stamps: [Stamp; 2],
     pub(super) fill: Fill,
+    /// The node's invalidation versions, and its position in each log, from before the last L2 read.
     versions: Captured,
     applied: Vec<Option<(Incarnation, Position)>>,
+    /// The callers, each with whether it joined a fill that was already running.
     waiters: Vec<(Expectation, bool)>,
+    /// The loaded value. Every simulated value is just its own version number.
     version: Option<u64>,
 }
 
@@ -157,7 +162,7 @@ impl Node {
                     let op = Op::Lease { name, nonce, over, ttl };
                     self.start_call(Job::Lease { flight: flight.id }, op, L2_TIMEOUT);
                 }
-                Action::Wait(holder) => self.outputs.push(Output::WaitGone {
+                Action::Wait(holder) => self.outputs.push(Output::AwaitLeaseEnd {
                     flight: flight.id,
                     name,
                     nonce: holder,
@@ -214,6 +219,7 @@ impl Node {
         entry
     }
 
+    /// Responds to the callers of a fill. A caller that joined retries if the entry was invalidated meanwhile.
     fn finish(&mut self, flight: Flight, entry: &CachedEntry, from: &'static str) {
         let is_current = self.shared.versions.all_current(&entry.stamps);
         for (expected, has_joined) in flight.waiters {
@@ -307,7 +313,7 @@ impl Node {
     }
 
     /// Handles the end of the fill lease that a flight waits for.
-    pub fn on_lease_gone(&mut self, now: Now, flight: u64) {
+    pub fn on_lease_end(&mut self, now: Now, flight: u64) {
         if let Some(flight) = self.take_flight(flight) {
             self.advance(now, flight, Some(Input::Gone));
         }

@@ -67,6 +67,7 @@ impl Node {
         }
     }
 
+    /// The response to a call that does not reach Redis, mostly because a control suppresses it.
     fn local_response(&self, call: &Call) -> Option<Answer> {
         let follower = self.machine.follower();
         match call {
@@ -175,6 +176,7 @@ impl Node {
         })
     }
 
+    /// Stands in for the decryption of a log entry.
     pub(super) fn open(&self, entry: &Entry) -> OpenedEntry {
         let payload = match &entry.payload {
             Payload::Statement { statement, whole } => match whole {

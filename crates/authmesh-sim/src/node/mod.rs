@@ -1,7 +1,7 @@
 //! A simulated node: the SDK's state machine, with a driver for the simulation.
 //!
-//! This module makes no decisions about coherence. Every call of the state machine becomes an [`Output::Send`]. The
-//! response has the same job number, or the call times out.
+//! This module makes no decisions about coherence. Every call of the state machine becomes an [`Output::Send`] with a
+//! *job* number, which its response repeats. A *flight* is a single-flight fill of one cache key.
 
 mod cache;
 mod calls;
@@ -127,7 +127,7 @@ pub enum Output {
         key: usize,
     },
     /// Notify the node when this lease has ended.
-    WaitGone {
+    AwaitLeaseEnd {
         /// The flight that waits.
         flight: u64,
         /// The entry.
@@ -189,7 +189,7 @@ pub enum TokenResult {
 
 /// What a blind node did with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ServedBlind {
+pub struct BlindResult {
     /// Whether it accepted the token.
     pub accepted: bool,
     /// Whether it had loaded the revocations.
@@ -223,6 +223,7 @@ pub struct Node {
     /// For the control `LeaseFromAnswer`: maps the send time of each read to the time of its response.
     answered_at: BTreeMap<Moment, Moment>,
     l1: BTreeMap<usize, CachedEntry>,
+    /// The accepted tokens by their index, each with the revocation counter at the time of its check.
     verdicts: BTreeMap<usize, u64>,
     flights: Vec<Flight>,
     next_flight: u64,
@@ -450,6 +451,7 @@ impl Node {
         self.drive(now);
     }
 
+    /// Executes the machine's pending actions, and updates the lease.
     fn drive(&mut self, now: Now) {
         while let Some(action) = self.machine.poll() {
             match action {
@@ -473,6 +475,7 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
+    /// Reports confirmations. A revocation is awaited until every member has it, an invalidation until its commit.
     fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
         let has_majority = self.rules.has_defect(Control::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
@@ -534,7 +537,7 @@ impl Node {
         }
     }
 
-    /// Verifies a token, using the cached verdict if that is still valid.
+    /// Verifies the token with the index `number`, using the cached verdict if that is still valid.
     pub fn verify(&mut self, now: Now, number: usize, token: &Token, bearer: &Bearer) -> TokenResult {
         if !self.is_coherent(now) {
             return TokenResult::Blind;
@@ -571,10 +574,10 @@ impl Node {
 
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.
     #[must_use]
-    pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<ServedBlind> {
+    pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         let standing = self.shared.standing.get();
         let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Control::BlindFromBirth);
-        (is_serving && !standing.forgotten).then(|| ServedBlind {
+        (is_serving && !standing.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
             loaded: standing.loaded,
         })

@@ -26,6 +26,7 @@ pub(super) struct NodeState {
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<Revocations>,
+    /// The lease and the readiness that the machine last published.
     pub(super) standing: Cell<Standing>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,

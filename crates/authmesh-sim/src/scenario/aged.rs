@@ -1,14 +1,11 @@
 //! A scenario that fast-forwards through two days, so that revocations expire and nodes join while some are old.
 
+use super::limits::{FIRST_SKIP_AT, HOUR, RECOVERY_TIME};
 use super::mesh::GossipScenario;
 use super::{Fault, Scenario, Transports, pick};
-use crate::clock::{MS, Nanos, SECOND};
+use crate::clock::{MS, SECOND};
 use crate::rng::Rng;
 
-const HOUR: u64 = 3600;
-const FIRST_SKIP_AT: Nanos = 8 * SECOND;
-/// How long nodes need to become coherent again after a fast-forward.
-const RECOVERY_TIME: Nanos = 3 * SECOND;
 /// How many 5 s fast-forwards there are. In each one, a node audits one of the 64 tables.
 const AUDITS: u64 = 70;
 
@@ -22,12 +19,6 @@ impl Scenario {
         scenario.clear_faults();
         scenario.call_interval = 15 * MS;
         scenario.subjects = 2;
-        let mut at = FIRST_SKIP_AT;
-        let mut skip = |scenario: &mut Self, hours: u64| {
-            scenario.faults.push((at, Fault::FastForward(hours * HOUR)));
-            at += RECOVERY_TIME;
-            at
-        };
         if transports != Transports::Gossip && rng.per_mille(400) {
             let secs = *pick(&mut rng, &[-86_400, -7_200, 7_200, 1_000_000]);
             scenario.faults.push((
@@ -36,18 +27,11 @@ impl Scenario {
             ));
         }
         // This node loads the earlier revocations late in their lifetime.
-        let join_at = skip(&mut scenario, rng.between(12, 22));
+        let first_hours = rng.between(12, 22);
+        let join_at = scenario.add_skip(FIRST_SKIP_AT, first_hours);
         scenario.faults.push((join_at - RECOVERY_TIME / 2, Fault::Join(nodes)));
         // Revocations made 32 hours after the first ones share their buckets, and garbage-collect them.
-        let skipped_hours = |scenario: &Self| -> u64 {
-            let hours = scenario.faults.iter().map(|(_, fault)| match fault {
-                Fault::FastForward(seconds) => seconds / HOUR,
-                _ => 0,
-            });
-            hours.sum()
-        };
-        let hours_left = 32 - skipped_hours(&scenario);
-        let mut audit_at = skip(&mut scenario, hours_left);
+        let mut audit_at = scenario.add_skip(join_at, 32 - first_hours);
         for _ in 0..AUDITS {
             scenario.faults.push((audit_at, Fault::FastForward(5)));
             audit_at += 60 * MS;

@@ -5,10 +5,11 @@ use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
-const HOUR: u64 = 3600;
-const FIRST_SKIP_AT: Nanos = 8 * SECOND;
+pub(super) const HOUR: u64 = 3600;
+/// When the first fast-forward happens.
+pub(super) const FIRST_SKIP_AT: Nanos = 8 * SECOND;
 /// How long nodes need to become coherent again after a fast-forward or a restart.
-const RECOVERY_TIME: Nanos = 3 * SECOND;
+pub(super) const RECOVERY_TIME: Nanos = 3 * SECOND;
 /// For this many hours after an upgrade, nodes assume that every limit also applied before the upgrade.
 const UPGRADE_GRACE_HOURS: u64 = 26;
 
@@ -38,7 +39,7 @@ impl Scenario {
         let mut at = scenario.add_skip(FIRST_SKIP_AT, rng.between(1, 40));
         if has_upgrade {
             scenario.older_nodes = rng.between(1, nodes as u64) as usize;
-            scenario.upgraded = at;
+            scenario.upgraded_at = at;
             at = scenario.restart_all(&mut rng, nodes, at, transports, false);
             // By then, all nodes have read the last registrations of the older runs.
             at = scenario.add_skip(at + 12 * SECOND, UPGRADE_GRACE_HOURS);
@@ -58,7 +59,8 @@ impl Scenario {
         scenario
     }
 
-    fn add_skip(&mut self, at: Nanos, hours: u64) -> Nanos {
+    /// Adds a fast-forward. Returns when the nodes have recovered from it.
+    pub(super) fn add_skip(&mut self, at: Nanos, hours: u64) -> Nanos {
         self.faults.push((at, Fault::FastForward(hours * HOUR)));
         at + RECOVERY_TIME
     }
@@ -71,6 +73,7 @@ impl Scenario {
     }
 
     /// Restarts all nodes, in turn or at once. With `raises_limits`, some of them get a higher limit.
+    /// Returns when the nodes have recovered.
     fn restart_all(
         &mut self,
         rng: &mut Rng,

@@ -20,12 +20,14 @@ use crate::clock::{MAX_DRIFT, MS, Nanos, SECOND};
 use crate::node::Bounds;
 use crate::rng::Rng;
 
+/// When the faults of a short run end.
 const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node's longest wait is the 10 s between two new epochs. That is
 /// followed by a read of the heads, a load, and a commit with the longest back-off.
 pub const HEALED_WITHIN: Nanos = 18 * SECOND;
 
-/// A fault. Tuple fields are the index of the node, then of the shard, then the duration, unless stated otherwise.
+/// A fault. Tuple fields are the indexes of the nodes and the shard that its description names, in that order, and then
+/// the duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// A node dies, and restarts after this time.
@@ -74,7 +76,7 @@ pub enum Fault {
     Demote(usize),
     /// All data of a primary and its replica is deleted.
     Flush(usize),
-    /// A busy channel (first field) migrates to another primary, and its scripts are rejected meanwhile.
+    /// One of the workload's channels (first field) migrates to another primary, and its scripts are rejected meanwhile.
     Move(usize, usize, Nanos),
     /// A primary is unavailable.
     Down(usize, Nanos),
@@ -83,7 +85,7 @@ pub enum Fault {
     /// All data of Redis is deleted.
     FlushAll,
     /// Redis starts with the data of the last backup, or as an empty server.
-    Loaded {
+    RedisRestart {
         /// Whether there is a backup.
         backup: bool,
     },
@@ -154,7 +156,7 @@ pub struct Scenario {
     /// epoch on the new primary, only the origin of a key invalidation can recommit it, and the origin may die first.
     /// There may also be one more new epoch than the limit allows.
     pub deposed_writes: bool,
-    /// The mean time between two calls.
+    /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
     /// The maximum clock drift, in parts per million.
     pub drift: u64,
@@ -171,7 +173,7 @@ pub struct Scenario {
     /// How many of the first nodes run an older version, which recommits expired revocations and announces no limit.
     pub older_nodes: usize,
     /// From this time on, those nodes restart with the current version.
-    pub upgraded: Nanos,
+    pub upgraded_at: Nanos,
     /// How long tokens live, in hours.
     pub lifetimes: Vec<u16>,
     /// The nodes' size and lifetime limits.
@@ -223,7 +225,7 @@ impl Scenario {
             end: FAULTS_END + HEALED_WITHIN,
             mesh: None,
             older_nodes: 0,
-            upgraded: Nanos::MAX,
+            upgraded_at: Nanos::MAX,
             lifetimes: vec![LIFETIME_HOURS],
             bounds: Bounds::default(),
             month: None,
@@ -297,6 +299,7 @@ impl Scenario {
     }
 }
 
+/// Draws one of the choices.
 fn pick<'a, T>(rng: &mut Rng, choices: &'a [T]) -> &'a T {
     &choices[rng.index(choices.len())]
 }

@@ -14,6 +14,7 @@ const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const DAYS: u64 = 30;
 const MAX_NODES: usize = 5;
+/// More than `MAX_NODES`, because a deployment starts new nodes before it stops old ones.
 const MACHINES: usize = 12;
 /// Exceeds the number of runs that end between two backups.
 const MAX_GONE_RUNS: usize = 50;
@@ -179,6 +180,7 @@ struct MonthPlanner {
     /// Whether logs are short. Lost writes cannot be detected in a trimmed log, which is a known limitation.
     has_short_logs: bool,
     rotation_day: u64,
+    /// The day on which the key ring is stolen.
     theft_day: u64,
     limit_change_day: u64,
     clock_fault_day: u64,

@@ -39,7 +39,7 @@ impl Reachability {
 impl World {
     pub(super) fn run_workload(&mut self) {
         let pause = self.rng.between(1, 2 * self.scenario.call_interval);
-        self.after(pause, Event::Work);
+        self.after(pause, Event::Request);
         self.track_guarantees();
         let node = match self.month.is_active {
             true => self.pick_running(),
@@ -62,7 +62,7 @@ impl World {
                 let key = self.rng.index(self.source.len());
                 self.source[key] += 1;
                 let delay = self.rng.below(30 * MS);
-                self.after(delay, Event::Invalidate(run, key));
+                self.after(delay, Event::Invalidate { run, key });
             }
             92..=94 => self.invalidate_tag(run),
             _ => self.revoke(run),
@@ -87,7 +87,7 @@ impl World {
             let run = (node, host.run);
             let key = self.rng.index(self.source.len());
             self.source[key] += 1;
-            self.drop_key(run, key);
+            self.invalidate_key(run, key);
             self.revoke(run);
         }
     }
@@ -125,7 +125,7 @@ impl World {
             return;
         }
         // After a fast-forward, few of the old tokens are still valid, so choose among all tokens.
-        let uses_all_tokens = self.skipped.0 > 0 && !(self.month.is_active && self.rng.per_mille(500));
+        let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
         let in_use = if uses_all_tokens {
             token_count - self.month.first_token
         } else {
@@ -226,16 +226,11 @@ impl World {
         if steady_from.is_some_and(|at| self.now >= at) {
             let message = format!("node {node} is not coherent, although only Redis fails");
             let topics = vec![Topic::Node(node), Topic::Mesh];
-            self.checker.fail(
-                "availability: nodes stay coherent without Redis",
-                self.now,
-                topics,
-                message,
-            );
+            self.fail("availability: nodes stay coherent without Redis", topics, message);
         }
     }
 
-    pub(super) fn drop_key(&mut self, run: RunId, key: usize) {
+    pub(super) fn invalidate_key(&mut self, run: RunId, key: usize) {
         let body = Body::Drop(self.keys[key].name);
         self.submit_invalidation(run, body, vec![key]);
     }
@@ -265,12 +260,12 @@ impl World {
         if host.suspended_until > self.now {
             if let [key] = keys[..] {
                 let at = host.suspended_until;
-                self.schedule(at, Event::Invalidate(run, key));
+                self.schedule(at, Event::Invalidate { run, key });
             }
             return;
         }
         let name = node.next_name(body.slot().channel);
-        self.tally.drops += 1;
+        self.tally.invalidations += 1;
         let mut topics = vec![Topic::Node(run.0), Topic::Channel(name.channel)];
         topics.extend(keys.iter().map(|key| Topic::Key(*key)));
         let source = &self.source;
@@ -345,8 +340,7 @@ impl World {
             Err(Rejected::Full(full)) => {
                 let message = format!("node {} cannot revoke: it holds {} revocations", run.0, full.cap);
                 let topics = vec![Topic::Node(run.0)];
-                self.checker
-                    .fail("availability: there is room for revocations", self.now, topics, message);
+                self.fail("availability: there is room for revocations", topics, message);
             }
             // Some member does not support the statement.
             Err(_) => {}

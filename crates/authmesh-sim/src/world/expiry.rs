@@ -9,7 +9,6 @@ use crate::checker::{Excuse, Token};
 use crate::clock::{Nanos, SECOND, START_TIME};
 use crate::node::Node;
 use crate::redis::{Entry, Payload, Shard};
-use crate::rules::{Control, Rules};
 use crate::trace::Topic;
 
 /// How long a node may keep an expired revocation: one hour for clock skew, and one hour for a node that just started.
@@ -18,48 +17,37 @@ const FORGOTTEN_WITHIN: Unix = 2 * 3600;
 const SETTLED_WITHIN: Nanos = 2 * SECOND;
 
 impl World {
+    /// The true Unix time.
     pub(super) const fn wall_time(&self) -> Unix {
-        START_TIME + self.skipped.0 + self.now / SECOND
+        START_TIME + self.skipped_secs + self.now / SECOND
     }
 
     /// True time including fast-forwarded time.
     pub(super) const fn elapsed(&self) -> Nanos {
-        self.now + self.skipped.0 * SECOND
+        self.now + self.skipped_secs * SECOND
     }
 
     /// Whether a token has expired by the true time or by the node's clock.
     pub(super) fn has_expired(&self, node: usize, token: &Token) -> bool {
         let now = self.wall_time().max(self.local_time(node).wall);
         // In a short run no token expires, whatever the clock of its node says.
-        self.skipped.0 > 0 && token.iat + u64::from(token.hours) * 3600 <= now
-    }
-
-    pub(super) fn is_older(&self, node: usize) -> bool {
-        self.hosts[node].is_older
-    }
-
-    pub(super) fn node_rules(&self, node: usize) -> Rules {
-        match self.is_older(node) {
-            true => Rules {
-                defect: Some(Control::ExpiredReturn),
-            },
-            false => self.rules,
-        }
+        self.skipped_secs > 0 && token.iat + u64::from(token.hours) * 3600 <= now
     }
 
     /// Advances all clocks together.
     pub(super) fn fast_forward(&mut self, seconds: u64) {
-        self.skipped = (self.skipped.0 + seconds, self.now);
+        self.skipped_secs += seconds;
+        self.last_skip_at = self.now;
         if seconds >= 3600 {
             self.shards.iter_mut().for_each(Shard::catch_up);
             // No message stays in flight for that long, but its timeout still fires.
             self.queue
-                .retain(|_, event| !matches!(&**event, Event::Mesh(_, step) if step.is_message()));
+                .retain(|_, event| !matches!(&**event, Event::Gossip(_, step) if step.is_message()));
         }
         for node in 0..self.hosts.len() {
             let host = &mut self.hosts[node];
             host.clock.fast_forward(seconds);
-            host.wake = None;
+            host.wake_at = None;
             let run = (node, host.run);
             self.after(1, Event::Wake(run));
         }
@@ -75,13 +63,13 @@ impl World {
         if statement.name.counter != StatementName::RESTATED || expired_secs == 0 {
             return;
         }
-        if self.is_older(node) {
+        if self.hosts[node].is_older {
             self.excuse(Excuse::OlderVersion);
         } else if expired_secs <= self.expiry_lag(node) {
             self.excuse(Excuse::ExpiryWithWrongClock);
         } else if !self.hosts[node].node.as_ref().is_some_and(Node::was_coherent) {
             self.excuse(Excuse::NoSecondClock);
-        } else if self.now <= self.skipped.1 + SETTLED_WITHIN {
+        } else if self.now <= self.last_skip_at + SETTLED_WITHIN {
             self.excuse(Excuse::FastForward);
         } else {
             let message = format!(

@@ -9,7 +9,7 @@ use super::{Event, World};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::{Node, Setup};
 use crate::redis::{Entry, Shard, State};
-use crate::rules::Control;
+use crate::rules::{Control, Rules};
 use crate::scenario::{Fault, LinkFault};
 use crate::trace::Topic;
 
@@ -21,17 +21,15 @@ impl World {
         self.trace
             .record(self.now, &[Topic::World], 5, || format!("-- {fault:?}"));
         match fault {
-            Fault::Join(node) => self.restart(node),
+            Fault::Join(node) => self.start_node(node),
             Fault::Burst(node) => self.burst(node),
             Fault::Crash(node, duration) => {
                 self.stop_node(node);
-                let end = (self.now + duration).min(self.scenario.faults_end);
-                self.schedule(end, Event::Restart(node));
+                let end = self.fault_end(duration);
+                self.schedule(end, Event::StartNode(node));
             }
             Fault::Suspend(node, duration) => {
-                let end = (self.now + duration)
-                    .min(self.scenario.faults_end)
-                    .max(self.hosts[node].suspended_until);
+                let end = self.fault_end(duration).max(self.hosts[node].suspended_until);
                 let run = (node, self.hosts[node].run);
                 self.schedule(end, Event::Resume(run));
                 self.hosts[node].suspended_until = end;
@@ -44,14 +42,14 @@ impl World {
             Fault::FastForward(seconds) => self.fast_forward(seconds),
             Fault::Limit(node, hours) => self.hosts[node].limit = hours,
             Fault::Link(node, shard, link_fault, duration) => {
-                let end = (self.now + duration).min(self.scenario.faults_end);
+                let end = self.fault_end(duration);
                 let link = &mut self.hosts[node].links[shard];
                 link.fault = Some(link_fault);
                 link.fault_until = end;
-                self.schedule(end, Event::LinkHealed(node, shard));
+                self.schedule(end, Event::LinkHealed { node, shard });
             }
             Fault::SlowThenCut(node, shard, slow_for, cut) => {
-                let end = (self.now + slow_for + cut).min(self.scenario.faults_end);
+                let end = self.fault_end(slow_for + cut);
                 let link = &mut self.hosts[node].links[shard];
                 link.fault = Some(LinkFault::Slow);
                 link.fault_until = end;
@@ -59,20 +57,20 @@ impl World {
                 // This node misses the statements that are made now, but still receives older responses.
                 let revoker = (node + 1) % self.hosts.len();
                 self.after(slow_for, Event::Fault(Fault::Burst(revoker)));
-                self.schedule(end, Event::LinkHealed(node, shard));
+                self.schedule(end, Event::LinkHealed { node, shard });
             }
             Fault::NoNotifications(node, shard, duration) => {
-                let end = (self.now + duration).min(self.scenario.faults_end);
+                let end = self.fault_end(duration);
                 let link = &mut self.hosts[node].links[shard];
                 link.misses_notifications = true;
                 link.fault_until = link.fault_until.max(end);
-                self.schedule(end, Event::LinkHealed(node, shard));
+                self.schedule(end, Event::LinkHealed { node, shard });
             }
             Fault::Disconnect(node, shard) => self.disconnect(node, shard, 50 * MS),
             Fault::FailOver { shard, lose, down } => {
                 self.shards[shard].deposed = None;
                 let lost = self.shards[shard].fail_over(lose);
-                self.shards[shard].down_until = (self.now + down).min(self.scenario.faults_end);
+                self.shards[shard].down_until = self.fault_end(down);
                 self.on_failover(shard, &lost);
                 for node in 0..self.hosts.len() {
                     // Notifications that the primary had not sent yet are lost.
@@ -91,25 +89,25 @@ impl World {
             Fault::Demote(shard) => self.demote(shard),
             Fault::Flush(shard) => {
                 self.shards[shard].flush();
-                let owner = &self.owner;
-                self.checker.on_wipe(|channel| owner[channel.index()] == shard);
+                let shard_of = &self.shard_of;
+                self.checker.on_wipe(|channel| shard_of[channel.index()] == shard);
                 self.allow_new_epoch(shard);
             }
             Fault::Move(index, to, duration) => {
                 let channel = self.busy_channels[index % self.busy_channels.len()];
-                let owner = self.owner[channel.index()];
+                let owner = self.shard_of[channel.index()];
                 if owner != to && !self.moving[channel.index()] && self.shards[owner].deposed.is_none() {
                     self.moving[channel.index()] = true;
                     self.after(duration, Event::MigrationDone(channel, to));
                 }
             }
             Fault::RedisDown(duration) => {
-                let end = (self.now + duration).min(self.scenario.faults_end);
+                let end = self.fault_end(duration);
                 for shard in &mut self.shards {
                     shard.down_until = shard.down_until.max(end);
                 }
             }
-            Fault::Loaded { backup } => self.load_redis(backup),
+            Fault::RedisRestart { backup } => self.load_redis(backup),
             Fault::FlushAll => (0..self.shards.len()).for_each(|shard| self.inject(Fault::Flush(shard))),
             Fault::LoseWrites(lose) => {
                 for shard in 0..self.shards.len() {
@@ -125,16 +123,21 @@ impl World {
             } => self.split(sides, direction, bridge, duration),
             Fault::Cut(one, revoker, duration) => self.cut(one, revoker, duration),
             Fault::NoRegistration(node, duration) => {
-                self.hosts[node].unregistered_until = (self.now + duration).min(self.scenario.faults_end);
+                self.hosts[node].unregistered_until = self.fault_end(duration);
             }
             Fault::Leave(node) => self.begin_leave(node),
             Fault::Die(node) => self.stop_node(node),
             Fault::Forget(node) => self.forget(node),
             Fault::Down(shard, duration) => {
-                let end = (self.now + duration).min(self.scenario.faults_end);
+                let end = self.fault_end(duration);
                 self.shards[shard].down_until = self.shards[shard].down_until.max(end);
             }
         }
+    }
+
+    /// When a fault of this duration ends, if it begins now. No fault outlasts the scenario's `faults_end`.
+    pub(super) fn fault_end(&self, duration: Nanos) -> Nanos {
+        (self.now + duration).min(self.scenario.faults_end)
     }
 
     pub(super) fn stop_node(&mut self, node: usize) {
@@ -144,12 +147,13 @@ impl World {
         self.hosts[node].run += 1;
     }
 
+    /// Restarts Redis with the last backup, or empty.
     fn load_redis(&mut self, backup: bool) {
         self.checker.on_wipe(|_| true);
         for shard in 0..self.shards.len() {
             let data = self.backup.get(shard).filter(|_| backup).cloned();
             let data = data.unwrap_or_else(|| vec![State::default(); CHANNELS]);
-            for id in ChannelId::all().filter(|id| self.owner[id.index()] == shard) {
+            for id in ChannelId::all().filter(|id| self.shard_of[id.index()] == shard) {
                 let marks = data[id.index()].marks();
                 marks.for_each(|mark| self.checker.on_restore(id, mark, self.now));
             }
@@ -159,8 +163,9 @@ impl World {
         }
     }
 
+    /// Promotes the replica, while nodes keep calling the former primary for up to `linger`.
     fn take_over(&mut self, shard: usize, lose: usize, linger: Nanos, writes: bool) {
-        let until = (self.now + linger).min(self.scenario.faults_end);
+        let until = self.fault_end(linger);
         let lost = self.shards[shard].take_over(lose, until, writes && self.scenario.deposed_writes);
         self.checker.on_depose(until);
         if self.has_defect(Control::DeposedFollowed)
@@ -228,9 +233,10 @@ impl World {
         self.allow_new_epoch(shard);
     }
 
+    /// Records a fault that justifies one more epoch in each channel of a shard.
     fn allow_new_epoch(&mut self, shard: usize) {
         for (channel, (_, allowed_starts)) in self.epoch_starts.iter_mut().enumerate() {
-            if self.owner[channel] == shard {
+            if self.shard_of[channel] == shard {
                 *allowed_starts += 1;
             }
         }
@@ -241,17 +247,17 @@ impl World {
         self.hosts[node].links[shard].subscribed = false;
         let delay = self.rng.below(max_delay);
         let run = (node, self.hosts[node].run);
-        self.after(delay, Event::SubscriptionLost(run, shard));
+        self.after(delay, Event::SubscriptionLost { run, shard });
     }
 
     /// Ends a subscription when its node connects to the new primary.
     fn disconnect_later(&mut self, node: usize, shard: usize, switch_delay: Nanos) {
         let run = (node, self.hosts[node].run);
         let delay = switch_delay + self.rng.below(300 * MS);
-        self.after(delay, Event::SubscriptionLost(run, shard));
+        self.after(delay, Event::SubscriptionLost { run, shard });
     }
 
-    pub(super) fn restart(&mut self, node: usize) {
+    pub(super) fn start_node(&mut self, node: usize) {
         let host = &mut self.hosts[node];
         if host.node.is_some() {
             return;
@@ -259,18 +265,26 @@ impl World {
         host.run += 1;
         host.is_leaving = false;
         host.will_restart = false;
-        let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded;
-        host.is_older = self.month.is_older || starts_older;
+        let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded_at;
+        let is_older = self.month.is_older || starts_older;
+        host.is_older = is_older;
         host.is_existing = self.month.is_existing && !host.is_older;
         host.coherent_since = None;
-        host.wake = None;
+        host.wake_at = None;
         host.suspended_until = 0;
         let (run, now) = ((node, host.run), host.clock.at(self.now));
         let rng = self.rng.fork();
         let keys = Rc::clone(&self.keys);
         let setup = Setup {
-            rules: self.node_rules(node),
-            is_older: self.is_older(node),
+            // An older version treats expired revocations as missing.
+            rules: if is_older {
+                Rules {
+                    defect: Some(Control::ExpiredReturn),
+                }
+            } else {
+                self.rules
+            },
+            is_older,
             limit: self.hosts[node].limit,
             ring: self.ring.clone(),
             bounds: self.scenario.bounds,
@@ -295,9 +309,9 @@ impl World {
         for shard in 0..self.shards.len() {
             self.hosts[node].links[shard].subscribed = false;
             let delay = self.rng.between(MS, 20 * MS);
-            self.after(delay, Event::Subscribed(run, shard));
+            self.after(delay, Event::Subscribe { run, shard });
         }
-        self.deliver(run, Event::Wake(run), |node, now, _| node.tick(now));
+        self.drive_node(run, Node::tick);
     }
 
     pub(super) fn heal_link(&mut self, node: usize, shard: usize) {
@@ -305,7 +319,7 @@ impl World {
         if self.now < link.fault_until {
             return;
         }
-        let is_broken = link.misses_notifications || matches!(link.fault, Some(LinkFault::Cut | LinkFault::In));
+        let is_broken = link.misses_notifications || !link.can_receive();
         link.fault = None;
         link.misses_notifications = false;
         if is_broken {
@@ -317,7 +331,7 @@ impl World {
         self.trace.record(self.now, &[Topic::Channel(channel)], 8, || {
             format!("{channel:?} has moved to primary {to}")
         });
-        let from = std::mem::replace(&mut self.owner[channel.index()], to);
+        let from = std::mem::replace(&mut self.shard_of[channel.index()], to);
         let state = self.shards[from].export_channel(channel);
         self.shards[to].import_channel(channel, state);
         self.moving[channel.index()] = false;

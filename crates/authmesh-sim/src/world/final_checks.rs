@@ -30,7 +30,6 @@ impl World {
         for n in 0..self.hosts.len() {
             let now = self.local_time(n);
             let Some(node) = &self.hosts[n].node else { continue };
-            // All fields of a node are read first, since reporting needs the whole world.
             let is_coherent = node.is_coherent(now);
             let uncommitted = node.machine.uncommitted();
             let has_log = self.scenario.mesh.as_ref().is_none_or(|gossip| gossip.has_log);
@@ -72,7 +71,7 @@ impl World {
                 let name = self.keys[key].name;
                 let Some(node) = &self.hosts[n].node else { continue };
                 let channel = name.slot().channel;
-                let state = self.shards[self.owner[channel.index()]].state(channel);
+                let state = self.shards[self.shard_of[channel.index()]].state(channel);
                 let (head, value) = (state.head(), state.value(&name, self.elapsed()).cloned());
                 let l1_hit = node.l1_version(now, key).map(|version| (version, "memory"));
                 let l2_hit = match node.judge(now, key, head, value, now.boot) {
@@ -116,7 +115,7 @@ impl World {
             }
         }
         if self.has_log() {
-            let states = ChannelId::all().map(|id| self.shards[self.owner[id.index()]].state(id));
+            let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
             let mut marks = states.flat_map(|state| state.marks().map(|mark| (mark.key, mark.not_before)));
             tables.push(("the table".to_owned(), None, newest_cutoffs(&mut marks)));
         }
@@ -215,7 +214,7 @@ impl World {
 
     fn check_table_digests(&mut self) {
         for id in ChannelId::all() {
-            let state = self.shards[self.owner[id.index()]].state(id);
+            let state = self.shards[self.shard_of[id.index()]].state(id);
             let head = state.head().map_or(Digest::EMPTY, |head| head.root);
             if self.has_log() && head != state.root() {
                 let message = format!("the head of {id:?} does not have the digest of its table");
@@ -232,7 +231,7 @@ impl World {
         });
         let mut tables: Vec<(usize, Vec<Digest>)> = tables.collect();
         // Without a fast-forward nothing expires, so no clock can make a difference.
-        let is_misled = |world: &Self, node: usize| world.skipped.0 > 0 && world.expiry_lag(node) > 0;
+        let is_misled = |world: &Self, node: usize| world.skipped_secs > 0 && world.expiry_lag(node) > 0;
         tables.sort_by_key(|(node, _)| is_misled(self, *node));
         let Some(((first, expected), others)) = tables.split_first() else {
             return;

@@ -1,13 +1,17 @@
-//! The simulated world: one queue of events in virtual time.
+//! The simulated world: hosts, Redis, the network between them, and one queue of events in virtual time.
+//!
+//! A *run* is the life of one node from its start to its end, and an *origin* is the random ID of a run. A *statement*
+//! is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table.
 
 mod callers;
 mod clocks;
+mod events;
 mod expiry;
 mod faults;
 mod final_checks;
+mod gossip;
 mod limits;
 mod members;
-mod mesh;
 mod month;
 mod net;
 
@@ -16,8 +20,6 @@ use std::rc::Rc;
 
 use authmesh_proto::follower::Event as FollowerEvent;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Nonce, Origin, ScopeId};
-use authmesh_proto::node::Input;
-use authmesh_proto::notice::Notice;
 use authmesh_proto::statement::Mark;
 use authmesh_proto::time::{Now, Unix};
 
@@ -28,11 +30,12 @@ use crate::checker::{
 use crate::clock::{Clock, MS, Nanos, SECOND};
 use crate::names;
 use crate::node::{CacheKey, Node, Output};
-use crate::redis::{Answer, Entry, Op, SealingKey, Shard, State};
+use crate::redis::{SealingKey, Shard, State};
 use crate::rng::Rng;
 use crate::rules::{Control, Rules};
 use crate::scenario::{Fault, LinkFault, Scenario};
 use crate::trace::{Topic, Trace};
+use events::{Delivery, Event};
 
 /// How a simulation ended. `T` counts what happened in it.
 #[derive(Debug)]
@@ -47,7 +50,7 @@ pub struct Outcome<T = Tally> {
     pub hash: u64,
     /// The number of events in the trace.
     pub events: u64,
-    /// The event counts.
+    /// What happened in the run.
     pub tally: T,
 }
 
@@ -69,7 +72,7 @@ pub struct Tally {
     /// Tokens accepted by a blind node, on a route that allows it.
     pub served_blind: u64,
     /// Key and tag invalidations.
-    pub drops: u64,
+    pub invalidations: u64,
     /// Revocations.
     pub marks: u64,
     /// New epochs, including the first ones.
@@ -81,7 +84,7 @@ pub struct Tally {
     /// Statements that the log confirmed, in runs with gossip.
     pub committed: u64,
     /// Statements that all members confirmed.
-    pub whole: u64,
+    pub confirmed_by_all: u64,
     /// Tokens accepted by nodes that were coherent only by gossip.
     pub by_gossip: u64,
     /// Statements that were given up as lost.
@@ -110,13 +113,13 @@ impl Tally {
         self.revoked += other.revoked;
         self.blind += other.blind;
         self.served_blind += other.served_blind;
-        self.drops += other.drops;
+        self.invalidations += other.invalidations;
         self.marks += other.marks;
         self.epochs += other.epochs;
         self.losses_found += other.losses_found;
         self.entries_lost += other.entries_lost;
         self.committed += other.committed;
-        self.whole += other.whole;
+        self.confirmed_by_all += other.confirmed_by_all;
         self.by_gossip += other.by_gossip;
         self.lost_statements += other.lost_statements;
         self.too_long += other.too_long;
@@ -128,55 +131,12 @@ impl Tally {
     }
 }
 
-#[derive(Debug)]
-enum Event {
-    /// A call reaches a primary.
-    CallArrives {
-        from: RunId,
-        job: u64,
-        shard: usize,
-        at_deposed: bool,
-        /// How often the servers of the shard had swapped their roles when the call was sent.
-        swaps: u32,
-        op: Op,
-    },
-    /// A primary probe reaches a server after that server has read its heads.
-    Probe {
-        from: RunId,
-        job: u64,
-        shard: usize,
-        swaps: u32,
-        heads: Answer,
-    },
-    /// A call gets its response, or times out.
-    Answer(RunId, u64, Option<Answer>),
-    Notification(RunId, Rc<Entry>, (usize, u32)),
-    /// A member's notice arrives through Redis.
-    Notice(RunId, Origin, Notice),
-    /// A node notices that its subscription was lost.
-    SubscriptionLost(RunId, usize),
-    Subscribed(RunId, usize),
-    Wake(RunId),
-    ReloadRing(RunId),
-    Loaded(RunId, u64, Option<u64>),
-    LeaseGone(RunId, u64),
-    /// The source was written, and the node now invalidates the key.
-    Invalidate(RunId, usize),
-    /// Requests reach a node right after a suspend, before any other event.
-    Resume(RunId),
-    Fault(Fault),
-    Restart(usize),
-    LinkHealed(usize, usize),
-    MigrationDone(ChannelId, usize),
-    Work,
-    Mesh(RunId, mesh::GossipStep),
-    Swim,
-}
-
+/// The connection between one host and one shard of Redis.
+#[derive(Clone, Default)]
 struct Link {
     fault: Option<LinkFault>,
     fault_until: Nanos,
-    /// Until when this node calls the deposed primary.
+    /// Until when this node calls the shard's former primary after a failover.
     switch_at: Nanos,
     /// Whether the node calls both servers at random until then.
     alternates: bool,
@@ -195,13 +155,14 @@ struct Host {
     /// The revocations on its disk. Only hosts in a month have disks.
     snapshot: Vec<Mark>,
     node: Option<Node>,
+    /// Increases at each start and each stop, so that events for an ended run are dropped.
     run: u32,
     suspended_until: Nanos,
     /// Whether the node is leaving, so that no more callers come.
     is_leaving: bool,
-    /// Without Redis: the node's own log.
+    /// Stands in for Redis in a cluster without Redis, where each node has a private log.
     local_log: Shard,
-    /// The longest lifetime of tokens that its next start accepts, in hours.
+    /// The longest lifetime of tokens that its node accepts from the next start on, in hours.
     limit: u16,
     /// Whether its last run has an older software version.
     is_older: bool,
@@ -221,7 +182,8 @@ struct Host {
     /// When the current run joined the cluster.
     joined: Option<Nanos>,
     links: Vec<Link>,
-    wake: Option<Nanos>,
+    /// When the node's timer is set to fire.
+    wake_at: Option<Nanos>,
     reach: callers::Reachability,
 }
 
@@ -230,26 +192,30 @@ struct Waiter {
     from: RunId,
     flight: u64,
     name: EntryName,
+    /// Identifies the holder of the lease.
     nonce: Nonce,
 }
 
 /// A cluster in virtual time.
-pub struct World {
+pub(crate) struct World {
     scenario: Scenario,
     rules: Rules,
     now: Nanos,
+    /// Orders the events that are due at the same time.
     sequence: u64,
     /// Boxed, because the map moves its entries all the time.
     queue: BTreeMap<(Nanos, u64), Box<Event>>,
     rng: Rng,
     hosts: Vec<Host>,
     shards: Vec<Shard>,
-    /// The primary of each channel.
-    owner: Vec<usize>,
+    /// The index of the shard that has each channel.
+    shard_of: Vec<usize>,
+    /// Whether each channel's slot is migrating to another shard.
     moving: Vec<bool>,
     waiters: Vec<Waiter>,
     keys: Rc<Vec<CacheKey>>,
     tags: Vec<ScopeId>,
+    /// The channels that have the subjects, keys and tags of the workload.
     busy_channels: Vec<ChannelId>,
     /// The newest version of each key in the source.
     source: Vec<u64>,
@@ -259,13 +225,14 @@ pub struct World {
     tally: Tally,
     /// For each channel: how many epochs were started on the current primary, and how many were justified.
     epoch_starts: Vec<(u64, u64)>,
-    network: mesh::Network,
+    network: gossip::Network,
     departures: members::Departures,
     /// By token lifetime in hours.
     lifetimes: BTreeMap<u16, limits::LifetimeHistory>,
     guarantees_tracked_at: Unix,
-    /// The total of fast-forwarded seconds, and the time of the last fast-forward.
-    skipped: (u64, Nanos),
+    /// The total of all fast-forwards, which `now` does not include.
+    skipped_secs: u64,
+    last_skip_at: Nanos,
     /// The encryption keys. The first one encrypts.
     ring: Vec<SealingKey>,
     /// Yesterday's copy of each primary.
@@ -273,18 +240,10 @@ pub struct World {
     month: month::MonthState,
 }
 
-impl std::fmt::Debug for World {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("World")
-            .field("seed", &self.scenario.seed)
-            .finish_non_exhaustive()
-    }
-}
-
 impl World {
     /// Creates the world of a scenario. With `keep_text`, the trace is also kept as text.
     #[must_use]
-    pub fn new(scenario: Scenario, rules: Rules, keep_text: bool) -> Self {
+    pub(crate) fn new(scenario: Scenario, rules: Rules, keep_text: bool) -> Self {
         let mut rng = Rng::new(scenario.seed);
         // Keys and tags are in the channels of the subjects, so that few channels are busy.
         let mut busy_channels: Vec<ChannelId> = (0..scenario.subjects)
@@ -300,16 +259,6 @@ impl World {
         let keys: Rc<Vec<CacheKey>> = Rc::new(keys.collect());
         let hosts = (0..scenario.nodes).map(|_| {
             let drift = rng.between(0, 2 * scenario.drift) as i64 - scenario.drift as i64;
-            let link = |_| Link {
-                fault: None,
-                fault_until: 0,
-                switch_at: 0,
-                alternates: false,
-                subscribed: false,
-                subscription: 0,
-                misses_notifications: false,
-                last_notified_at: 0,
-            };
             Host {
                 clock: Clock::new(rng.between(10, 100_000) * SECOND, drift),
                 node: None,
@@ -329,8 +278,8 @@ impl World {
                 unregistered_until: 0,
                 last_origin: None,
                 joined: None,
-                links: (0..scenario.shards).map(link).collect(),
-                wake: None,
+                links: vec![Link::default(); scenario.shards],
+                wake_at: None,
                 reach: callers::Reachability::default(),
             }
         });
@@ -343,7 +292,7 @@ impl World {
             shards: (1..=scenario.shards as u32)
                 .map(|number| Shard::numbered(number, scenario.log_cap))
                 .collect(),
-            owner: (0..CHANNELS).map(|n| n % scenario.shards).collect(),
+            shard_of: (0..CHANNELS).map(|n| n % scenario.shards).collect(),
             moving: vec![false; CHANNELS],
             waiters: Vec::new(),
             source: vec![1; keys.len()],
@@ -352,11 +301,12 @@ impl World {
             trace: Trace::new(keep_text),
             tally: Tally::default(),
             epoch_starts: vec![(0, 1); CHANNELS],
-            network: mesh::Network::default(),
+            network: gossip::Network::default(),
             departures: members::Departures::default(),
             lifetimes: BTreeMap::new(),
             guarantees_tracked_at: 0,
-            skipped: (0, 0),
+            skipped_secs: 0,
+            last_skip_at: 0,
             ring: vec![0],
             backup: Vec::new(),
             month: month::MonthState::default(),
@@ -387,15 +337,15 @@ impl World {
             .as_ref()
             .map_or(self.hosts.len(), |month| month.replicas);
         for node in (0..initial_nodes).filter(|node| !late_joiners.contains(node)) {
-            self.schedule(self.rng.clone().below(SECOND), Event::Restart(node));
-            self.rng.next();
+            let at = self.rng.below(SECOND);
+            self.schedule(at, Event::StartNode(node));
         }
         for (at, fault) in self.scenario.faults.clone() {
             self.schedule(at, Event::Fault(fault));
         }
-        self.schedule(SECOND, Event::Work);
+        self.schedule(SECOND, Event::Request);
         if self.scenario.mesh.is_some() {
-            self.schedule(0, Event::Swim);
+            self.schedule(0, Event::SwimRound);
         }
         if self.scenario.mesh.as_ref().is_some_and(|gossip| !gossip.has_log) {
             for shard in &mut self.shards {
@@ -406,7 +356,7 @@ impl World {
 
     /// Runs until the end or the first violation.
     #[must_use]
-    pub fn run(mut self) -> Outcome {
+    pub(crate) fn run(mut self) -> Outcome {
         match self.scenario.month.take() {
             Some(month) => self.play_month(&month),
             None => {
@@ -472,15 +422,11 @@ impl World {
         self.hosts[node].clock.at(self.now)
     }
 
-    /// Delivers an event to a running node. A suspended node gets it later.
-    fn deliver(&mut self, run: RunId, event: Event, work: impl FnOnce(&mut Node, Now, Event)) {
-        let host = &mut self.hosts[run.0];
+    /// Calls `work` with a run's node and its local time, unless the run has ended. Then executes the node's outputs.
+    fn drive_node(&mut self, run: RunId, work: impl FnOnce(&mut Node, Now)) {
+        let host = &self.hosts[run.0];
         if host.run != run.1 || host.node.is_none() {
             return;
-        }
-        if host.suspended_until > self.now {
-            let at = host.suspended_until;
-            return self.schedule(at, event);
         }
         let now = host.clock.at(self.now);
         let must_wait = self.scenario.mesh.is_none() && self.others_recommit(run.0);
@@ -488,11 +434,12 @@ impl World {
             if must_wait {
                 node.await_recommits(now);
             }
-            work(node, now, event);
+            work(node, now);
         }
         self.drain_outputs(run);
     }
 
+    /// Stands in for the flag in Redis by which other nodes say that they are restoring an emptied Redis.
     fn others_recommit(&self, node: usize) -> bool {
         let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
         others.any(|(_, host)| host.node.as_ref().is_some_and(Node::is_recommitting))
@@ -518,8 +465,8 @@ impl World {
             return;
         };
         let due = due.max(self.now + 1);
-        if host.wake.is_none_or(|wake| due < wake) {
-            host.wake = Some(due);
+        if host.wake_at.is_none_or(|wake| due < wake) {
+            host.wake_at = Some(due);
             self.schedule(due, Event::Wake(run));
         }
     }
@@ -531,9 +478,9 @@ impl World {
                 // Read now and delivered late, so the value is as old as possible.
                 let version = (!self.rng.per_mille(20)).then_some(self.source[key]);
                 let load_time = self.rng.between(MS / 10, self.scenario.max_load_time);
-                self.after(load_time, Event::Loaded(run, flight, version));
+                self.after(load_time, Event::Deliver(run, Delivery::Loaded { flight, version }));
             }
-            Output::WaitGone { flight, name, nonce } => self.waiters.push(Waiter {
+            Output::AwaitLeaseEnd { flight, name, nonce } => self.waiters.push(Waiter {
                 from: run,
                 flight,
                 name,
@@ -603,102 +550,6 @@ impl World {
         let topics = [Topic::Node(node), Topic::Channel(channel)];
         self.trace
             .record(self.now, &topics, 3, || format!("node {node} reports {event:?}"));
-    }
-
-    fn handle(&mut self, event: Event) {
-        match event {
-            Event::CallArrives {
-                from,
-                job,
-                shard,
-                at_deposed,
-                swaps,
-                op,
-            } => {
-                let at_deposed = at_deposed != self.roles_swapped(shard, swaps);
-                self.arrive(from, job, shard, at_deposed, op);
-            }
-            Event::Probe {
-                from,
-                job,
-                shard,
-                swaps,
-                heads,
-            } => {
-                // The server was a replica when it read the heads.
-                let is_primary = self.roles_swapped(shard, swaps);
-                self.send_back(from, job, shard, is_primary.then_some(heads));
-            }
-            Event::Work => self.run_workload(),
-            Event::Fault(fault) => self.inject(fault),
-            Event::Restart(node) => self.restart(node),
-            Event::LinkHealed(node, shard) => self.heal_link(node, shard),
-            Event::MigrationDone(channel, to) => self.finish_migration(channel, to),
-            Event::Subscribed(run, shard) => {
-                let is_up = self.shards[shard].down_until <= self.now && self.hosts[run.0].links[shard].fault.is_none();
-                if !is_up {
-                    return self.after(250 * MS, Event::Subscribed(run, shard));
-                }
-                if self.hosts[run.0].run == run.1 {
-                    self.hosts[run.0].links[shard].subscribed = true;
-                }
-                self.deliver(run, event, |node, now, _| node.on_disconnect(now));
-            }
-            Event::SubscriptionLost(run, shard) => {
-                self.deliver(run, event, |node, now, _| node.on_disconnect(now));
-                self.after(250 * MS, Event::Subscribed(run, shard));
-            }
-            Event::Notification(run, _, (shard, subscription)) => {
-                if self.hosts[run.0].links[shard].subscription == subscription {
-                    self.deliver(run, event, |node, now, event| {
-                        if let Event::Notification(_, entry, _) = event {
-                            node.on_notification(now, &entry);
-                        }
-                    });
-                }
-            }
-            Event::Notice(run, ..) => self.deliver(run, event, |node, now, event| {
-                if let Event::Notice(_, from, notice) = event {
-                    node.handle(now, Input::Notice(from, notice));
-                }
-            }),
-            Event::Wake(run) => {
-                let host = &mut self.hosts[run.0];
-                if host.wake != Some(self.now)
-                    && host.suspended_until <= self.now
-                    && host.wake.is_some_and(|at| at > self.now)
-                {
-                    // The timer was rescheduled.
-                    return;
-                }
-                if host.suspended_until <= self.now {
-                    host.wake = None;
-                }
-                self.deliver(run, event, |node, now, _| node.tick(now));
-            }
-            Event::Answer(run, ..) | Event::Loaded(run, ..) | Event::LeaseGone(run, _) => {
-                self.deliver(run, event, |node, now, event| match event {
-                    Event::Answer(_, job, answer) => node.on_response(now, job, answer),
-                    Event::Loaded(_, flight, version) => node.on_loaded(now, flight, version),
-                    Event::LeaseGone(_, flight) => node.on_lease_gone(now, flight),
-                    _ => {}
-                })
-            }
-            Event::ReloadRing(run) => {
-                let ring = self.ring.clone();
-                self.deliver(run, event, |node, now, _| node.set_ring(now, &ring));
-            }
-            Event::Invalidate(run, key) => self.drop_key(run, key),
-            Event::Resume(run) => self.call_after_suspend(run),
-            Event::Swim => self.swim(),
-            Event::Mesh(run, step) => {
-                let until = self.hosts[run.0].suspended_until;
-                if until > self.now {
-                    return self.schedule(until, Event::Mesh(run, step));
-                }
-                self.on_gossip_step(run, step);
-            }
-        }
     }
 
     /// Reports a violation.

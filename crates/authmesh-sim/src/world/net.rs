@@ -5,7 +5,8 @@ use std::rc::Rc;
 use authmesh_proto::ident::{ChannelId, EntryName, Origin};
 use authmesh_proto::notice::Notice;
 
-use super::{Event, Host, Waiter, World};
+use super::events::{Delivery, RedisCall};
+use super::{Event, Host, Link, Waiter, World};
 use crate::checker::RunId;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::redis::{Answer, CallError, Entry, Op, Payload, Script};
@@ -13,8 +14,22 @@ use crate::rules::Control;
 use crate::scenario::LinkFault;
 use crate::trace::Topic;
 
+impl Link {
+    const fn can_send(&self) -> bool {
+        !matches!(self.fault, Some(LinkFault::Cut | LinkFault::Out))
+    }
+
+    pub(super) const fn can_receive(&self) -> bool {
+        !matches!(self.fault, Some(LinkFault::Cut | LinkFault::In))
+    }
+
+    const fn is_notified(&self) -> bool {
+        self.subscribed && !self.misses_notifications && self.can_receive()
+    }
+}
+
 impl World {
-    fn latency(&mut self, node: usize, shard: usize) -> Nanos {
+    fn draw_redis_latency(&mut self, node: usize, shard: usize) -> Nanos {
         let (low, high) = self.scenario.latency;
         let latency = self.rng.between(low, high);
         match self.hosts[node].links[shard].fault {
@@ -23,6 +38,7 @@ impl World {
         }
     }
 
+    /// Draws whether a node's next call goes to the shard's former primary.
     fn calls_deposed(&mut self, node: usize, shard: usize) -> bool {
         let Some(deposed) = &self.shards[shard].deposed else {
             return false;
@@ -39,9 +55,9 @@ impl World {
         if !self.has_log() {
             return self.run_on_local_log(run, job, &op);
         }
-        self.after(timeout, Event::Answer(run, job, None));
+        self.after(timeout, Event::Deliver(run, Delivery::Response { job, answer: None }));
         match op.channel() {
-            Some(channel) => self.send_to(run, job, self.owner[channel.index()], op),
+            Some(channel) => self.send_to(run, job, self.shard_of[channel.index()], op),
             None => {
                 for shard in 0..self.shards.len() {
                     self.send_to(run, job, shard, op.clone());
@@ -57,7 +73,7 @@ impl World {
         let script = Script {
             now: self.now,
             elapsed,
-            millis: log.millis(self.now, self.skipped.0),
+            millis: log.millis(self.now, self.skipped_secs),
             civil,
             moving: false,
             announces: true,
@@ -71,91 +87,82 @@ impl World {
                 .map_or((None, Vec::new()), |(answer, entries)| (Some(answer), entries)),
         };
         for entry in entries {
-            let subscription = (0, self.hosts[run.0].links[0].subscription);
-            self.after(MS / 10, Event::Notification(run, entry, subscription));
+            let subscription = self.hosts[run.0].links[0].subscription;
+            self.after(
+                MS / 10,
+                Event::Notification {
+                    run,
+                    entry,
+                    shard: 0,
+                    subscription,
+                },
+            );
         }
-        self.after(MS / 5, Event::Answer(run, job, answer));
+        self.after(MS / 5, Event::Deliver(run, Delivery::Response { job, answer }));
     }
 
     fn send_to(&mut self, run: RunId, job: u64, shard: usize, op: Op) {
         let is_dropped = matches!(op, Op::Register(..)) && self.now < self.hosts[run.0].unregistered_until;
-        if is_dropped
-            || matches!(
-                self.hosts[run.0].links[shard].fault,
-                Some(LinkFault::Cut | LinkFault::Out)
-            )
-        {
+        if is_dropped || !self.hosts[run.0].links[shard].can_send() {
             return;
         }
-        let delay = self.latency(run.0, shard);
-        let at_deposed = self.calls_deposed(run.0, shard);
-        let swaps = self.shards[shard].swaps;
-        self.after(
-            delay,
-            Event::CallArrives {
-                from: run,
-                job,
-                shard,
-                at_deposed,
-                swaps,
-                op,
-            },
-        );
+        let delay = self.draw_redis_latency(run.0, shard);
+        let call = RedisCall {
+            from: run,
+            job,
+            shard,
+            at_deposed: self.calls_deposed(run.0, shard),
+            swaps: self.shards[shard].swaps,
+        };
+        self.after(delay, Event::CallArrives(call, op));
     }
 
-    /// Whether the two servers of a shard have the opposite roles from when its swap count was `swaps`.
-    pub(super) fn roles_swapped(&self, shard: usize, swaps: u32) -> bool {
-        (self.shards[shard].swaps - swaps) % 2 == 1
+    /// Whether the two servers of a shard have the opposite roles from when the call was sent.
+    pub(super) fn roles_swapped(&self, call: RedisCall) -> bool {
+        (self.shards[call.shard].swaps - call.swaps) % 2 == 1
     }
 
-    pub(super) fn arrive(&mut self, from: RunId, job: u64, shard: usize, at_deposed: bool, op: Op) {
+    fn channels_of(&self, shard: usize) -> Vec<ChannelId> {
+        ChannelId::all()
+            .filter(|id| self.shard_of[id.index()] == shard)
+            .collect()
+    }
+
+    /// Executes a call that has reached a server. A server that was demoted to a replica rejects most calls.
+    pub(super) fn on_call(&mut self, call: RedisCall, op: Op) {
+        let RedisCall { from, shard, .. } = call;
+        let at_deposed = call.at_deposed != self.roles_swapped(call);
         let is_demoted = at_deposed && self.shards[shard].deposed.as_ref().is_some_and(|server| server.demoted);
         let needs_probe = matches!(op, Op::Heads | Op::Read(..) | Op::Load(_) | Op::List | Op::IsListed(_));
         let only_reads = needs_probe || matches!(op, Op::Look(_));
         if is_demoted && (!only_reads || needs_probe && !self.has_defect(Control::Unprobed)) {
             if matches!(op, Op::Heads) && self.has_defect(Control::ProbeBehindHeads) {
-                return self.read_before_probe(from, job, shard);
+                return self.read_before_probe(call);
             }
             self.reconnect(from.0, shard);
-            return self.send_back(from, job, shard, None);
+            return self.send_back(call, None);
         }
         let answer = match op.channel() {
-            None => {
-                let channels: Vec<ChannelId> = ChannelId::all()
-                    .filter(|channel| self.owner[channel.index()] == shard)
-                    .collect();
-                self.shards[shard].heads(&channels, at_deposed, self.now)
-            }
+            None => self.shards[shard].heads(&self.channels_of(shard), at_deposed, self.now),
             Some(channel) => self.execute(from.0, channel, shard, at_deposed, &op),
         };
-        self.send_back(from, job, shard, answer.ok());
+        self.send_back(call, answer.ok());
     }
 
     /// For the control `ProbeBehindHeads`: a replica reads its heads first, and gets the primary probe later.
-    fn read_before_probe(&mut self, from: RunId, job: u64, shard: usize) {
-        let channels: Vec<ChannelId> = ChannelId::all()
-            .filter(|channel| self.owner[channel.index()] == shard)
-            .collect();
-        let Ok(heads) = self.shards[shard].heads(&channels, true, self.now) else {
+    fn read_before_probe(&mut self, call: RedisCall) {
+        let shard = &self.shards[call.shard];
+        let Ok(heads) = shard.heads(&self.channels_of(call.shard), true, self.now) else {
             return;
         };
-        let swaps = self.shards[shard].swaps;
+        let swaps = shard.swaps;
         let delay = self.rng.below(SECOND);
-        self.after(
-            delay,
-            Event::Probe {
-                from,
-                job,
-                shard,
-                swaps,
-                heads,
-            },
-        );
+        self.after(delay, Event::ProbeArrives(RedisCall { swaps, ..call }, heads));
     }
 
     /// Sends a notice between two members through Redis.
     pub(super) fn notify_member(&mut self, from: usize, to: Origin, notice: Notice) {
-        let shard = self.owner[0];
+        let shard = self.shard_of[0];
         let is_recipient = |host: &Host| host.node.as_ref().is_some_and(|node| node.machine.origin() == to);
         let (Some(sender), Some(node)) = (
             self.hosts[from].node.as_ref().map(|node| node.machine.origin()),
@@ -163,29 +170,22 @@ impl World {
         ) else {
             return;
         };
-        let can_send = !matches!(
-            self.hosts[from].links[shard].fault,
-            Some(LinkFault::Cut | LinkFault::Out)
-        );
-        let link = &self.hosts[node].links[shard];
-        let can_receive = link.subscribed
-            && !link.misses_notifications
-            && !matches!(link.fault, Some(LinkFault::Cut | LinkFault::In));
-        if can_send && can_receive && self.now >= self.shards[shard].down_until {
-            let delay = self.latency(from, shard) + self.latency(node, shard);
+        let is_connected = self.hosts[from].links[shard].can_send() && self.hosts[node].links[shard].is_notified();
+        if is_connected && self.now >= self.shards[shard].down_until {
+            let delay = self.draw_redis_latency(from, shard) + self.draw_redis_latency(node, shard);
             let run = (node, self.hosts[node].run);
-            self.after(delay, Event::Notice(run, sender, notice));
+            self.after(delay, Event::Deliver(run, Delivery::Notice(sender, notice)));
         }
     }
 
-    pub(super) fn send_back(&mut self, from: RunId, job: u64, shard: usize, answer: Option<Answer>) {
-        let link = &self.hosts[from.0].links[shard];
+    pub(super) fn send_back(&mut self, call: RedisCall, answer: Option<Answer>) {
+        let RedisCall { from, job, shard, .. } = call;
         let is_lost = self.now < self.scenario.faults_end && self.rng.per_mille(self.scenario.response_loss);
-        if is_lost || matches!(link.fault, Some(LinkFault::Cut | LinkFault::In)) {
+        if is_lost || !self.hosts[from.0].links[shard].can_receive() {
             return;
         }
-        let delay = self.latency(from.0, shard);
-        self.after(delay, Event::Answer(from, job, answer));
+        let delay = self.draw_redis_latency(from.0, shard);
+        self.after(delay, Event::Deliver(from, Delivery::Response { job, answer }));
     }
 
     fn execute(
@@ -197,11 +197,15 @@ impl World {
         op: &Op,
     ) -> Result<Answer, CallError> {
         // The wrong primary redirects the call.
-        let shard = if at_deposed { shard } else { self.owner[channel.index()] };
+        let shard = if at_deposed {
+            shard
+        } else {
+            self.shard_of[channel.index()]
+        };
         let script = Script {
             now: self.now,
             elapsed: self.elapsed(),
-            millis: self.shards[shard].millis(self.now, self.skipped.0),
+            millis: self.shards[shard].millis(self.now, self.skipped_secs),
             civil: self.wall_time(),
             moving: self.moving[channel.index()],
             announces: self.scenario.announces,
@@ -264,19 +268,24 @@ impl World {
             let host = &self.hosts[node];
             let link = &host.links[shard];
             let follows_deposed = self.shards[shard].deposed.is_some() && self.now < link.switch_at;
-            if host.node.is_none()
-                || !link.subscribed
-                || link.misses_notifications
-                || matches!(link.fault, Some(LinkFault::Cut | LinkFault::In))
-                || follows_deposed != at_deposed
-            {
+            if host.node.is_none() || !link.is_notified() || follows_deposed != at_deposed {
                 continue;
             }
             let run = (node, host.run);
-            let at = (self.now + self.latency(node, shard)).max(self.hosts[node].links[shard].last_notified_at + 1);
+            let at = (self.now + self.draw_redis_latency(node, shard))
+                .max(self.hosts[node].links[shard].last_notified_at + 1);
             self.hosts[node].links[shard].last_notified_at = at;
-            let subscription = (shard, self.hosts[node].links[shard].subscription);
-            self.schedule(at, Event::Notification(run, Rc::clone(entry), subscription));
+            let subscription = self.hosts[node].links[shard].subscription;
+            let entry = Rc::clone(entry);
+            self.schedule(
+                at,
+                Event::Notification {
+                    run,
+                    entry,
+                    shard,
+                    subscription,
+                },
+            );
         }
     }
 
@@ -289,12 +298,14 @@ impl World {
             .partition(|waiter| waiter.name == *name && !state.holds(name, waiter.nonce, now));
         self.waiters = remaining;
         for waiter in woken {
-            let delay = self.latency(waiter.from.0, shard);
-            self.after(delay + MS / 10, Event::LeaseGone(waiter.from, waiter.flight));
+            let delay = self.draw_redis_latency(waiter.from.0, shard);
+            let delivery = Delivery::LeaseEnded { flight: waiter.flight };
+            self.after(delay + MS / 10, Event::Deliver(waiter.from, delivery));
         }
     }
 }
 
+/// The cache entry whose fill lease a call may end.
 fn changed_entry(op: &Op) -> Option<EntryName> {
     match op {
         Op::Store { name, .. } | Op::Release { name, .. } => Some(*name),

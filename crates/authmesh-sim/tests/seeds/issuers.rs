@@ -23,15 +23,15 @@ fn every_promise_about_keys_holds_for_a_month() {
     // A month in which nothing happens proves nothing.
     let IssuerTally {
         accepted,
-        refused,
-        could_not_ask,
+        rejected,
+        unavailable,
         in_outages,
         requests,
         changes,
         warmed,
         audits,
     } = tally;
-    for often in [accepted, refused, could_not_ask, in_outages, requests, audits] {
+    for often in [accepted, rejected, unavailable, in_outages, requests, audits] {
         assert!(often > 50 * SEEDS, "{tally:?}");
     }
     assert!(changes > 5 * SEEDS && warmed > 0, "{tally:?}");

@@ -69,13 +69,13 @@ fn every_invariant_holds_in_every_seed() {
         accepted,
         revoked,
         blind,
-        drops,
+        invalidations,
         marks,
         losses_found,
         entries_lost,
         ..
     } = tally;
-    for often in [hits, from_l2, loads, accepted, revoked, drops, marks] {
+    for often in [hits, from_l2, loads, accepted, revoked, invalidations, marks] {
         assert!(often > 50 * SEEDS, "{tally:?}");
     }
     for sometimes in [blind, losses_found, entries_lost] {
@@ -113,11 +113,11 @@ fn every_invariant_holds_in_every_seed_with_gossip() {
         revoked,
         by_gossip,
         committed,
-        whole,
+        confirmed_by_all,
         blind,
         ..
     } = tally;
-    for often in [accepted, revoked, by_gossip, committed, whole] {
+    for often in [accepted, revoked, by_gossip, committed, confirmed_by_all] {
         assert!(often > 25 * SEEDS, "{tally:?}");
     }
     assert!(blind > SEEDS, "{tally:?}");
@@ -239,7 +239,10 @@ fn a_receipt_means_that_every_node_refuses() {
         assert_holds(outcome);
         tally.add(&outcome.tally);
     }
-    assert!(tally.whole > 10 * SEEDS && tally.revoked > 10 * SEEDS, "{tally:?}");
+    assert!(
+        tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,
+        "{tally:?}"
+    );
 }
 
 #[test]
@@ -257,7 +260,10 @@ fn removed_nodes_that_still_run_are_not_coherent() {
         assert_holds(outcome);
         tally.add(&outcome.tally);
     }
-    assert!(tally.whole > 10 * SEEDS && tally.revoked > 10 * SEEDS, "{tally:?}");
+    assert!(
+        tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,
+        "{tally:?}"
+    );
 }
 
 #[test]

@@ -22,13 +22,13 @@ fn every_invariant_holds_for_a_month() {
         accepted,
         revoked,
         marks,
-        drops,
+        invalidations,
         too_long,
         starts,
         windows,
         ..
     } = tally;
-    for often in [accepted, revoked, marks, drops, too_long, starts, windows] {
+    for often in [accepted, revoked, marks, invalidations, too_long, starts, windows] {
         assert!(often > 100 * SEEDS, "{tally:?}");
     }
     // Clocks are wrong for one day of each month. Skipping checks in many more windows would hide faults.

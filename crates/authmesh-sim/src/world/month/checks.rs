@@ -26,6 +26,7 @@ pub(super) struct Problem {
 }
 
 impl World {
+    /// The first thing that is not repaired yet.
     pub(super) fn find_problem(&self) -> Option<Problem> {
         let running = self.running();
         let origin = |node: &usize| self.hosts[*node].node.as_ref().map(|node| node.machine.origin());
@@ -102,8 +103,7 @@ impl World {
                 self.network.streams - streams
             );
             let topics = vec![Topic::Mesh];
-            self.checker
-                .fail("gossip: without news members only ask", self.now, topics, message);
+            self.fail("gossip: without news members only ask", topics, message);
         }
         for is_idle in [false, true] {
             self.month.is_idle = is_idle;
@@ -117,6 +117,7 @@ impl World {
         self.check_equal();
     }
 
+    /// The lifetime guarantees of each node, with their expiry.
     fn guarantees(&self) -> BTreeSet<(usize, MarkKey, Unix)> {
         let mut guarantees = BTreeSet::new();
         for node in self.running() {
@@ -143,8 +144,7 @@ impl World {
             if let Some(node) = self.running().into_iter().find(is_blind) {
                 let message = format!("node {node} is not coherent, although no other node fails");
                 let topics = vec![Topic::Node(node), Topic::Mesh];
-                self.checker
-                    .fail("availability: nodes stay coherent", self.now, topics, message);
+                self.fail("availability: nodes stay coherent", topics, message);
             }
         }
     }
@@ -166,7 +166,7 @@ impl World {
         let excuse = match mark {
             Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
             Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
-            Some(_) if self.is_older(node) => Some(Excuse::OlderVersion),
+            Some(_) if self.hosts[node].is_older => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
             _ => None,
         };
@@ -177,8 +177,7 @@ impl World {
                 entry.payload
             );
             let topics = vec![Topic::Node(node), Topic::Channel(entry.channel)];
-            self.checker
-                .fail("liveness: without news there are no commits", self.now, topics, message);
+            self.fail("liveness: without news there are no commits", topics, message);
         }
     }
 
@@ -207,12 +206,7 @@ impl World {
                 nodes[at + 1]
             );
             let channel = example.map(|(key, _)| Topic::Channel(key.scope.slot().channel));
-            self.checker.fail(
-                "5: all nodes hold the same",
-                self.now,
-                channel.into_iter().collect(),
-                message,
-            );
+            self.fail("5: all nodes hold the same", channel.into_iter().collect(), message);
         }
     }
 }

@@ -6,7 +6,7 @@ use authmesh_proto::gossip::Gossip;
 use authmesh_proto::ident::{ChannelId, Origin};
 use authmesh_proto::time::Unix;
 
-use super::super::{Event, World};
+use super::super::{Delivery, Event, World};
 use crate::checker::Excuse;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::Node;
@@ -96,7 +96,6 @@ impl World {
     }
 
     fn scale(&mut self, replicas: usize) {
-        self.month.replicas = replicas;
         let running = self.running();
         for old_node in running.iter().skip(replicas) {
             self.inject(Fault::Leave(*old_node));
@@ -129,7 +128,7 @@ impl World {
     pub(super) fn restart_in_place(&mut self, node: usize) {
         self.write_snapshot(node);
         self.stop_node(node);
-        self.restart(node);
+        self.start_node(node);
     }
 
     /// Kills nodes at once, and restarts them one by one with their disks.
@@ -142,7 +141,7 @@ impl World {
             self.stop_node(node);
             self.hosts[node].will_restart = true;
             let downtime = self.rng.between(SECOND, 20 * SECOND);
-            self.after(downtime, Event::Restart(node));
+            self.after(downtime, Event::StartNode(node));
             self.extend_window(downtime);
         }
     }
@@ -217,7 +216,7 @@ impl World {
     }
 
     fn has_unknown_keys_at(&self, wall: Unix) -> bool {
-        let states = ChannelId::all().map(|id| self.shards[self.owner[id.index()]].state(id));
+        let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
         let mut keys = states.flat_map(|state| state.keys(wall));
         keys.any(|key| !self.ring.contains(&key) && self.month.restored_keys.contains(&key))
     }
@@ -246,11 +245,12 @@ impl World {
         let fault = match recovery {
             RedisRecovery::Intact => None,
             RedisRecovery::Behind(lose) => Some(Fault::LoseWrites(lose)),
-            RedisRecovery::Empty => Some(Fault::Loaded { backup: false }),
-            RedisRecovery::Backup => Some(Fault::Loaded { backup: true }),
+            RedisRecovery::Empty => Some(Fault::RedisRestart { backup: false }),
+            RedisRecovery::Backup => Some(Fault::RedisRestart { backup: true }),
         };
-        let fault = fault.map(|fault| (time - MS, Event::Fault(fault)));
-        fault.into_iter().for_each(|(delay, fault)| self.after(delay, fault));
+        if let Some(fault) = fault {
+            self.after(time - MS, Event::Fault(fault));
+        }
     }
 
     fn fail_over(&mut self, lose: usize) {
@@ -305,7 +305,7 @@ impl World {
     /// How many revocations in Redis are not under the newest key.
     fn count_under_former_keys(&self) -> usize {
         let (first_key, wall) = (self.ring.first().copied(), self.wall_time());
-        let states = ChannelId::all().map(|id| self.shards[self.owner[id.index()]].state(id));
+        let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
         states.map(|state| state.not_sealed_by(first_key, wall)).sum()
     }
 
@@ -314,20 +314,16 @@ impl World {
         let count = self.count_under_former_keys();
         if count > 0 {
             let message = format!("a day after a key was replaced, it still seals {count} revocations in Redis");
-            self.checker.fail(
-                "liveness: replaced keys can be removed",
-                self.now,
-                vec![Topic::World],
-                message,
-            );
+            self.fail("liveness: replaced keys can be removed", vec![Topic::World], message);
         }
     }
 
+    /// Lets each node reload the key ring after its own delay.
     fn spread_ring(&mut self) {
         for node in self.running() {
             let delay = self.rng.below(RING_READ_WITHIN);
             let run = (node, self.hosts[node].run);
-            self.after(delay, Event::ReloadRing(run));
+            self.after(delay, Event::Deliver(run, Delivery::KeyRing(self.ring.clone())));
         }
         self.extend_window(RING_READ_WITHIN);
     }

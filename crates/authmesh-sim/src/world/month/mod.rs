@@ -31,7 +31,6 @@ const MAX_TOKEN_LIFETIME_SECS: u64 = 7 * 24 * 3600;
 pub(super) struct MonthState {
     /// `false` in short runs.
     pub(super) is_active: bool,
-    replicas: usize,
     /// The maximum token lifetime of each service in hours.
     limits: [u16; 2],
     /// Whether new nodes have the setting `cluster.existing`.
@@ -59,7 +58,6 @@ impl World {
     pub(super) fn play_month(&mut self, month: &Month) {
         self.month = MonthState {
             is_active: true,
-            replicas: month.replicas,
             limits: month.limits,
             is_older: month.is_older,
             ..MonthState::default()
@@ -128,7 +126,7 @@ impl World {
         }
     }
 
-    /// Advances to the next window, either by fast-forwarding or by running the workload.
+    /// Advances to second `at` of the month, either by fast-forwarding or by running the workload.
     fn wait_until(&mut self, at: u64, fast_forwards: bool) {
         let gap_secs = at.saturating_sub(self.wall_time() - START_TIME);
         if !fast_forwards {
@@ -174,12 +172,13 @@ impl World {
             } else if is_late {
                 let message = format!("{}, {} s after the last fault", problem.message, HEALED_WITHIN / SECOND);
                 let topics = vec![Topic::Node(problem.node), Topic::Mesh];
-                self.checker.fail(problem.invariant, self.now, topics, message);
+                self.fail(problem.invariant, topics, message);
             }
             self.run_for(SECOND / 4);
         }
     }
 
+    /// Restarts the nodes that were removed while they were running, as a supervisor does.
     fn restart_forgotten(&mut self) {
         for node in 0..self.hosts.len() {
             let host = &self.hosts[node];
@@ -227,7 +226,7 @@ impl World {
         host.limit = self.month.limits[service];
         host.snapshot.clear();
         self.tally.starts += 1;
-        self.restart(index);
+        self.start_node(index);
         Some(index)
     }
 
@@ -251,8 +250,7 @@ impl World {
                     HEALED_WITHIN / SECOND
                 );
                 let topics = vec![Topic::Node(node), Topic::Mesh];
-                self.checker
-                    .fail("liveness: new nodes become coherent", self.now, topics, message);
+                self.fail("liveness: new nodes become coherent", topics, message);
             }
             self.run_for(SECOND / 4);
         }

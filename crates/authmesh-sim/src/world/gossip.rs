@@ -1,6 +1,8 @@
 //! The gossip network: datagrams may be lost, duplicated or reordered, streams may break, and broadcasts may miss
 //! members. A simple model of SWIM detects failures slowly and makes mistakes.
 
+use std::collections::BTreeMap;
+
 use authmesh_proto::gossip::message::Answer;
 use authmesh_proto::gossip::{Event as GossipEvent, Input, Peer, Seeds};
 use authmesh_proto::ident::{Origin, StatementName};
@@ -15,10 +17,11 @@ use crate::rules::Control;
 use crate::scenario::{Direction, GossipScenario};
 use crate::trace::Topic;
 
-/// How long a node waits for a response, by datagram and by stream.
-const TIMEOUTS: (Nanos, Nanos) = (SECOND, 5 * SECOND);
-/// The size limit of a response, by datagram and by stream.
-const MAX_BYTES: (usize, usize) = (1200, 1 << 20);
+const DATAGRAM_TIMEOUT: Nanos = SECOND;
+const STREAM_TIMEOUT: Nanos = 5 * SECOND;
+/// The size limits of responses.
+const MAX_DATAGRAM_BYTES: usize = 1200;
+const MAX_STREAM_BYTES: usize = 1 << 20;
 const SWIM_PERIOD: Nanos = 400 * MS;
 /// How long a leaving node waits for its statements to be committed and confirmed.
 const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
@@ -26,6 +29,7 @@ const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
 /// For the control `ViewsNotCompared`: the digest of an empty view.
 const EMPTY_VIEW: u64 = 0;
 
+/// A gossip event for one node. An `exchange` is the number by which the requester recognizes the response.
 #[derive(Debug, Clone)]
 pub(super) enum GossipStep {
     /// A request reaches a member.
@@ -37,26 +41,33 @@ pub(super) enum GossipStep {
         request: Vec<u8>,
         by_stream: bool,
     },
-    /// A response has arrived, or the request has timed out.
+    /// The response of an exchange arrives. `None`: the request has timed out.
     Response(u64, Option<Vec<u8>>),
-    Item(Vec<u8>),
+    Broadcast(Vec<u8>),
+    /// SWIM has found a member.
     Up(Peer),
+    /// SWIM declares a member down.
     Down(Origin),
+    /// A member's leave message arrives.
     Gone(Origin),
-    /// A leaving node checks whether its statements are done.
+    /// A node that began to shut down at this time leaves, unless it still waits for its statements.
     Leave(Nanos),
-    Left,
+    /// The process of a node that has left exits.
+    Exit,
 }
 
 impl GossipStep {
     pub(super) const fn is_message(&self) -> bool {
-        matches!(self, Self::Request { .. } | Self::Response(_, Some(_)) | Self::Item(_))
+        matches!(
+            self,
+            Self::Request { .. } | Self::Response(_, Some(_)) | Self::Broadcast(_)
+        )
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingRequest {
-    run: RunId,
+struct PendingRequest {
+    requester: RunId,
     exchange: u64,
     responder: usize,
     by_stream: bool,
@@ -64,7 +75,7 @@ pub(super) struct PendingRequest {
 
 /// A one-way partition between two nodes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cut {
+struct Cut {
     from: usize,
     to: usize,
     until: Nanos,
@@ -72,13 +83,12 @@ pub(super) struct Cut {
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    pub(super) cuts: Vec<Cut>,
-    pending: std::collections::BTreeMap<u64, PendingRequest>,
+    cuts: Vec<Cut>,
+    /// Requests that have arrived and await their response, by their ID.
+    pending: BTreeMap<u64, PendingRequest>,
     next_request_id: u64,
     /// For each pair of nodes: the run that the first node's SWIM has found, and the number of failed probes since.
-    swim_peers: std::collections::BTreeMap<(usize, usize), (Origin, u32)>,
-    /// How many bytes, and how many datagrams and streams, were sent.
-    pub(super) sent: (u64, u64),
+    swim_peers: BTreeMap<(usize, usize), (Origin, u32)>,
     /// How many streams were opened.
     pub(super) streams: u64,
 }
@@ -153,23 +163,24 @@ impl World {
                 to,
                 request,
                 by_stream,
-            } => self.ask(run, exchange, &to, request, by_stream),
-            Message::Answer { token, answer } => self.answer(run, token, answer),
+            } => self.send_request(run, exchange, &to, request, by_stream),
+            Message::Answer { token, answer } => self.send_response(run, token, answer),
         }
     }
 
-    pub(super) fn on_confirmed(&mut self, node: usize, name: StatementName, whole: bool) {
+    /// Records that the log, or with `by_all` every member, has confirmed a node's statement.
+    pub(super) fn on_confirmed(&mut self, node: usize, name: StatementName, by_all: bool) {
         let mut topics = vec![Topic::Node(node), Topic::Channel(name.channel)];
         topics.extend(self.checker.invalidated_keys(&name).map(Topic::Key));
         self.trace.record(self.now, &topics, 15, || {
-            let by = if whole { "by the whole view" } else { "by the log" };
+            let by = if by_all { "by the whole view" } else { "by the log" };
             format!("{:?} {} of node {node} is confirmed {by}", name.channel, name.counter)
         });
-        match whole {
-            true => self.tally.whole += 1,
+        match by_all {
+            true => self.tally.confirmed_by_all += 1,
             false => self.tally.committed += 1,
         }
-        self.checker.on_confirm(name, self.now, whole);
+        self.checker.on_confirm(name, self.now, by_all);
     }
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
@@ -186,11 +197,9 @@ impl World {
         self.hosts[node].node.as_ref().map(|node| node.machine.origin())
     }
 
-    fn ask(&mut self, run: RunId, exchange: u64, to: &Peer, request: Vec<u8>, by_stream: bool) {
-        let timeout = if by_stream { TIMEOUTS.1 } else { TIMEOUTS.0 };
+    fn send_request(&mut self, run: RunId, exchange: u64, to: &Peer, request: Vec<u8>, by_stream: bool) {
+        let timeout = if by_stream { STREAM_TIMEOUT } else { DATAGRAM_TIMEOUT };
         self.gossip_after(timeout, run, GossipStep::Response(exchange, None));
-        self.network.sent.0 += request.len() as u64;
-        self.network.sent.1 += 1;
         self.network.streams += u64::from(by_stream);
         let Some(node) = node_at(&to.address).filter(|node| *node < self.hosts.len()) else {
             return;
@@ -225,16 +234,14 @@ impl World {
         self.rng.per_mille(duplicates)
     }
 
-    fn answer(&mut self, run: RunId, request_id: u64, answer: Vec<u8>) {
+    fn send_response(&mut self, run: RunId, request_id: u64, answer: Vec<u8>) {
         let Some(request) = self.network.pending.remove(&request_id) else {
             return;
         };
-        self.network.sent.0 += answer.len() as u64;
-        self.network.sent.1 += 1;
         let is_lost = !request.by_stream && self.draw_loss();
         // A stream needs both directions.
-        let is_broken = request.by_stream && !self.can_reach(request.run.0, run.0);
-        if !self.can_reach(run.0, request.run.0) || is_lost || is_broken || request.responder != run.0 {
+        let is_broken = request.by_stream && !self.can_reach(request.requester.0, run.0);
+        if !self.can_reach(run.0, request.requester.0) || is_lost || is_broken || request.responder != run.0 {
             return;
         }
         let has_snapshot = self.hosts[run.0].node.as_ref().is_some_and(Node::has_snapshot);
@@ -246,9 +253,9 @@ impl World {
         let step = GossipStep::Response(request.exchange, Some(answer));
         if !request.by_stream && self.draw_duplicate() {
             let copy_delay = self.draw_latency();
-            self.gossip_after(copy_delay, request.run, step.clone());
+            self.gossip_after(copy_delay, request.requester, step.clone());
         }
-        self.gossip_after(delay, request.run, step);
+        self.gossip_after(delay, request.requester, step);
     }
 
     fn broadcast(&mut self, run: RunId, item: &[u8]) {
@@ -259,15 +266,15 @@ impl World {
             }
             let delay = self.draw_latency() + self.rng.below(300 * MS);
             let to = (node, self.hosts[node].run);
-            self.gossip_after(delay, to, GossipStep::Item(item.to_vec()));
+            self.gossip_after(delay, to, GossipStep::Broadcast(item.to_vec()));
             if self.draw_duplicate() {
-                self.gossip_after(delay + 50 * MS, to, GossipStep::Item(item.to_vec()));
+                self.gossip_after(delay + 50 * MS, to, GossipStep::Broadcast(item.to_vec()));
             }
         }
     }
 
     fn gossip_after(&mut self, delay: Nanos, run: RunId, step: GossipStep) {
-        self.after(delay, Event::Mesh(run, step));
+        self.after(delay, Event::Gossip(run, step));
     }
 
     pub(super) fn on_gossip_step(&mut self, run: RunId, step: GossipStep) {
@@ -288,13 +295,17 @@ impl World {
                 let request_id = self.network.next_request_id;
                 let responder = run.0;
                 let asker = PendingRequest {
-                    run: from,
+                    requester: from,
                     exchange,
                     responder,
                     by_stream,
                 };
                 self.network.pending.insert(request_id, asker);
-                let limit = if by_stream { MAX_BYTES.1 } else { MAX_BYTES.0 };
+                let limit = if by_stream {
+                    MAX_STREAM_BYTES
+                } else {
+                    MAX_DATAGRAM_BYTES
+                };
                 let input = Input::Asked {
                     token: request_id,
                     from: peer,
@@ -307,12 +318,12 @@ impl World {
                 let answer = answer.map(|answer| alter_response(self.rules.defect, answer));
                 self.feed_gossip(run, Input::Answered { exchange, answer });
             }
-            GossipStep::Item(item) => self.feed_gossip(run, Input::Item(item)),
+            GossipStep::Broadcast(item) => self.feed_gossip(run, Input::Item(item)),
             GossipStep::Up(peer) => self.feed_gossip(run, Input::Up(peer)),
             GossipStep::Down(origin) => self.feed_gossip(run, Input::Down(origin)),
             GossipStep::Gone(origin) => self.feed_gossip(run, Input::Gone(origin)),
             GossipStep::Leave(since) => self.leave(run, since),
-            GossipStep::Left => {
+            GossipStep::Exit => {
                 if self.hosts[run.0].run == run.1 {
                     self.stop_node(run.0);
                 }
@@ -336,8 +347,8 @@ impl World {
     }
 
     /// Runs one round of the SWIM model, in which every node probes every other node.
-    pub(super) fn swim(&mut self) {
-        self.after(SWIM_PERIOD, Event::Swim);
+    pub(super) fn run_swim_round(&mut self) {
+        self.after(SWIM_PERIOD, Event::SwimRound);
         let Some(gossip) = self.gossip() else { return };
         let (indirect, probe_errors, max_failed_probes) =
             (gossip.indirect, gossip.probe_errors, gossip.max_failed_probes);
@@ -383,6 +394,7 @@ impl World {
         !self.month.is_active || host.will_restart || host.node.is_some() && !host.is_leaving
     }
 
+    /// One SWIM probe. The other parameters are the fields of [`GossipScenario`] with the same names.
     fn probe(&mut self, prober: usize, target: usize, indirect: bool, probe_errors: u64, max_failed_probes: u32) {
         let has_link = |world: &Self, a: usize, b: usize| world.can_reach(a, b) && world.can_reach(b, a);
         let is_up = self.hosts[target].suspended_until <= self.now && !self.hosts[target].is_leaving;
@@ -437,8 +449,9 @@ impl World {
         self.network.swim_peers.retain(|(prober, _), _| *prober != node);
     }
 
+    /// Executes [`Fault::Split`](crate::scenario::Fault::Split).
     pub(super) fn split(&mut self, sides: u64, direction: Direction, bridge: Option<usize>, duration: Nanos) {
-        let end = (self.now + duration).min(self.scenario.faults_end);
+        let end = self.fault_end(duration);
         let side = |node: usize| sides >> (node % 64) & 1 == 1;
         let nodes = self.hosts.len();
         for from in 0..nodes {
@@ -457,7 +470,7 @@ impl World {
     }
 
     pub(super) fn cut(&mut self, one: usize, other: usize, duration: Nanos) {
-        let until = (self.now + duration).min(self.scenario.faults_end);
+        let until = self.fault_end(duration);
         for (from, to) in [(one, other), (other, one)] {
             self.network.cuts.push(Cut { from, to, until });
         }
@@ -496,7 +509,7 @@ impl World {
                 self.gossip_after(delay, to, GossipStep::Gone(origin));
             }
         }
-        self.gossip_after(500 * MS, run, GossipStep::Left);
+        self.gossip_after(500 * MS, run, GossipStep::Exit);
     }
 
     /// An operator removes the last run of a node.
@@ -506,7 +519,7 @@ impl World {
         }
     }
 
-    /// An operator removes a run of a node.
+    /// An operator removes a run, by a command to a random node other than `node`.
     pub(super) fn forget_run(&mut self, node: usize, origin: Origin) {
         let survivors: Vec<usize> = (0..self.hosts.len())
             .filter(|other| *other != node && self.hosts[*other].node.is_some() && !self.hosts[*other].is_leaving)
@@ -516,7 +529,7 @@ impl World {
         }
         let contact = survivors[self.rng.index(survivors.len())];
         self.departures.removed_by_operator.insert(origin);
-        let shard = self.owner[0];
+        let shard = self.shard_of[0];
         if self.now >= self.shards[shard].down_until {
             self.shards[shard].remove_member(&origin);
         }
@@ -524,6 +537,7 @@ impl World {
     }
 }
 
+/// The index of the host that has an address from `node_address`.
 fn node_at(address: &str) -> Option<usize> {
     address.strip_prefix('n')?.split('.').next()?.parse().ok()
 }
