@@ -184,9 +184,10 @@ impl View {
                 speaks,
                 announced_at: _,
                 active_pull,
+                lists_gone_run,
                 next_poll,
             } = member;
-            (origin, address, name, is_up, was_renewed, knows_me).hash(hasher);
+            (origin, address, name, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
             if config.gone_after != Duration::MAX {
                 let max_idle = config.gone_after.max(config.redis_limit).saturating_add(lease);
                 age(now, Some(*last_active), max_idle).hash(hasher);

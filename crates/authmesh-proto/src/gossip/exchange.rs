@@ -241,9 +241,11 @@ impl Gossip {
                 if is_coherent {
                     self.view.adopt(now.boot, &members, &self.config);
                 }
+                let lists_gone_run = members.iter().any(|peer| self.view.gone.contains(&peer.origin));
                 // If its view changes before its next answer, this node asks for it again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.merged_view = Some(digests);
+                    member.lists_gone_run = lists_gone_run;
                 }
             }
             (

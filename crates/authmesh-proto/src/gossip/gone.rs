@@ -123,7 +123,8 @@ impl View {
         let digests = self.digests();
         let member = self.members.get(requester);
         let compares_members = member.is_some_and(|member| member.speaks.versions.contains(&COMPARES_MEMBERS));
-        match compares_members && !self.removed.is_unaware(requester) {
+        let lists_gone_run = member.is_some_and(|member| member.lists_gone_run);
+        match compares_members && !self.removed.is_unaware(requester) && !lists_gone_run {
             true => digests.members,
             false => digests.all,
         }
@@ -148,6 +149,7 @@ impl View {
             && let Some(member) = self.members.get_mut(from)
         {
             member.merged_view = None;
+            member.lists_gone_run = false;
         }
     }
 

@@ -54,6 +54,8 @@ pub(super) struct Member {
     pub(super) speaks: super::message::Speaks,
     pub(super) announced_at: Moment,
     pub(super) active_pull: Option<u64>,
+    /// Whether the member's view, when this node last fetched it, had a run that this node knows to be gone.
+    pub(super) lists_gone_run: bool,
     pub(super) next_poll: Moment,
 }
 
@@ -78,6 +80,7 @@ impl Member {
             speaks: super::message::Speaks::default(),
             announced_at: now,
             active_pull: None,
+            lists_gone_run: false,
             next_poll: now,
         }
     }
@@ -258,6 +261,8 @@ impl View {
         }
         if self.members.remove(&origin).is_some() {
             self.changes.push(ViewChange::Left(origin));
+            // A view that was fetched earlier may list that member, so this node must fetch it again to notice.
+            self.members.values_mut().for_each(|member| member.merged_view = None);
         }
         self.removed.note_aware(&origin);
         self.gone.insert(origin);
