@@ -164,6 +164,12 @@ impl Gossip {
             self.pull(pending, &Request::View);
             return;
         }
+        // Only the member's view shows whether it has since learned of a removal, so the next poll fetches it again.
+        if self.view.removed.is_unaware(&from)
+            && let Some(member) = self.view.get_mut(&from)
+        {
+            member.merged_view = None;
+        }
         let has_all_changes = tell
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
