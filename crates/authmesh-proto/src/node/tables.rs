@@ -26,6 +26,8 @@ pub(super) struct Tables {
     repairs: BTreeMap<ChannelId, Repair>,
     /// Channels whose tables are damaged, so that their bucket digests cannot be trusted.
     damaged: BTreeSet<ChannelId>,
+    /// Channels in which a commit failed that the follower does not wait for, so that only an audit repeats it.
+    unrepaired: BTreeSet<ChannelId>,
     merges: VecDeque<Merge>,
     audit_count: usize,
 }
@@ -136,6 +138,10 @@ impl<S: Rules> NodeMachine<S> {
         if let Some(channel) = channel.filter(|channel| self.follower.settled(*channel).is_some()) {
             self.read_table(channel, ReadPurpose::Audit, shared);
         }
+        let unrepaired = self.tables.unrepaired.first().copied();
+        if let Some(channel) = unrepaired.filter(|channel| self.follower.settled(*channel).is_some()) {
+            self.read_table(channel, ReadPurpose::Audit, shared);
+        }
         self.tables.audit_count = self.tables.audit_count.wrapping_add(1);
     }
 
@@ -240,6 +246,9 @@ impl<S: Rules> NodeMachine<S> {
         let buckets = (0..BUCKETS).filter(|bucket| merge.new_buckets.contains(*bucket));
         self.work
             .extend(buckets.map(|bucket| Work::Gossip(gossip::Input::Merged(channel, bucket))));
+        if merge.is_proof {
+            self.tables.unrepaired.remove(&channel);
+        }
         match read_purpose {
             ReadPurpose::Load if !merge.is_proof => self.tell_follower(follower::Input::Loaded(channel, sent_at, None)),
             ReadPurpose::Load => {
@@ -308,7 +317,11 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, answer: Option<&Answer>) {
-        repair.succeeded &= matches!(answer, Some(Answer::Done | Answer::Committed { .. }));
+        let has_succeeded = matches!(answer, Some(Answer::Done | Answer::Committed { .. }));
+        repair.succeeded &= has_succeeded;
+        if !has_succeeded && !repair.is_awaited {
+            self.tables.unrepaired.insert(channel);
+        }
         self.repair(channel, repair);
     }
 }
