@@ -34,10 +34,13 @@ Usage: authmesh-sim [OPTIONS]
   --day               one day of such a month, in which no node sleeps
   --issuers           a month of issuers' keys: rotations, stolen keys, and outages of issuers, nodes and Redis
   --deposed-writes    let deposed primaries accept writes
-  --announces         let a statement into the log while its slot moves, before it can take effect
+  --announces         always append a log-only entry while a slot migrates (default: in odd seeds)
   --trap TRAP         simulate one attack: RedisAlone, BlindMajority, ...
   --without RULE      leave out a rule of the nodes, to see which invariant it protects: NoBump, NoRetry, ...
   --spread            do not run seeds, but measure how fast gossip reaches 16 to 1,000 nodes
+
+A failed check passes only with a documented excuse, up to a limit for each run. The last table counts the seconds,
+windows (--month, --day) or hours (--issuers) in which each excuse was needed.
 
 Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments are invalid.";
 
@@ -209,7 +212,7 @@ fn run_one(seed: u64, options: &Options) -> Outcome {
         },
     };
     scenario.deposed_writes = options.deposed_writes;
-    scenario.announces = options.announces;
+    scenario.announces |= options.announces;
     simulate(
         &scenario,
         Rules {

@@ -46,6 +46,8 @@ pub enum Excuse {
     UnheardLeave,
     /// Without Redis, nodes waited for a member that had crashed and was neither restarted nor removed.
     CrashWithoutRedis,
+    /// A node joined just as an operator removed a running member, and returned a complete receipt without that member.
+    JoinDuringRemoval,
     /// A node waited for a member that had died before the node joined.
     DeathBeforeJoin,
     /// Without Redis, fewer nodes were running than `gossip.expect` requires to bootstrap a cluster.
@@ -69,7 +71,7 @@ pub enum Excuse {
 /// What a run counts its excuses in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Period {
-    /// The seconds of a short run, which lasts 38 to 83 s.
+    /// The seconds of a short run, which lasts about a minute.
     Second,
     /// The windows of a month of a cluster, which has about 270.
     Window,
@@ -78,33 +80,37 @@ pub enum Period {
 }
 
 /// For each excuse, in the order of the enum: in how many seconds, windows and hours one run may need it.
-const LIMITS: [(Excuse, [u64; 3]); 26] = [
-    (Excuse::BlindNode, [999, 999, 999]),
-    (Excuse::StartInOutage, [999, 999, 999]),
-    (Excuse::LostCommit, [999, 999, 999]),
-    (Excuse::ClockBehind, [999, 999, 999]),
-    (Excuse::ClockAhead, [999, 999, 999]),
-    (Excuse::LimitAfterClockAhead, [999, 999, 999]),
-    (Excuse::RaisedLimit, [999, 999, 999]),
-    (Excuse::ExpiryWithWrongClock, [999, 999, 999]),
-    (Excuse::NoSecondClock, [999, 999, 999]),
-    (Excuse::FastForward, [999, 999, 999]),
-    (Excuse::OlderVersion, [999, 999, 999]),
-    (Excuse::MergedRevocation, [999, 999, 999]),
-    (Excuse::GuaranteeRenewal, [999, 999, 999]),
-    (Excuse::KeyOfBackup, [999, 999, 999]),
-    (Excuse::SilentMajority, [999, 999, 999]),
-    (Excuse::UnheardLeave, [999, 999, 999]),
-    (Excuse::CrashWithoutRedis, [999, 999, 999]),
-    (Excuse::DeathBeforeJoin, [999, 999, 999]),
-    (Excuse::TooFewNodes, [999, 999, 999]),
-    (Excuse::RemovedNode, [999, 999, 999]),
-    (Excuse::IssuerOutage, [999, 999, 999]),
-    (Excuse::LaggingIssuer, [999, 999, 999]),
-    (Excuse::NewKey, [999, 999, 999]),
-    (Excuse::ForgedKeyIds, [999, 999, 999]),
-    (Excuse::KeysWithoutRedis, [999, 999, 999]),
-    (Excuse::KeysWithWrongClock, [999, 999, 999]),
+///
+/// Waits for members are checked once, at the end of a short run. A clock that is 11.6 days ahead can affect tokens for
+/// a week longer, which is most of a month. The other limits leave room for the worst of 10,000 seeds.
+const LIMITS: [(Excuse, [u64; 3]); 27] = [
+    (Excuse::BlindNode, [45, 30, 0]),
+    (Excuse::StartInOutage, [40, 60, 0]),
+    (Excuse::LostCommit, [65, 40, 0]),
+    (Excuse::ClockBehind, [30, 50, 0]),
+    (Excuse::ClockAhead, [65, 190, 0]),
+    (Excuse::LimitAfterClockAhead, [0, 190, 0]),
+    (Excuse::RaisedLimit, [70, 150, 0]),
+    (Excuse::ExpiryWithWrongClock, [10, 20, 0]),
+    (Excuse::NoSecondClock, [2, 5, 0]),
+    (Excuse::FastForward, [4, 10, 0]),
+    (Excuse::OlderVersion, [8, 20, 0]),
+    (Excuse::MergedRevocation, [0, 20, 0]),
+    (Excuse::GuaranteeRenewal, [0, 40, 0]),
+    (Excuse::KeyOfBackup, [0, 10, 0]),
+    (Excuse::SilentMajority, [1, 10, 0]),
+    (Excuse::UnheardLeave, [1, 25, 0]),
+    (Excuse::CrashWithoutRedis, [1, 3, 0]),
+    (Excuse::JoinDuringRemoval, [4, 0, 0]),
+    (Excuse::DeathBeforeJoin, [1, 0, 0]),
+    (Excuse::TooFewNodes, [1, 0, 0]),
+    (Excuse::RemovedNode, [1, 0, 0]),
+    (Excuse::IssuerOutage, [0, 0, 500]),
+    (Excuse::LaggingIssuer, [0, 0, 20]),
+    (Excuse::NewKey, [0, 0, 10]),
+    (Excuse::ForgedKeyIds, [0, 0, 10]),
+    (Excuse::KeysWithoutRedis, [0, 0, 400]),
+    (Excuse::KeysWithWrongClock, [0, 0, 300]),
 ];
 
 impl Excuse {

@@ -71,6 +71,8 @@ struct Copies {
     confirmed_at: Option<Nanos>,
     /// When its receipt became complete, which means that every member had confirmed it.
     receipt_at: Option<Nanos>,
+    /// When the node that returned that receipt had joined the cluster. 0 without gossip.
+    sender_joined_at: Nanos,
     /// Like `receipt_at`, but `None` after a failover has lost the statement, or its last copy is gone.
     all_confirmed_at: Option<Nanos>,
     /// Since when every coherent node must have the statement, without the delay of a lease.
@@ -271,8 +273,9 @@ impl Checker {
         self.names.retain(|_, mark| self.marks.contains_key(mark));
     }
 
-    /// Records that the log, or with `by_all` every member, has confirmed a statement.
-    pub fn on_confirm(&mut self, name: StatementName, now: Nanos, by_all: bool) {
+    /// Records that the log, or with `by_all` every member, has confirmed a statement. Its node had joined at
+    /// `joined_at`.
+    pub fn on_confirm(&mut self, name: StatementName, now: Nanos, by_all: bool, joined_at: Nanos) {
         let copies = match self.names.get(&name) {
             Some(mark) => self.marks.get_mut(mark).map(|record| &mut record.copies),
             None => self.drops.get_mut(&name).map(|record| &mut record.copies),
@@ -281,6 +284,7 @@ impl Checker {
         copies.confirmed_at.get_or_insert(now);
         if by_all {
             copies.receipt_at.get_or_insert(now);
+            copies.sender_joined_at = joined_at;
             copies.all_confirmed_at.get_or_insert(now);
         }
         if by_all && now >= self.misled_until {
@@ -466,16 +470,24 @@ impl Checker {
         }
     }
 
-    /// Checks a token that a coherent node accepted.
+    /// Checks a token that a coherent node accepted. `removed_at` is when an operator removed that node.
     #[must_use]
-    pub fn check_accepted(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
+    pub fn check_accepted(
+        &mut self,
+        node: usize,
+        token: &Token,
+        now: Nanos,
+        removed_at: Option<Nanos>,
+    ) -> Option<Excuse> {
         if self.covering_marks(token).next().is_none() {
             return self.check_cutoffs(node, token, now);
         }
         self.check_none_applied(node, token, now);
         self.check_none_binding(node, token, now);
         let required_since = |copies: &Copies| copies.required_since.filter(|since| *since < now);
-        if let Some((key, not_before, since)) = self.binding_mark(token, required_since) {
+        let knew_node = |copies: &Copies| removed_at.is_none_or(|at| copies.sender_joined_at < at);
+        let receipt = self.binding_mark(token, |copies| required_since(copies).filter(|_| knew_node(copies)));
+        if let Some((key, not_before, since)) = receipt {
             let message = format!(
                 "node {node} was coherent and accepted a token of subject {} (iat {}), but the receipt of {} for the revocation of \
                  {:?} up to {not_before} says that every node refuses it",
@@ -487,6 +499,8 @@ impl Checker {
             let channel = Topic::Channel(key.scope.slot().channel);
             let topics = vec![Topic::Node(node), Topic::Subject(token.subject), channel];
             self.fail("2: a receipt means refused everywhere", now, topics, message);
+        } else if self.binding_mark(token, required_since).is_some() {
+            return Some(Excuse::JoinDuringRemoval);
         }
         // The checks above ignore a revocation from its loss until it is written back.
         let promised_since = |copies: &Copies| {

@@ -1,6 +1,6 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
-//! A *stamp* is the value of an invalidation counter from before a fill. An entry is valid while its stamps are current.
+//! A *stamp* is the value of an invalidation counter from before a fill. An entry with a stale one is invalid.
 
 use std::time::Duration;
 

@@ -76,7 +76,7 @@ pub enum Fault {
     Demote(usize),
     /// All data of a primary and its replica is deleted.
     Flush(usize),
-    /// One of the workload's channels (first field) migrates to another primary, and its scripts are rejected meanwhile.
+    /// One of the workload's channels (first field) migrates to another primary, which disturbs its scripts.
     Move(usize, usize, Nanos),
     /// A primary is unavailable.
     Down(usize, Nanos),
@@ -148,9 +148,8 @@ pub struct Scenario {
     pub response_loss: u64,
     /// How many of 1,000 chances to write are used. With few writes, an outdated value stays outdated for long.
     pub write_rate: u64,
-    /// Whether a commit during a slot migration appends a log-only entry. By default, the commit is rejected and
-    /// retried. If the origin dies before the retry, a revocation reaches the table only when a node that has it
-    /// reloads.
+    /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected and retried,
+    /// as when the migration ends before the third attempt.
     pub announces: bool,
     /// Whether a deposed primary accepts writes while it still responds. Default: no. If nodes have already started an
     /// epoch on the new primary, only the origin of a key invalidation can recommit it, and the origin may die first.
@@ -215,7 +214,7 @@ impl Scenario {
             latency,
             response_loss: *pick(&mut rng, &[0, 0, 5, 30]),
             write_rate: *pick(&mut rng, &[1000, 1000, 100, 20]),
-            announces: false,
+            announces: seed % 2 == 1,
             deposed_writes: false,
             call_interval: *pick(&mut rng, &[4 * MS, 10 * MS, 25 * MS]),
             drift: *pick(&mut rng, &[0, 50, MAX_DRIFT]),

@@ -75,7 +75,7 @@ pub enum ClusterEvent {
     Ring(Rotation),
     /// Sets the maximum token lifetime of one of the two services, in hours, from the next deployment on.
     Limit(usize, u16),
-    /// The wall clock of a machine jumps by this many seconds.
+    /// The wall clock of a machine jumps by this many seconds, and its node then makes a revocation.
     Clock(i64),
     /// All clocks are corrected.
     FixClocks,

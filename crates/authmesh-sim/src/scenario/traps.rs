@@ -13,7 +13,7 @@ const RUN_END: Nanos = FAULTS_END + HEALED_WITHIN + 25 * SECOND;
 /// A duration that lasts until the faults end.
 const TO_THE_END: Nanos = FAULTS_END;
 
-/// An attack on the rules of gossip.
+/// An adversarial sequence of faults. Most are aimed at a rule of gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trap {
     /// Two nodes have only gossip, and a third one only Redis.
@@ -42,11 +42,16 @@ pub enum Trap {
     /// Redis is unavailable until all registrations have lapsed. One or two of the four nodes die meanwhile. If only
     /// one dies, Redis returns empty.
     CrashedInOutage,
+    /// All nodes restart while Redis is unavailable. Redis then returns with the registrations of their earlier runs.
+    RestartInOutage,
+    /// A node with a longer token lifetime than the others starts, and cannot write to Redis just when it publishes its
+    /// lifetime guarantee.
+    LostGuarantee,
 }
 
 impl Trap {
     /// Every trap.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::RedisAlone,
         Self::BlindMajority,
         Self::UnknownJoiner,
@@ -59,6 +64,8 @@ impl Trap {
         Self::CutOffStart,
         Self::LongOutage,
         Self::CrashedInOutage,
+        Self::RestartInOutage,
+        Self::LostGuarantee,
     ];
 }
 
@@ -69,6 +76,7 @@ impl Scenario {
         let mut rng = Rng::new(seed ^ 0x7a9);
         let nodes = match trap {
             Trap::BlindMajority | Trap::CutOffStart => 5,
+            Trap::RestartInOutage => 2,
             Trap::UnknownJoiner | Trap::Chain | Trap::CrashedInOutage => 4,
             _ => 3,
         };
@@ -179,6 +187,20 @@ impl Scenario {
                     _ => scenario.faults.push((crash_at, Fault::Die(3))),
                 }
             }
+            Trap::RestartInOutage => {
+                gossip.redis_limit = Duration::from_secs(3600);
+                scenario.faults.push((at, Fault::RedisDown(8 * SECOND)));
+                for node in 0..nodes {
+                    scenario.faults.push((at, Fault::Crash(node, rng.below(2 * SECOND))));
+                }
+            }
+            Trap::LostGuarantee => {
+                let join_at = rng.below(14 * SECOND);
+                scenario
+                    .faults
+                    .extend([(0, Fault::Limit(2, 168)), (join_at, Fault::Join(2))]);
+                scenario.cut_from_redis(join_at + rng.between(MS, SECOND), &[2]);
+            }
             Trap::Chain => {
                 gossip.has_log = false;
                 gossip.expect = 2;
@@ -190,7 +212,7 @@ impl Scenario {
             }
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
-        if trap == Trap::LongOutage {
+        if matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {
             return scenario;
         }
         scenario.mesh = Some(gossip);

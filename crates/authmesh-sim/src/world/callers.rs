@@ -148,7 +148,8 @@ impl World {
             TokenResult::Accepted => {
                 self.tally.accepted += 1;
                 self.tally.by_gossip += u64::from(has_gossip_lease);
-                let excuse = self.checker.check_accepted(run.0, token, self.now);
+                let removed_at = self.removed_at(run.0);
+                let excuse = self.checker.check_accepted(run.0, token, self.now, removed_at);
                 self.excuse(excuse);
             }
             TokenResult::Revoked => {

@@ -20,6 +20,13 @@ impl World {
     pub(super) fn inject(&mut self, fault: Fault) {
         self.trace
             .record(self.now, &[Topic::World], 5, || format!("-- {fault:?}"));
+        self.departures.lost_data |= matches!(
+            fault,
+            Fault::Flush(_)
+                | Fault::RedisRestart { .. }
+                | Fault::FailOver { lose: 1.., .. }
+                | Fault::TakeOver { lose: 1.., .. }
+        );
         match fault {
             Fault::Join(node) => self.start_node(node),
             Fault::Burst(node) => self.burst(node),

@@ -243,7 +243,7 @@ impl World {
             if is_misled(self, *node) {
                 self.excuse(Excuse::ExpiryWithWrongClock);
             } else if self.scenario.older_nodes > 0 {
-                // Older versions give revocations of one scope different lifetimes. A late joiner misses the expired ones.
+                // Older versions give one scope's revocations different lifetimes, and a late joiner misses some.
                 self.excuse(Excuse::OlderVersion);
             } else {
                 let message = format!("nodes {first} and {node} have different revocations in {id:?}");

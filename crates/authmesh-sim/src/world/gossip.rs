@@ -180,7 +180,8 @@ impl World {
             true => self.tally.confirmed_by_all += 1,
             false => self.tally.committed += 1,
         }
-        self.checker.on_confirm(name, self.now, by_all);
+        let joined_at = self.hosts[node].joined.unwrap_or(0);
+        self.checker.on_confirm(name, self.now, by_all, joined_at);
     }
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
@@ -528,7 +529,7 @@ impl World {
             return;
         }
         let contact = survivors[self.rng.index(survivors.len())];
-        self.departures.removed_by_operator.insert(origin);
+        self.departures.removed_at.entry(origin).or_insert(self.now);
         let shard = self.shard_of[0];
         if self.now >= self.shards[shard].down_until {
             self.shards[shard].remove_member(&origin);

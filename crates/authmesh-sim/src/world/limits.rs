@@ -1,7 +1,7 @@
 //! Checks the tokens that nodes reject because their lifetime is too long.
 //!
 //! A node may reject a token within its own limit only if revocations did not yet live that long when the token was
-//! issued. Nodes learn that from *lifetime guarantees*. This module keeps its own record of when each limit took effect.
+//! issued. Nodes learn that from *lifetime guarantees*. This module keeps its own record of each limit's start.
 
 use authmesh_proto::lifetimes;
 use authmesh_proto::statement::Mark;
@@ -13,7 +13,7 @@ use crate::clock::{Nanos, SECOND};
 use crate::names;
 use crate::trace::Topic;
 
-/// How long a coherent node may take to publish its guarantee. It looks every 5 s, and may wait for two periods of 10 s.
+/// How long a coherent node may take to publish its guarantee. It looks every 5 s, and may wait 10 s twice.
 const PUBLISHED_WITHIN: Nanos = 30 * SECOND;
 /// For how many seconds a guarantee stays valid at least, after a node with that limit has run.
 const MIN_GUARANTEE_SECS: u64 = 7 * 24 * 3600;

@@ -1,6 +1,6 @@
 //! Runs of nodes that have ended or were removed, and when the other nodes may rightly keep waiting for them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use authmesh_proto::ident::Origin;
 
@@ -24,7 +24,10 @@ pub(super) struct Departures {
     ended: BTreeMap<Origin, EndedRun>,
     /// For each run: the runs that have received its leave message, or an operator's order to remove it.
     witnesses: BTreeMap<Origin, Vec<RunId>>,
-    pub(super) removed_by_operator: BTreeSet<Origin>,
+    /// When an operator first removed each run.
+    pub(super) removed_at: BTreeMap<Origin, Nanos>,
+    /// Whether Redis has lost data, and so perhaps registrations, in this run or in this window of a month.
+    pub(super) lost_data: bool,
 }
 
 impl Departures {
@@ -74,18 +77,33 @@ impl World {
                 Excuse::CrashWithoutRedis
             });
         }
-        // Such a member may have held a lease without knowing the node, so the node waits for the limit of that lease.
-        let knew_node = self.hosts[node].joined.is_some_and(|joined_at| joined_at < ended.at);
-        let limit = self.scenario.mesh.as_ref()?.redis_limit;
-        (!knew_node && limit.as_secs() >= 60).then_some(Excuse::DeathBeforeJoin)
+        // The remaining waits last as long as a gossip lease without Redis. If that is short, it ends within the run.
+        let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
+        if self.scenario.mesh.as_ref()?.redis_limit.as_secs() < 60 {
+            return None;
+        }
+        if self.hosts[node].joined.is_none_or(|joined_at| ended.at <= joined_at) {
+            return Some(Excuse::DeathBeforeJoin);
+        }
+        let silent = gossip
+            .members()
+            .filter(|(peer, ..)| self.departures.ended.contains_key(&peer.origin));
+        let survivors = self
+            .hosts
+            .iter()
+            .filter(|host| host.node.is_some() && host.joined.is_some());
+        let is_majority = silent.count() >= survivors.count().max(2);
+        (self.departures.lost_data && is_majority).then_some(Excuse::SilentMajority)
+    }
+
+    /// When an operator removed the node that runs on this host.
+    pub(super) fn removed_at(&self, node: usize) -> Option<Nanos> {
+        self.departures.removed_at.get(&self.hosts[node].last_origin?).copied()
     }
 
     /// Checks that a node which considers itself removed from the cluster was really removed.
     pub(super) fn check_removed(&mut self, node: usize) {
-        let origin = self.hosts[node].last_origin;
-        if origin.is_some_and(|origin| self.departures.removed_by_operator.contains(&origin))
-            || self.has_successor(node)
-        {
+        if self.removed_at(node).is_some() || self.has_successor(node) {
             self.excuse(Excuse::RemovedNode);
         } else if !self.hosts[node].is_leaving {
             let message = format!("node {node} considers itself removed, but no operator or successor has removed it");

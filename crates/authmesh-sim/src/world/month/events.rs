@@ -66,6 +66,7 @@ impl World {
                 let running = self.running();
                 let node = running[self.rng.index(running.len())];
                 self.inject(Fault::ClockJump(node, error_secs));
+                self.inject(Fault::Burst(node));
             }
             ClusterEvent::FixClocks => {
                 for node in 0..self.hosts.len() {
@@ -193,7 +194,7 @@ impl World {
 
     /// Tracks the peak number of silent (dead but not dropped) members after a data loss. Nodes drop them one by one.
     pub(super) fn count_silent(&mut self) {
-        if self.month.lost_data && self.has_log() {
+        if self.departures.lost_data && self.has_log() {
             self.month.max_silent = self.month.max_silent.max(self.silent_members().len());
         }
     }

@@ -12,7 +12,7 @@ use super::World;
 use crate::checker::Excuse;
 use crate::clock::{Nanos, SECOND, START_TIME};
 use crate::redis::SealingKey;
-use crate::scenario::{ClusterEvent, Fault, Month, RedisRecovery, Window};
+use crate::scenario::{Fault, Month, Window};
 use crate::trace::Topic;
 
 /// How long the first nodes need to find each other and exchange their token lifetime limits.
@@ -39,8 +39,6 @@ pub(super) struct MonthState {
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
-    /// Whether Redis loses data in the current window.
-    lost_data: bool,
     /// The peak number of members that were dead but still in some view since the data loss.
     max_silent: usize,
     /// Nodes that died permanently, with their hosts.
@@ -103,9 +101,7 @@ impl World {
         });
         self.scenario.faults_end = Nanos::MAX;
         self.month.window_end = self.now;
-        let loses_data =
-            |e: &ClusterEvent| matches!(e, ClusterEvent::Outage(_, data) if *data != RedisRecovery::Intact);
-        self.month.lost_data = window.events.iter().any(loses_data);
+        self.departures.lost_data = false;
         self.month.max_silent = 0;
         for event in &window.events {
             self.play_event(*event, window.events.len() == 1);
