@@ -1,12 +1,13 @@
 //! Months of JWKS refreshes, and the negative controls for their rules.
 
+use authmesh_sim::checker::Excuse;
 use authmesh_sim::issuers::rules::{KeyControl, KeyRules};
 use authmesh_sim::issuers::{IssuerTally, simulate};
 
 use super::assert_holds;
 
 /// How many months an ordinary test plays.
-const SEEDS: u64 = if cfg!(debug_assertions) { 3 } else { 40 };
+const SEEDS: u64 = if cfg!(debug_assertions) { 1 } else { 40 };
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 60;
 
@@ -30,11 +31,13 @@ fn every_promise_about_keys_holds_for_a_month() {
         changes,
         warmed,
         audits,
+        excuses,
     } = tally;
     for often in [accepted, rejected, unavailable, in_outages, requests, audits] {
         assert!(often > 50 * SEEDS, "{tally:?}");
     }
     assert!(changes > 5 * SEEDS && warmed > 0, "{tally:?}");
+    assert!(excuses.periods(Excuse::IssuerOutage) > 0, "{tally:?}");
 }
 
 #[test]

@@ -1,19 +1,24 @@
 //! Seeds of the simulated cluster, and controls that show that its checker finds faults.
 //!
-//! An unoptimized build runs few seeds and no controls. `cargo xtask soak` runs all of them.
+//! An unoptimized build runs few seeds, and only the controls that a known seed reveals. `cargo xtask soak` runs more
+//! seeds, whole months, and the searches for all controls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod issuers;
 mod months;
 
+use authmesh_sim::checker::Excuse;
+use authmesh_sim::clock::{MS, SECOND};
 use authmesh_sim::rules::{Control, Rules};
-use authmesh_sim::scenario::{Scenario, Transports, Trap};
+use authmesh_sim::scenario::{Fault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
 use authmesh_sim::world::{Outcome, Tally};
 
 /// How many seeds an ordinary test runs.
 const SEEDS: u64 = if cfg!(debug_assertions) { 12 } else { 200 };
+/// How many seeds run for each transport of the scenario in which two days pass.
+const AGED_SEEDS: u64 = if cfg!(debug_assertions) { 1 } else { 50 };
 /// How many seeds run for each trap.
 const SEEDS_PER_TRAP: u64 = if cfg!(debug_assertions) { 1 } else { 10 };
 /// Within how many seeds the checker must notice a missing rule.
@@ -89,6 +94,63 @@ fn every_invariant_holds_in_every_seed() {
 fn nodes_get_time_to_heal_after_a_late_fault() {
     for seed in [1170, 2888, 2962, 3781] {
         assert_holds(&simulate(&Scenario::mixed(seed), Rules::default()));
+    }
+}
+
+/// Each seed runs into a documented hole that few seeds reach: a node joins just as an operator removes a member
+/// (4831), half of the cluster dies before Redis is emptied (3163), and all nodes that have a revocation stop (4603).
+#[test]
+fn rare_holes_are_excused() {
+    for seed in [4831, 3163, 4603] {
+        assert_holds(&simulate(&Scenario::mixed(seed), Rules::default()));
+    }
+}
+
+/// A sign-out by a node whose clock is wrong is judged by the true time.
+#[test]
+fn wrong_clocks_are_corrected_or_excused() {
+    let with_clock_error = |seconds| {
+        move |seed| {
+            let mut scenario = Scenario::with_nodes(seed, 3);
+            scenario.faults = vec![(5 * SECOND, Fault::ClockJump(0, seconds))];
+            scenario.write_rate = 300;
+            scenario.call_interval = 10 * MS;
+            scenario
+        }
+    };
+    let tally_of = |seconds| {
+        let mut tally = Tally::default();
+        for outcome in &in_parallel(0..6, Rules::default(), with_clock_error(seconds)) {
+            assert_holds(outcome);
+            tally.add(&outcome.tally);
+        }
+        tally
+    };
+    // Redis alone corrects a small error. A large one also needs the issuer's clock, which only some nodes know.
+    let (small, large, ahead) = (tally_of(-40), tally_of(-7200), tally_of(7200));
+    assert!(
+        small.corrected_cutoffs > 0 && large.corrected_cutoffs > 0,
+        "{small:?} {large:?}"
+    );
+    assert!(large.excuses.periods(Excuse::ClockBehind) > 0, "{large:?}");
+    assert!(ahead.excuses.periods(Excuse::ClockAhead) > 0, "{ahead:?}");
+    assert_noticed(Control::ClockUncorrected, 0, with_clock_error(-40));
+}
+
+/// Each of these traps catches its race in only some seeds.
+#[test]
+fn views_receipts_and_guarantees_recover_from_races() {
+    for (trap, seeds) in [
+        // A node finds the registration of a member's earlier run before that member does.
+        (Trap::RestartInOutage, 10..16),
+        // A node fetches a member's view before that member has learned of a removal.
+        (Trap::CutOffStart, 3..4),
+        (Trap::CutOffStart, 10..11),
+        (Trap::LostGuarantee, 1..4),
+    ] {
+        for outcome in &in_parallel(seeds, Rules::default(), |seed| Scenario::trap(seed, trap)) {
+            assert_holds(outcome);
+        }
     }
 }
 
@@ -212,7 +274,7 @@ fn demoted_primaries_are_noticed_on_open_connections() {
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_a_missing_or_late_probe() {
     for control in Control::FOR_DEMOTION {
-        assert_noticed(control, Scenario::demoted);
+        assert_noticed(control, 0, Scenario::demoted);
     }
 }
 
@@ -221,11 +283,11 @@ fn is_unsafe(outcome: &Outcome) -> bool {
     violation.is_some_and(|violation| violation.invariant.starts_with(|c: char| c.is_ascii_digit()))
 }
 
-fn assert_noticed(control: Control, scenario: impl Fn(u64) -> Scenario + Copy + Send) {
+/// Searches from `first_seed` on. A seed that is known to reveal the control keeps the search short.
+fn assert_noticed(control: Control, first_seed: u64, scenario: impl Fn(u64) -> Scenario) {
     let rules = Rules { defect: Some(control) };
-    let noticed = (0..NOTICED_WITHIN)
-        .step_by(20)
-        .any(|first| in_parallel(first..first + 20, rules, scenario).iter().any(is_unsafe));
+    let mut seeds = first_seed..first_seed + NOTICED_WITHIN;
+    let noticed = seeds.any(|seed| is_unsafe(&simulate(&scenario(seed), rules)));
     assert!(
         noticed,
         "the checker did not notice {control:?} within {NOTICED_WITHIN} seeds"
@@ -249,7 +311,7 @@ fn a_receipt_means_that_every_node_refuses() {
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_receipts() {
     for control in Control::FOR_RECEIPTS {
-        assert_noticed(control, Scenario::receipts);
+        assert_noticed(control, 0, Scenario::receipts);
     }
 }
 
@@ -270,14 +332,14 @@ fn removed_nodes_that_still_run_are_not_coherent() {
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_replacements() {
     for control in Control::FOR_REPLACEMENT {
-        assert_noticed(control, Scenario::replaced);
+        assert_noticed(control, 0, Scenario::replaced);
     }
 }
 
 #[test]
 fn the_checker_notices_ignored_conditions_and_claims() {
     for control in Control::FOR_CLAIMS {
-        assert_noticed(control, Scenario::from_seed);
+        assert_noticed(control, 0, Scenario::from_seed);
     }
 }
 
@@ -353,7 +415,7 @@ const ALL_TRANSPORTS: [Transports; 3] = [Transports::Log, Transports::Both, Tran
 #[test]
 fn expired_revocations_stay_expired() {
     for transports in ALL_TRANSPORTS {
-        for outcome in &in_parallel(0..SEEDS / 4, Rules::default(), |seed| Scenario::aged(seed, transports)) {
+        for outcome in &in_parallel(0..AGED_SEEDS, Rules::default(), |seed| Scenario::aged(seed, transports)) {
             assert_holds(outcome);
             assert!(
                 outcome.tally.marks > 20 && outcome.tally.revoked > 20,
@@ -361,11 +423,11 @@ fn expired_revocations_stay_expired() {
                 outcome.tally
             );
         }
-        let without = Rules {
+        let rules = Rules {
             defect: Some(Control::ExpiredReturn),
         };
-        let noticed = in_parallel(0..4, without, |seed| Scenario::aged(seed, transports));
-        assert!(noticed.iter().any(is_unsafe), "{transports:?}");
+        let mut outcomes = (0..4).map(|seed| simulate(&Scenario::aged(seed, transports), rules));
+        assert!(outcomes.any(|outcome| is_unsafe(&outcome)), "{transports:?}");
     }
 }
 
@@ -379,7 +441,7 @@ fn revocations_outlive_every_token_that_a_member_accepts() {
         }
     }
     assert!(too_long > 10 * SEEDS);
-    for control in [Control::OwnLifetimes, Control::FormerLimitsForgotten] {
-        assert_noticed(control, |seed| Scenario::limits(seed, Transports::Log));
+    for (control, first_seed) in [(Control::OwnLifetimes, 28), (Control::FormerLimitsForgotten, 4)] {
+        assert_noticed(control, first_seed, |seed| Scenario::limits(seed, Transports::Log));
     }
 }

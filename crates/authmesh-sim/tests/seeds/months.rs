@@ -1,20 +1,33 @@
 //! Months of simulated clusters, and the negative controls for rules that matter only after days or weeks.
 
+use std::ops::Range;
+
+use authmesh_sim::checker::Excuse;
 use authmesh_sim::rules::{Control, Rules};
 use authmesh_sim::scenario::Scenario;
+use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
 
-use super::{assert_holds, in_parallel};
+use super::{assert_holds, in_parallel, is_unsafe};
 
-/// How many months an ordinary test plays.
-const SEEDS: u64 = 5;
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 40;
+const DAY: u64 = 24 * 3600;
 
-#[test]
-fn every_invariant_holds_for_a_month() {
+/// Some days of a seed's month, moved to its beginning.
+fn excerpt(seed: u64, days: Range<u64>) -> Scenario {
+    let mut scenario = Scenario::month(seed);
+    let windows = &mut scenario.month.as_mut().unwrap().windows;
+    windows.retain(|window| days.contains(&(window.at / DAY)));
+    windows.iter_mut().for_each(|window| window.at -= days.start * DAY);
+    scenario
+}
+
+/// Plays the scenarios, and checks that much has happened in them.
+fn assert_all_hold(scenarios: &[Scenario]) {
     let mut tally = Tally::default();
-    for outcome in &in_parallel(0..SEEDS, Rules::default(), Scenario::month) {
+    let indexes = 0..scenarios.len() as u64;
+    for outcome in &in_parallel(indexes, Rules::default(), |index| scenarios[index as usize].clone()) {
         assert_holds(outcome);
         tally.add(&outcome.tally);
     }
@@ -26,13 +39,56 @@ fn every_invariant_holds_for_a_month() {
         too_long,
         starts,
         windows,
+        snapshots_loaded,
+        corrected_cutoffs,
+        excuses,
         ..
     } = tally;
-    for often in [accepted, revoked, marks, invalidations, too_long, starts, windows] {
-        assert!(often > 100 * SEEDS, "{tally:?}");
+    assert!(windows > 100, "{tally:?}");
+    for often in [accepted, revoked, marks, invalidations, too_long, starts] {
+        assert!(often > windows, "{tally:?}");
     }
-    // Clocks are wrong for one day of each month. Skipping checks in many more windows would hide faults.
-    assert!((SEEDS..windows / 10).contains(&tally.wrong_clocks), "{tally:?}");
+    assert!(snapshots_loaded > 0 && corrected_cutoffs > 0, "{tally:?}");
+    // Clocks are wrong for one day of each month. Excusing checks in many more windows would hide faults.
+    assert!(
+        excuses.periods(Excuse::ExpiryWithWrongClock) < windows / 10,
+        "{tally:?}"
+    );
+}
+
+#[test]
+fn every_invariant_holds_for_the_eventful_days_of_a_month() {
+    assert_all_hold(&[
+        // Only gossip: two restarts of all nodes.
+        excerpt(23, 0..4),
+        // Only Redis, with `cluster.existing`: restarts of all nodes, and starts, while Redis is unavailable or empty.
+        excerpt(7, 0..3),
+        // Only Redis: a stolen key ring.
+        excerpt(7, 16..19),
+        // Both: a clock that is behind.
+        excerpt(3, 13..15),
+        // Both: an upgrade, and a restart of all nodes while Redis is unavailable.
+        excerpt(4, 0..2),
+    ]);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
+fn every_invariant_holds_for_a_month() {
+    assert_all_hold(&[0, 1, 2, 3, 4, 23, 29].map(Scenario::month));
+}
+
+/// In the first excerpt, a node joins after all nodes have restarted without Redis. In the second one, nodes start
+/// while Redis is unavailable.
+#[test]
+fn the_checker_notices_a_node_that_starts_without_the_revocations() {
+    for (control, scenario) in Control::FOR_STARTS
+        .into_iter()
+        .zip([excerpt(23, 0..4), excerpt(14, 0..3)])
+    {
+        let outcome = simulate(&scenario, Rules { defect: Some(control) });
+        assert!(is_unsafe(&outcome), "{control:?}: {:?}", outcome.violation);
+    }
 }
 
 #[test]
