@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use authmesh_sim::checker::ExcuseCounts;
 use authmesh_sim::issuers;
 use authmesh_sim::rules::{Control, Rules};
 use authmesh_sim::scenario::{Scenario, Transports, Trap};
@@ -33,10 +34,13 @@ Usage: authmesh-sim [OPTIONS]
   --day               one day of such a month, in which no node sleeps
   --issuers           a month of issuers' keys: rotations, stolen keys, and outages of issuers, nodes and Redis
   --deposed-writes    let deposed primaries accept writes
-  --announces         let a statement into the log while its slot moves, before it can take effect
+  --announces         always append a log-only entry while a slot migrates (default: in odd seeds)
   --trap TRAP         simulate one attack: RedisAlone, BlindMajority, ...
   --without RULE      leave out a rule of the nodes, to see which invariant it protects: NoBump, NoRetry, ...
   --spread            do not run seeds, but check and measure gossip among 16 to 1,024 nodes, or as many as --nodes says
+
+A failed check passes only with a documented excuse, up to a limit for each run. The last table counts the seconds,
+windows (--month, --day) or hours (--issuers) in which each excuse was needed.
 
 Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments are invalid.";
 
@@ -208,7 +212,7 @@ fn run_one(seed: u64, options: &Options) -> Outcome {
         },
     };
     scenario.deposed_writes = options.deposed_writes;
-    scenario.announces = options.announces;
+    scenario.announces |= options.announces;
     simulate(
         &scenario,
         Rules {
@@ -226,11 +230,13 @@ fn report<T>(outcome: &Outcome<T>) {
     eprintln!("  {} {}", Seconds(violation.at), violation.message);
 }
 
-/// Runs each seed with `run_one`, and sums the tallies with `add`. Returns whether all invariants held.
+/// Runs each seed with `run_one`, and sums the tallies with `add`. Prints the sum and its `excuses`. Returns whether
+/// all invariants held.
 fn run<T: Default + Debug + Send>(
     options: &Options,
     run_one: impl Fn(u64) -> Outcome<T> + Sync,
     add: impl Fn(&mut T, &T),
+    excuses: impl Fn(&T) -> ExcuseCounts,
 ) -> bool {
     let start = Instant::now();
     let (mut finished, mut failures, mut tally) = (0, 0, T::default());
@@ -279,7 +285,7 @@ fn run<T: Default + Debug + Send>(
         );
         let _ = std::io::stdout().flush();
     }
-    println!("\n{tally:?}");
+    println!("\n{tally:?}\n\n{}", excuses(&tally));
     failures == 0
 }
 
@@ -309,9 +315,15 @@ fn main() -> ExitCode {
                     &options,
                     |seed| issuers::simulate(seed, rules),
                     issuers::IssuerTally::add,
+                    |tally| tally.excuses,
                 )
             } else {
-                run(&options, |seed| run_one(seed, &options), Tally::add)
+                run(
+                    &options,
+                    |seed| run_one(seed, &options),
+                    Tally::add,
+                    |tally| tally.excuses,
+                )
             };
             ExitCode::from(u8::from(!has_passed))
         }

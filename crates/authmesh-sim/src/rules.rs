@@ -1,4 +1,6 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
+//!
+//! docs/protocol/glossary.md defines the terms of the protocol that their descriptions use.
 
 use authmesh_proto::node::{self, Rule};
 
@@ -54,7 +56,7 @@ pub enum Control {
     RedisLeaseUnregistered,
     /// Members are dropped before their registrations have lapsed.
     DroppedEarly,
-    /// Relayed evidence has no age.
+    /// What a member relays about other members counts as fresh, however old it is.
     AgesLost,
     /// A Redis proof is passed to gossip before the statements that it relies on.
     ProvenBeforeApplied,
@@ -96,8 +98,14 @@ pub enum Control {
     /// A revocation under a missing encryption key makes its table unreadable, even if expired. Nothing is
     /// re-encrypted.
     KeysNeeded,
-    /// Members compare their lists of gone runs.
+    /// Two views count as equal only if they also list the same departed members.
     EndedCompared,
+    /// A node that has loaded its snapshot does not supply those revocations to members.
+    SnapshotsUnshared,
+    /// A node ignores `cluster.existing`, and serves without the revocations during an outage.
+    ExistingIgnored,
+    /// The cutoff of a revocation is the node's own clock, even if other clocks show that it is behind.
+    ClockUncorrected,
 }
 
 impl Control {
@@ -139,8 +147,8 @@ impl Control {
     /// Controls that need more seeds than a test can run: two primaries must respond in turn while a tag is lost.
     pub const RARELY_SEEN: [Self; 1] = [Self::TagsUnsettled];
 
-    /// Controls for the log and L2.
-    pub const FOR_LOG: [Self; 15] = [
+    /// Controls that random faults of a cluster without gossip reveal.
+    pub const FOR_LOG: [Self; 16] = [
         Self::GapsApplied,
         Self::NoBump,
         Self::NoRecommit,
@@ -156,6 +164,7 @@ impl Control {
         Self::TagsUnsettled,
         Self::DeposedFollowed,
         Self::NoRetry,
+        Self::ClockUncorrected,
     ];
 
     /// Controls for revocations by a claim or by two values.
@@ -170,6 +179,9 @@ impl Control {
         Self::EndedCompared,
     ];
 
+    /// Controls for what only months simulate: snapshots and `cluster.existing`.
+    pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
+
     /// All controls.
     pub fn all() -> impl Iterator<Item = Self> {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
@@ -179,6 +191,7 @@ impl Control {
             .chain(Self::FOR_REPLACEMENT)
             .chain(Self::FOR_OUTAGES)
             .chain(Self::FOR_AGE)
+            .chain(Self::FOR_STARTS)
     }
 
     /// Parses the name of a control, or one of its aliases.

@@ -176,6 +176,12 @@ impl Gossip {
             self.start_pull(pending, &Request::View);
             return;
         }
+        // Only the member's view shows whether it has since learned of a removal, so the next poll fetches it again.
+        if self.view.removed.is_unaware(&from)
+            && let Some(member) = self.view.get_mut(&from)
+        {
+            member.merged_view = None;
+        }
         let has_all_changes = tell
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
@@ -256,9 +262,11 @@ impl Gossip {
                 if is_coherent {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
+                let lists_gone_run = members.iter().any(|peer| self.view.gone.contains(&peer.origin));
                 // If its view changes before its next answer, this node asks for it again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.merged_view = Some(digests);
+                    member.lists_gone_run = lists_gone_run;
                 }
             }
             (

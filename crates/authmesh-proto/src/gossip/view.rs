@@ -62,6 +62,8 @@ pub(super) struct Member {
     pub(super) announced_at: Moment,
     /// The ID of the running exchange by stream.
     pub(super) active_pull: Option<u64>,
+    /// Whether the member's view, when this node last fetched it, had a run that this node knows to be gone.
+    pub(super) lists_gone_run: bool,
     /// When the member may be polled again while SWIM does not reach it.
     pub(super) next_poll: Moment,
 }
@@ -259,6 +261,8 @@ impl View {
         if self.members.remove(&origin).is_some() {
             self.members_digest ^= member_digest(&origin);
             self.changes.push(ViewChange::Left(origin));
+            // A view that was fetched earlier may list that member, so this node must fetch it again to notice.
+            self.members.values_mut().for_each(|member| member.merged_view = None);
         }
         self.removed.note_aware(&origin);
     }

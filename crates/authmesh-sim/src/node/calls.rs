@@ -7,6 +7,7 @@ use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Memb
 use authmesh_proto::statement::Body;
 use authmesh_proto::time::{Moment, Now};
 
+use super::shared::ClockReading;
 use super::{Job, Node, Output};
 use crate::redis::{self, Entry, Op, Payload};
 use crate::rules::Control;
@@ -66,6 +67,7 @@ impl Node {
         }
     }
 
+    /// The response to a call that does not reach Redis, mostly because a control suppresses it.
     fn local_response(&self, call: &Call) -> Option<Answer> {
         let follower = self.machine.follower();
         match call {
@@ -158,7 +160,11 @@ impl Node {
             redis::Answer::Registered(was_listed, redis_time) => {
                 // Without Redis, `redis_time` is this node's own clock. A response from before a suspend is outdated.
                 if self.machine.config().shares_log && now.boot.since(sent_at) < 2 * CALL_TIMEOUT {
-                    self.shared.other_clock.set(Some((redis_time, now.boot)));
+                    self.shared.redis_clock.set(Some(ClockReading {
+                        time: redis_time,
+                        sent_at,
+                        received_at: now.boot,
+                    }));
                 }
                 Answer::Registered(was_listed)
             }
@@ -170,6 +176,7 @@ impl Node {
         })
     }
 
+    /// Stands in for the decryption of a log entry.
     pub(super) fn open(&self, entry: &Entry) -> OpenedEntry {
         let payload = match &entry.payload {
             Payload::Statement { statement, whole } => match whole {

@@ -1,12 +1,14 @@
 //! A simulated node: the SDK's state machine, with a driver for the simulation.
 //!
-//! This module makes no decisions about coherence. Every call of the state machine becomes an [`Output::Send`]. The
-//! response has the same job number, or the call times out.
+//! This module makes no decisions about coherence. Every call of the state machine becomes an [`Output::Send`] with a
+//! *job* number, which its response repeats. A *flight* is a single-flight fill of one cache key.
 
 mod cache;
 mod calls;
+mod cutoff;
 mod sealing;
 mod shared;
+mod snapshot;
 
 use std::cell::Ref;
 use std::collections::BTreeMap;
@@ -125,7 +127,7 @@ pub enum Output {
         key: usize,
     },
     /// Notify the node when this lease has ended.
-    WaitGone {
+    AwaitLeaseEnd {
         /// The flight that waits.
         flight: u64,
         /// The entry.
@@ -187,7 +189,7 @@ pub enum TokenResult {
 
 /// What a blind node did with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ServedBlind {
+pub struct BlindResult {
     /// Whether it accepted the token.
     pub accepted: bool,
     /// Whether it had loaded the revocations.
@@ -221,6 +223,7 @@ pub struct Node {
     /// For the control `LeaseFromAnswer`: maps the send time of each read to the time of its response.
     answered_at: BTreeMap<Moment, Moment>,
     l1: BTreeMap<usize, CachedEntry>,
+    /// The accepted tokens by their index, each with the revocation counter at the time of its check.
     verdicts: BTreeMap<usize, u64>,
     flights: Vec<Flight>,
     next_flight: u64,
@@ -234,6 +237,11 @@ pub struct Node {
     limit: u16,
     sealing: KeyRingState,
     was_coherent: bool,
+    has_snapshot: bool,
+    /// The latest time of issue among the tokens that the node has accepted.
+    highest_iat: Unix,
+    /// Whether the node gossiped before it had read the clock of Redis, and so took the members' clocks instead.
+    has_used_members_clocks: bool,
     /// Whether this node is recommitting its revocations to an empty Redis.
     is_recommitting: bool,
     /// A node without gossip ignores a first lease that ends before this time.
@@ -311,6 +319,9 @@ impl Node {
             limit,
             sealing: KeyRingState::new(ring, is_older || rules.has_defect(Control::KeysNeeded)),
             was_coherent: false,
+            has_snapshot: false,
+            highest_iat: 0,
+            has_used_members_clocks: false,
             is_recommitting: false,
             min_lease_end: Moment::ORIGIN,
             value_ttl: bounds.value_ttl,
@@ -367,6 +378,7 @@ impl Node {
 
     /// Gives an input to the machine.
     pub fn handle(&mut self, now: Now, input: Input) {
+        self.has_used_members_clocks |= matches!(input, Input::Gossip(_)) && self.shared.redis_clock.get().is_none();
         self.machine.handle(now, input, &self.shared);
         self.drive(now);
     }
@@ -374,6 +386,12 @@ impl Node {
     /// Handles a log notification.
     pub fn on_notification(&mut self, now: Now, entry: &Entry) {
         self.handle(now, Input::Notification(self.open(entry)));
+    }
+
+    /// Whether the members' clocks have served as this node's second clock, instead of the clock of Redis.
+    #[must_use]
+    pub const fn has_used_members_clocks(&self) -> bool {
+        self.has_used_members_clocks
     }
 
     /// Whether it was ever coherent.
@@ -433,6 +451,7 @@ impl Node {
         self.drive(now);
     }
 
+    /// Executes the machine's pending actions, and updates the lease.
     fn drive(&mut self, now: Now) {
         while let Some(action) = self.machine.poll() {
             match action {
@@ -456,6 +475,7 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
+    /// Reports confirmations. A revocation is awaited until every member has it, an invalidation until its commit.
     fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
         let has_majority = self.rules.has_defect(Control::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
@@ -517,7 +537,7 @@ impl Node {
         }
     }
 
-    /// Verifies a token, using the cached verdict if that is still valid.
+    /// Verifies the token with the index `number`, using the cached verdict if that is still valid.
     pub fn verify(&mut self, now: Now, number: usize, token: &Token, bearer: &Bearer) -> TokenResult {
         if !self.is_coherent(now) {
             return TokenResult::Blind;
@@ -537,6 +557,7 @@ impl Node {
             return TokenResult::TooLong;
         }
         self.verdicts.insert(number, revocation_counter);
+        self.highest_iat = self.highest_iat.max(token.iat);
         TokenResult::Accepted
     }
 
@@ -551,22 +572,12 @@ impl Node {
         token.hours > self.limit || lifetime > limit
     }
 
-    /// The expiry of a revocation that is created now.
-    #[must_use]
-    pub fn revocation_expires(&self, now: Now) -> Unix {
-        if self.machine.config().max_token_lifetime.is_none() {
-            return lifetimes::expires(now.wall, self.limit);
-        }
-        let from = self.machine.latest_civil(now, &self.shared);
-        self.machine.revocation_expires(now, from, &self.shared)
-    }
-
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.
     #[must_use]
-    pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<ServedBlind> {
+    pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         let standing = self.shared.standing.get();
         let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Control::BlindFromBirth);
-        (is_serving && !standing.forgotten).then(|| ServedBlind {
+        (is_serving && !standing.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
             loaded: standing.loaded,
         })

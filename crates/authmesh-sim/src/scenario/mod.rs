@@ -20,12 +20,14 @@ use crate::clock::{MAX_DRIFT, MS, Nanos, SECOND};
 use crate::node::Bounds;
 use crate::rng::Rng;
 
+/// When the faults of a short run end.
 const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node's longest wait is the 10 s between two new epochs. That is
 /// followed by a read of the heads, a load, and a commit with the longest back-off.
 pub const HEALED_WITHIN: Nanos = 18 * SECOND;
 
-/// A fault. Tuple fields are the index of the node, then of the shard, then the duration, unless stated otherwise.
+/// A fault. Tuple fields are the indexes of the nodes and the shard that its description names, in that order, and then
+/// the duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// A node dies, and restarts after this time.
@@ -74,7 +76,7 @@ pub enum Fault {
     Demote(usize),
     /// All data of a primary and its replica is deleted.
     Flush(usize),
-    /// A busy channel (first field) migrates to another primary, and its scripts are rejected meanwhile.
+    /// One of the workload's channels (first field) migrates to another primary, which disturbs its scripts.
     Move(usize, usize, Nanos),
     /// A primary is unavailable.
     Down(usize, Nanos),
@@ -83,7 +85,7 @@ pub enum Fault {
     /// All data of Redis is deleted.
     FlushAll,
     /// Redis starts with the data of the last backup, or as an empty server.
-    Loaded {
+    RedisRestart {
         /// Whether there is a backup.
         backup: bool,
     },
@@ -146,15 +148,14 @@ pub struct Scenario {
     pub response_loss: u64,
     /// How many of 1,000 chances to write are used. With few writes, an outdated value stays outdated for long.
     pub write_rate: u64,
-    /// Whether a commit during a slot migration appends a log-only entry. By default, the commit is rejected and
-    /// retried. If the origin dies before the retry, a revocation reaches the table only when a node that has it
-    /// reloads.
+    /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected and retried,
+    /// as when the migration ends before the third attempt.
     pub announces: bool,
     /// Whether a deposed primary accepts writes while it still responds. Default: no. If nodes have already started an
     /// epoch on the new primary, only the origin of a key invalidation can recommit it, and the origin may die first.
     /// There may also be one more new epoch than the limit allows.
     pub deposed_writes: bool,
-    /// The mean time between two calls.
+    /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
     /// The maximum clock drift, in parts per million.
     pub drift: u64,
@@ -171,7 +172,7 @@ pub struct Scenario {
     /// How many of the first nodes run an older version, which recommits expired revocations and announces no limit.
     pub older_nodes: usize,
     /// From this time on, those nodes restart with the current version.
-    pub upgraded: Nanos,
+    pub upgraded_at: Nanos,
     /// How long tokens live, in hours.
     pub lifetimes: Vec<u16>,
     /// The nodes' size and lifetime limits.
@@ -213,7 +214,7 @@ impl Scenario {
             latency,
             response_loss: *pick(&mut rng, &[0, 0, 5, 30]),
             write_rate: *pick(&mut rng, &[1000, 1000, 100, 20]),
-            announces: false,
+            announces: seed % 2 == 1,
             deposed_writes: false,
             call_interval: *pick(&mut rng, &[4 * MS, 10 * MS, 25 * MS]),
             drift: *pick(&mut rng, &[0, 50, MAX_DRIFT]),
@@ -223,7 +224,7 @@ impl Scenario {
             end: FAULTS_END + HEALED_WITHIN,
             mesh: None,
             older_nodes: 0,
-            upgraded: Nanos::MAX,
+            upgraded_at: Nanos::MAX,
             lifetimes: vec![LIFETIME_HOURS],
             bounds: Bounds::default(),
             month: None,
@@ -297,6 +298,7 @@ impl Scenario {
     }
 }
 
+/// Draws one of the choices.
 fn pick<'a, T>(rng: &mut Rng, choices: &'a [T]) -> &'a T {
     &choices[rng.index(choices.len())]
 }

@@ -14,6 +14,7 @@ const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const DAYS: u64 = 30;
 const MAX_NODES: usize = 5;
+/// More than `MAX_NODES`, because a deployment starts new nodes before it stops old ones.
 const MACHINES: usize = 12;
 /// Exceeds the number of runs that end between two backups.
 const MAX_GONE_RUNS: usize = 50;
@@ -57,6 +58,11 @@ pub enum ClusterEvent {
     Scale(usize),
     /// This many nodes crash at once, and restart at the same addresses.
     Crash(usize),
+    /// All nodes crash at once, and restart at the same addresses with their snapshots.
+    FullRestart {
+        /// Whether there are no new statements until the next node has joined, so that only the snapshots supply it.
+        is_quiet: bool,
+    },
     /// A machine with this many nodes dies, and replacements start elsewhere.
     MachineLost(usize),
     /// Redis is unavailable for this many seconds.
@@ -69,7 +75,7 @@ pub enum ClusterEvent {
     Ring(Rotation),
     /// Sets the maximum token lifetime of one of the two services, in hours, from the next deployment on.
     Limit(usize, u16),
-    /// The wall clock of a machine jumps by this many seconds.
+    /// The wall clock of a machine jumps by this many seconds, and its node then makes a revocation.
     Clock(i64),
     /// All clocks are corrected.
     FixClocks,
@@ -97,6 +103,8 @@ pub struct Month {
     pub limits: [u16; 2],
     /// Whether the first nodes run an older version. The first canary runs the current version.
     pub is_older: bool,
+    /// Whether nodes that start after the first ones have the setting `cluster.existing`.
+    pub is_existing: bool,
     /// Whether the time between windows is fast-forwarded.
     pub fast_forwards: bool,
     /// The windows, in order.
@@ -172,6 +180,7 @@ struct MonthPlanner {
     /// Whether logs are short. Lost writes cannot be detected in a trimmed log, which is a known limitation.
     has_short_logs: bool,
     rotation_day: u64,
+    /// The day on which the key ring is stolen.
     theft_day: u64,
     limit_change_day: u64,
     clock_fault_day: u64,
@@ -188,6 +197,7 @@ impl MonthPlanner {
                 replicas: rng.between(2, 4) as usize,
                 limits,
                 is_older,
+                is_existing: rng.per_mille(500),
                 fast_forwards: true,
                 windows: Vec::new(),
             },
@@ -249,7 +259,23 @@ impl MonthPlanner {
         self.month.windows.sort_by_key(|window| window.at);
     }
 
+    /// All nodes restart. Redis, if there is one, may fail with them.
+    fn full_restart(&self, rng: &mut Rng) -> Vec<ClusterEvent> {
+        let recovery = *pick(rng, &[None, Some(RedisRecovery::Intact), Some(RedisRecovery::Empty)]);
+        let outage = recovery
+            .filter(|_| self.has_log)
+            .map(|recovery| ClusterEvent::Outage(rng.between(2, 40), recovery));
+        let is_quiet = rng.per_mille(500);
+        outage
+            .into_iter()
+            .chain([ClusterEvent::FullRestart { is_quiet }])
+            .collect()
+    }
+
     fn random_fault(&self, rng: &mut Rng) -> Vec<ClusterEvent> {
+        if rng.per_mille(60) {
+            return self.full_restart(rng);
+        }
         let node_faults = [
             ClusterEvent::Crash(1),
             ClusterEvent::Crash(2),

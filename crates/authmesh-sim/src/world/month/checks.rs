@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{CHANNELS, ChannelId, Origin};
-use authmesh_proto::statement::{Body, MarkKey};
+use authmesh_proto::statement::{Body, MarkKey, Statement};
 use authmesh_proto::time::Unix;
 
 use super::super::World;
-use crate::checker::RunId;
+use crate::checker::{Excuse, RunId};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::redis::{Entry, Payload};
 use crate::trace::Topic;
@@ -26,6 +26,7 @@ pub(super) struct Problem {
 }
 
 impl World {
+    /// The first thing that is not repaired yet.
     pub(super) fn find_problem(&self) -> Option<Problem> {
         let running = self.running();
         let origin = |node: &usize| self.hosts[*node].node.as_ref().map(|node| node.machine.origin());
@@ -70,7 +71,6 @@ impl World {
         self.scenario.end = self.now;
         if self.checker.violation.is_none() {
             self.check_values();
-            self.check_marks();
             let runs: BTreeSet<RunId> = self
                 .running()
                 .into_iter()
@@ -94,15 +94,16 @@ impl World {
                 break;
             }
         }
-        // A node whose clock is days ahead treats the other nodes' revocations as expired, and keeps syncing.
-        if self.network.streams > streams && self.agrees_on_time() {
+        // Nodes that disagree about which revocations have expired keep syncing.
+        if self.network.streams > streams && self.running().into_iter().any(|node| self.has_misleading_clock(node)) {
+            self.excuse(Excuse::ExpiryWithWrongClock);
+        } else if self.network.streams > streams {
             let message = format!(
                 "members exchanged {} streams, though nothing had happened",
                 self.network.streams - streams
             );
             let topics = vec![Topic::Mesh];
-            self.checker
-                .fail("gossip: without news members only ask", self.now, topics, message);
+            self.fail("gossip: without news members only ask", topics, message);
         }
         for is_idle in [false, true] {
             self.month.is_idle = is_idle;
@@ -116,6 +117,7 @@ impl World {
         self.check_equal();
     }
 
+    /// The lifetime guarantees of each node, with their expiry.
     fn guarantees(&self) -> BTreeSet<(usize, MarkKey, Unix)> {
         let mut guarantees = BTreeSet::new();
         for node in self.running() {
@@ -142,31 +144,40 @@ impl World {
             if let Some(node) = self.running().into_iter().find(is_blind) {
                 let message = format!("node {node} is not coherent, although no other node fails");
                 let topics = vec![Topic::Node(node), Topic::Mesh];
-                self.checker
-                    .fail("availability: nodes stay coherent", self.now, topics, message);
+                self.fail("availability: nodes stay coherent", topics, message);
             }
         }
     }
 
-    /// Checks that an idle cluster commits nothing. Lifetime guarantees are exempt. So are merged revocations, which
-    /// Redis lacks once the newer of the two originals has expired.
+    /// Checks that an idle cluster commits nothing.
     pub(in super::super) fn check_idle_commit(&mut self, node: usize, entry: &Entry) {
-        let is_exempt = |payload: &Payload| match payload {
-            Payload::Statement { statement, .. } => match &statement.body {
-                Body::Mark(mark) => mark.kind == ScopeKind::KeySet || self.checker.is_merged(mark),
-                _ => false,
-            },
-            Payload::NewEpoch => false,
+        if !self.month.is_idle {
+            return;
+        }
+        let mark = match &entry.payload {
+            Payload::Statement {
+                statement: Statement {
+                    body: Body::Mark(mark), ..
+                },
+                ..
+            } => Some(mark),
+            _ => None,
         };
-        let is_idle = self.month.is_idle && self.agrees_on_time();
-        if is_idle && !self.is_older(node) && !is_exempt(&entry.payload) {
+        let excuse = match mark {
+            Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
+            Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
+            Some(_) if self.hosts[node].is_older => Some(Excuse::OlderVersion),
+            Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
+            _ => None,
+        };
+        self.excuse(excuse);
+        if excuse.is_none() {
             let message = format!(
                 "node {node} wrote {:?} to the log, though nothing had happened",
                 entry.payload
             );
             let topics = vec![Topic::Node(node), Topic::Channel(entry.channel)];
-            self.checker
-                .fail("liveness: without news there are no commits", self.now, topics, message);
+            self.fail("liveness: without news there are no commits", topics, message);
         }
     }
 
@@ -184,8 +195,7 @@ impl World {
                     .collect::<BTreeSet<(MarkKey, Unix)>>(),
             )
         };
-        let mut nodes = self.running();
-        nodes.retain(|node| !self.is_older(*node) && self.has_right_clock(*node));
+        let nodes = self.running();
         let tables: Vec<_> = nodes.iter().filter_map(live_marks).collect();
         let mismatch = tables.iter().skip(1).position(|table| tables.first() != Some(table));
         if let Some(at) = mismatch {
@@ -196,12 +206,7 @@ impl World {
                 nodes[at + 1]
             );
             let channel = example.map(|(key, _)| Topic::Channel(key.scope.slot().channel));
-            self.checker.fail(
-                "5: all nodes hold the same",
-                self.now,
-                channel.into_iter().collect(),
-                message,
-            );
+            self.fail("5: all nodes hold the same", channel.into_iter().collect(), message);
         }
     }
 }

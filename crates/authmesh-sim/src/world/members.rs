@@ -1,0 +1,117 @@
+//! Runs of nodes that have ended or were removed, and when the other nodes may rightly keep waiting for them.
+
+use std::collections::BTreeMap;
+
+use authmesh_proto::ident::Origin;
+
+use super::World;
+use crate::checker::{Excuse, RunId};
+use crate::clock::Nanos;
+use crate::trace::Topic;
+
+#[derive(Debug)]
+struct EndedRun {
+    at: Nanos,
+    host: usize,
+    /// The host's count of replacements, which identifies the run's address.
+    replacements: u32,
+    /// Whether the run left gracefully. Otherwise it crashed.
+    has_left: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Departures {
+    ended: BTreeMap<Origin, EndedRun>,
+    /// For each run: the runs that have received its leave message, or an operator's order to remove it.
+    witnesses: BTreeMap<Origin, Vec<RunId>>,
+    /// When an operator first removed each run.
+    pub(super) removed_at: BTreeMap<Origin, Nanos>,
+    /// Whether Redis has lost data, and so perhaps registrations, in this run or in this window of a month.
+    pub(super) lost_data: bool,
+}
+
+impl Departures {
+    pub(super) fn add_witness(&mut self, origin: Origin, witness: RunId) {
+        self.witnesses.entry(origin).or_default().push(witness);
+    }
+}
+
+impl World {
+    /// Records that the node on a host is about to stop.
+    pub(super) fn record_end(&mut self, node: usize) {
+        let host = &self.hosts[node];
+        let Some(instance) = &host.node else { return };
+        let run = EndedRun {
+            at: self.now,
+            host: node,
+            replacements: host.replacements,
+            has_left: host.is_leaving,
+        };
+        self.departures.ended.insert(instance.machine.origin(), run);
+    }
+
+    /// Whether a run is still running, and is still a member.
+    pub(super) fn is_alive(&self, (node, run): RunId) -> bool {
+        self.hosts[node].run == run && self.hosts[node].node.as_ref().is_some_and(|node| !node.is_forgotten())
+    }
+
+    /// Whether a node with the same unique name has taken the place of this host's node.
+    fn has_successor(&self, host: usize) -> bool {
+        let replaced = self.scenario.mesh.as_ref().and_then(|gossip| gossip.replaced);
+        replaced.is_some_and(|(old_node, _)| old_node == host)
+    }
+
+    /// Why a node may still wait for a member. `None` if the member is running, or the node must have dropped it.
+    pub(super) fn excuse_for_waiting(&self, node: usize, member: Origin) -> Option<Excuse> {
+        let ended = self.departures.ended.get(&member)?;
+        let host = &self.hosts[ended.host];
+        let has_restarted = host.replacements == ended.replacements && self.is_alive((ended.host, host.run));
+        let mut witnesses = self.departures.witnesses.get(&member).into_iter().flatten();
+        if has_restarted || self.has_successor(ended.host) || witnesses.any(|run| self.is_alive(*run)) {
+            return None;
+        }
+        if !self.has_log() {
+            return Some(if ended.has_left {
+                Excuse::UnheardLeave
+            } else {
+                Excuse::CrashWithoutRedis
+            });
+        }
+        // The remaining waits last as long as a gossip lease without Redis. If that is short, it ends within the run.
+        let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
+        if self.scenario.mesh.as_ref()?.redis_limit.as_secs() < 60 {
+            return None;
+        }
+        if self.hosts[node].joined.is_none_or(|joined_at| ended.at <= joined_at) {
+            return Some(Excuse::DeathBeforeJoin);
+        }
+        let silent = gossip
+            .members()
+            .filter(|(peer, ..)| self.departures.ended.contains_key(&peer.origin));
+        let survivors = self
+            .hosts
+            .iter()
+            .filter(|host| host.node.is_some() && host.joined.is_some());
+        let is_majority = silent.count() >= survivors.count().max(2);
+        (self.departures.lost_data && is_majority).then_some(Excuse::SilentMajority)
+    }
+
+    /// When an operator removed the node that runs on this host.
+    pub(super) fn removed_at(&self, node: usize) -> Option<Nanos> {
+        self.departures.removed_at.get(&self.hosts[node].last_origin?).copied()
+    }
+
+    /// Checks that a node which considers itself removed from the cluster was really removed.
+    pub(super) fn check_removed(&mut self, node: usize) {
+        if self.removed_at(node).is_some() || self.has_successor(node) {
+            self.excuse(Excuse::RemovedNode);
+        } else if !self.hosts[node].is_leaving {
+            let message = format!("node {node} considers itself removed, but no operator or successor has removed it");
+            self.fail(
+                "availability: members stay members",
+                vec![Topic::Node(node), Topic::Mesh],
+                message,
+            );
+        }
+    }
+}
