@@ -10,11 +10,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::authmesh::Seat;
+use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
 use authmesh_tests::fleet::{Fleet, Place, Program, key_ring, turn};
 use authmesh_tests::idp::Idp;
-use authmesh_tests::idp_double::{IdpDouble, Manner};
+use authmesh_tests::idp_double::{IdpDouble, MockBehavior};
 use authmesh_tests::netns::Namespaces;
 use authmesh_tests::ports::Port;
 use authmesh_tests::proxy::{Mesh, Node};
@@ -185,7 +185,7 @@ impl World {
         let mut issuers: Vec<String> = idps.iter().map(|idp| idp.issuer()).collect();
         issuers.extend(real_idp.iter().map(|idp| idp.issuer()));
         let ring = ring.to_string_lossy();
-        let config = |seat: &Seat| node_config(&shape, seat, &issuers, urls.as_deref(), &gossip, &ring);
+        let config = |node_site: &NodeSite| node_config(&shape, node_site, &issuers, urls.as_deref(), &gossip, &ring);
         let place = match &spaces {
             Some(spaces) => Place::Namespaces(Arc::clone(spaces), shape.nodes),
             None => Place::Loopback(shape.nodes),
@@ -256,7 +256,9 @@ impl World {
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
             (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.space_of_redis(n))));
-        pairs.map(|(node, redis)| self.spaces().struck(node, redis)).sum()
+        pairs
+            .map(|(node, redis)| self.spaces().affected_packets(node, redis))
+            .sum()
     }
 
     /// Kills a node (SIGKILL).
@@ -314,7 +316,7 @@ impl World {
             proxy.everywhere().heal();
         }
         for idp in &self.idps {
-            idp.behave(Manner::Prompt);
+            idp.behave(MockBehavior::Prompt);
             idp.up().await;
         }
         if let Some(redis) = &self.redis {
@@ -366,29 +368,32 @@ fn node_program(shape: &Shape, index: usize, database: &Database) -> Program {
     Program { path, environment }
 }
 
-/// The configuration of a node. `seat` has the node's index, addresses and folder.
+/// The configuration of a node. `node_site` has the node's index, addresses and folder.
 fn node_config(
     shape: &Shape,
-    seat: &Seat,
+    node_site: &NodeSite,
     issuers: &[String],
     redis: Option<&[String]>,
     gossip: &[(SocketAddr, SocketAddr)],
     ring: &str,
 ) -> String {
     let leeway = format!("leeway = \"{}s\"\n", shape.leeway);
-    let mut text = seat
-        .basics(&issuers[0], "info")
+    let mut text = node_site
+        .base_config(&issuers[0], "info")
         .replace("leeway = \"0s\"\n", &format!("{leeway}{}\n", shape.issuer));
     for issuer in &issuers[1..] {
         text += &format!("\n[[issuers]]\nurl = \"{issuer}\"\naudience = \"orders-api\"\n{leeway}");
     }
     text += "\n[[routes]]\npath = \"/refund\"\nsensitive = true\n";
-    text += &format!("\n[cluster]\nnode = \"n{}\"\nkey_ring_file = \"{ring}\"\n", seat.index);
+    text += &format!(
+        "\n[cluster]\nnode = \"n{}\"\nkey_ring_file = \"{ring}\"\n",
+        node_site.index
+    );
     if let Some(urls) = redis {
         text += &format!("\n[redis]\nurl = {urls:?}\n");
     }
     if shape.gossip {
-        let (bind, advertise) = gossip[seat.index];
+        let (bind, advertise) = gossip[node_site.index];
         let seeds: Vec<String> = gossip.iter().take(2).map(|(_, address)| address.to_string()).collect();
         text += &format!("\n[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\nseeds = {seeds:?}\n");
         if redis.is_none() {
@@ -396,7 +401,10 @@ fn node_config(
         }
     }
     if shape.snapshot {
-        text += &format!("\n[marks]\nsnapshot = \"{}\"\n", seat.folder().join("marks").display());
+        text += &format!(
+            "\n[marks]\nsnapshot = \"{}\"\n",
+            node_site.folder().join("marks").display()
+        );
     }
     text
 }

@@ -63,7 +63,7 @@ async fn split(drill: &mut Drill) {
     // other dead.
     drill.load.revocations(0);
     drill.wait(Duration::from_millis(2_500)).await;
-    let lost = drill.world.spaces().struck(0, 2);
+    let lost = drill.world.spaces().affected_packets(0, 2);
     drill.world.spaces().heal();
     drill.end_fault(fault, format!("{lost} packets were lost"));
     drill.excuse_errors();

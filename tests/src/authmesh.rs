@@ -55,7 +55,7 @@ allow_http = true
 
 /// The addresses and the folder of a node, which remain the same after a restart.
 #[derive(Debug)]
-pub struct Seat {
+pub struct NodeSite {
     /// Number of the node, from 0.
     pub index: usize,
     /// Address of the forward-auth listener.
@@ -66,7 +66,7 @@ pub struct Seat {
     _ports: Option<[Port; 2]>,
 }
 
-impl Seat {
+impl NodeSite {
     /// Uses reserved ports of 127.0.0.1.
     pub fn on_loopback(index: usize) -> Self {
         let ports = [Port::reserve(), Port::reserve()];
@@ -96,7 +96,7 @@ impl Seat {
     }
 
     /// Returns the basic configuration with this issuer and log level.
-    pub fn basics(&self, issuer: &str, level: &str) -> String {
+    pub fn base_config(&self, issuer: &str, level: &str) -> String {
         BASE_CONFIG
             .replace("{listen}", &self.listen.to_string())
             .replace("{admin}", &self.admin.to_string())
@@ -115,7 +115,7 @@ impl Seat {
 pub struct Authmesh {
     process: Process,
     http: Client,
-    seat: Seat,
+    node_site: NodeSite,
 }
 
 /// Further settings of a node, for example to join a cluster.
@@ -169,20 +169,21 @@ impl NodeSettings<'_> {
 impl Authmesh {
     /// Starts a node for one issuer, and waits until it is ready.
     pub async fn start(issuer: &str) -> Self {
-        Self::start_shared(issuer, NodeSettings::default()).await
+        Self::start_with_settings(issuer, NodeSettings::default()).await
     }
 
     /// Like [`start`](Self::start), with further settings, for example to join a cluster.
-    pub async fn start_shared(issuer: &str, settings: NodeSettings<'_>) -> Self {
+    pub async fn start_with_settings(issuer: &str, settings: NodeSettings<'_>) -> Self {
         let binary = tools::authmesh_binary();
         started(async || {
-            let seat = Seat::on_loopback(0);
-            let basics = seat.basics(issuer, "trace");
+            let node_site = NodeSite::on_loopback(0);
+            let base_config = node_site.base_config(issuer, "trace");
             let leeway = "leeway = \"0s\"\n";
             let explain = "explain = true\n";
-            let basics = basics.replace(explain, &format!("{explain}{}", settings.server));
-            let config = basics.replace(leeway, &format!("{leeway}{}", settings.issuer)) + &settings.extra_sections();
-            let mut node = Self::launch(seat, "authmesh", &config, settings.command(&binary));
+            let base_config = base_config.replace(explain, &format!("{explain}{}", settings.server));
+            let config =
+                base_config.replace(leeway, &format!("{leeway}{}", settings.issuer)) + &settings.extra_sections();
+            let mut node = Self::launch(node_site, "authmesh", &config, settings.command(&binary));
             let path = if settings.unready { "/livez" } else { "/readyz" };
             node.answering(path, READY_TIMEOUT).await?;
             Ok(node)
@@ -210,10 +211,12 @@ impl Authmesh {
             10 * READY_TIMEOUT
         };
         started(async || {
-            let seat = Seat::on_loopback(0);
-            let config = seat.basics(issuer, "warn").replace("claim_headers", "# claim_headers");
+            let node_site = NodeSite::on_loopback(0);
+            let config = node_site
+                .base_config(issuer, "warn")
+                .replace("claim_headers", "# claim_headers");
             let config = config.replace("explain = true", server);
-            let mut node = Self::launch(seat, "authmesh", &config, settings.command(&binary));
+            let mut node = Self::launch(node_site, "authmesh", &config, settings.command(&binary));
             node.answering("/readyz", deadline).await?;
             Ok(node)
         })
@@ -221,12 +224,12 @@ impl Authmesh {
     }
 
     /// Starts a node with the command `run`, without waiting for it.
-    pub(crate) fn launch(seat: Seat, name: &str, config: &str, run: Command) -> Self {
-        std::fs::write(seat.config_file(), config).expect("authmesh.toml");
+    pub(crate) fn launch(node_site: NodeSite, name: &str, config: &str, run: Command) -> Self {
+        std::fs::write(node_site.config_file(), config).expect("authmesh.toml");
         Self {
-            process: spawn(&seat, name, run),
+            process: spawn(&node_site, name, run),
             http: http(),
-            seat,
+            node_site,
         }
     }
 
@@ -234,7 +237,7 @@ impl Authmesh {
     pub(crate) fn relaunch(&mut self, name: &str, run: Command) {
         // The old process must release the addresses first.
         self.process.kill();
-        self.process = spawn(&self.seat, name, run);
+        self.process = spawn(&self.node_site, name, run);
     }
 
     /// Adds sections to the configuration, and starts the node again at the same addresses.
@@ -253,26 +256,26 @@ impl Authmesh {
     }
 
     fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.seat.listen)
+        format!("http://{}{path}", self.node_site.listen)
     }
 
     fn admin_url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.seat.admin)
+        format!("http://{}{path}", self.node_site.admin)
     }
 
     /// Address of the forward-auth listener.
     pub fn address(&self) -> SocketAddr {
-        self.seat.listen
+        self.node_site.listen
     }
 
     /// Address of the admin API.
     pub fn admin_address(&self) -> SocketAddr {
-        self.seat.admin
+        self.node_site.admin
     }
 
     /// Path of the configuration file.
     pub fn config_file(&self) -> PathBuf {
-        self.seat.config_file()
+        self.node_site.config_file()
     }
 
     /// The process ID.
@@ -368,8 +371,8 @@ impl Authmesh {
     }
 }
 
-fn spawn(seat: &Seat, name: &str, mut run: Command) -> Process {
+fn spawn(node_site: &NodeSite, name: &str, mut run: Command) -> Process {
     run.args(["serve", "--config", "authmesh.toml"])
-        .current_dir(seat.folder());
+        .current_dir(node_site.folder());
     Process::spawn(name, run)
 }

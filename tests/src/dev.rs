@@ -92,7 +92,7 @@ impl DevOutput {
     }
 
     /// Runs the unchanged commands in one shell, as if a user had pasted them.
-    pub async fn try_it(&self) -> Vec<CommandResult> {
+    pub async fn run_commands(&self) -> Vec<CommandResult> {
         tools::require("curl");
         let (setup, requests): (Vec<_>, Vec<_>) = self.commands.iter().partition(|line| stores_token(line));
         let mut script = String::from("set -eu\n");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::authmesh::{Authmesh, Seat};
+use crate::authmesh::{Authmesh, NodeSite};
 use crate::client::Answer;
 use crate::netns::Namespaces;
 use crate::process::{self, command};
@@ -82,8 +82,8 @@ pub struct Fleet {
 impl Fleet {
     /// Starts all nodes and waits until they listen. Use [`Fleet::ready`] to wait until they are *ready*.
     ///
-    /// `config` returns the configuration of a node, which usually starts with [`Seat::basics`].
-    pub async fn start(place: impl Into<Place>, config: impl Fn(&Seat) -> String) -> Self {
+    /// `config` returns the configuration of a node, which usually starts with [`NodeSite::base_config`].
+    pub async fn start(place: impl Into<Place>, config: impl Fn(&NodeSite) -> String) -> Self {
         Self::start_programs(place, |_| Program::authmesh(), config).await
     }
 
@@ -91,26 +91,26 @@ impl Fleet {
     pub async fn start_programs(
         place: impl Into<Place>,
         program: impl Fn(usize) -> Program,
-        config: impl Fn(&Seat) -> String,
+        config: impl Fn(&NodeSite) -> String,
     ) -> Self {
-        let (sites, spaces): (Vec<Seat>, _) = match place.into() {
-            Place::Loopback(count) => ((0..count).map(Seat::on_loopback).collect(), None),
+        let (sites, spaces): (Vec<NodeSite>, _) = match place.into() {
+            Place::Loopback(count) => ((0..count).map(NodeSite::on_loopback).collect(), None),
             Place::Namespaces(spaces, count) => {
-                let sites = (0..count).map(|index| Seat::on_ip(index, spaces.address(index).into()));
+                let sites = (0..count).map(|index| NodeSite::on_ip(index, spaces.address(index).into()));
                 (sites.collect(), Some(spaces))
             }
         };
         let mut fleet = Self {
             nodes: Vec::new(),
-            programs: sites.iter().map(|seat| program(seat.index)).collect(),
+            programs: sites.iter().map(|node_site| program(node_site.index)).collect(),
             spaces,
         };
-        for seat in sites {
-            let (name, run) = (node_name(seat.index), fleet.node_command(seat.index));
-            let text = config(&seat);
+        for node_site in sites {
+            let (name, run) = (node_name(node_site.index), fleet.node_command(node_site.index));
+            let text = config(&node_site);
             fleet
                 .nodes
-                .push((Authmesh::launch(seat, &name, &text, run), NodeState::Running));
+                .push((Authmesh::launch(node_site, &name, &text, run), NodeState::Running));
         }
         fleet.wait_for_all("/livez", START_TIMEOUT).await;
         fleet

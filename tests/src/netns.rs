@@ -213,7 +213,7 @@ impl Namespaces {
 
     /// Returns the number of packets from `from` to `to` that faults affected since the last [`Namespaces::heal`].
     /// Tests can verify with it that a fault had an effect.
-    pub fn struck(&self, from: usize, to: usize) -> u64 {
+    pub fn affected_packets(&self, from: usize, to: usize) -> u64 {
         let listing = self.iptables_or_panic(to, &format!("-n -v -x -L {FAULT_CHAIN}"));
         count_packets(&listing, self.address(from))
     }

@@ -45,7 +45,7 @@ impl PgBouncer {
     }
 
     /// Whether the installed version has the setting `max_prepared_statements`.
-    pub fn can_prepare() -> bool {
+    pub fn supports_prepared_statements() -> bool {
         let text = process::run(Command::new(pgbouncer_path()).arg("--version"));
         let version = text.split_whitespace().nth(1).and_then(|version| {
             let mut numbers = version.split('.').map(str::parse);

@@ -99,7 +99,7 @@ impl Postgres {
     }
 
     /// Requires a password for this role's new connections.
-    pub fn ask_password_of(&self, role: &str) {
+    pub fn require_password(&self, role: &str) {
         let rules = format!("host all {role} 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n");
         std::fs::write(self.folder.path().join("data/pg_hba.conf"), rules).expect("the folder is ours");
         self.process.signal("HUP");

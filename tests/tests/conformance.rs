@@ -8,7 +8,7 @@ use authmesh::ports::{BoxFuture, Gossip, KeySource};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_testkit::{Faulty, Op, TestIssuer};
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer, gossip, key_source};
-use authmesh_tests::idp_double::{IdpDouble, Manner, Page};
+use authmesh_tests::idp_double::{IdpDouble, MockBehavior, Page};
 
 /// In-memory clusters, without and with inactive fault injection, which must not change anything.
 struct Memory {
@@ -208,11 +208,11 @@ impl key_source::KeyServer for HttpUpstream {
 
     fn publish(&self, document: &[u8]) {
         self.0.publish_instead(document);
-        self.0.behave(Manner::Prompt);
+        self.0.behave(MockBehavior::Prompt);
     }
 
     fn take_down(&self) {
-        self.0.behave(Manner::Failing(503));
+        self.0.behave(MockBehavior::Failing(503));
     }
 
     fn requests(&self) -> u64 {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::client::{http, send, try_send};
 use authmesh_tests::forge;
-use authmesh_tests::idp_double::{Edge, IdpDouble, Manner, Page};
+use authmesh_tests::idp_double::{Edge, IdpDouble, MockBehavior, Page};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,25 +92,25 @@ async fn no_cache_bypasses_a_stale_edge() {
 async fn faults_have_their_documented_effect() {
     let idp = IdpDouble::start().await;
     let ask = async || send(http().get(idp.jwks_url())).await;
-    idp.behave(Manner::Failing(500));
+    idp.behave(MockBehavior::Failing(500));
     ask().await.expect(500, "a failure");
-    idp.behave(Manner::TooMany { retry_after: 7 });
+    idp.behave(MockBehavior::TooMany { retry_after: 7 });
     assert_eq!(ask().await.expect(429, "too many").header("retry-after"), "7");
-    idp.behave(Manner::NotModified);
+    idp.behave(MockBehavior::NotModified);
     ask().await.expect(304, "always 304");
-    idp.behave(Manner::OfType("text/html"));
+    idp.behave(MockBehavior::OfType("text/html"));
     assert_eq!(ask().await.header("content-type"), "text/html");
     idp.headers("Cache-Control: max-age=40\r\n");
-    idp.behave(Manner::Late(Duration::from_millis(300)));
+    idp.behave(MockBehavior::Late(Duration::from_millis(300)));
     let begin = Instant::now();
     assert_eq!(ask().await.header("cache-control"), "max-age=40");
     assert!(begin.elapsed() >= Duration::from_millis(300));
 
     let with_timeout = async || try_send(http().get(idp.jwks_url()).timeout(Duration::from_millis(500))).await;
     for manner in [
-        Manner::Silent,
-        Manner::Dripping(Duration::from_millis(100)),
-        Manner::Held,
+        MockBehavior::Silent,
+        MockBehavior::Dripping(Duration::from_millis(100)),
+        MockBehavior::Held,
     ] {
         idp.behave(manner);
         assert!(with_timeout().await.unwrap_err().is_timeout(), "{manner:?}");
@@ -120,11 +120,11 @@ async fn faults_have_their_documented_effect() {
 #[tokio::test]
 async fn delayed_responses_contain_the_current_keys() {
     let idp = IdpDouble::start().await;
-    idp.behave(Manner::Held);
+    idp.behave(MockBehavior::Held);
     let (seen, ()) = tokio::join!(kids(&idp, false), async {
-        idp.asked_for_keys(1, TIMEOUT).await;
+        idp.wait_for_jwks_requests(1, TIMEOUT).await;
         idp.rotate(false);
-        idp.behave(Manner::Prompt);
+        idp.behave(MockBehavior::Prompt);
     });
     assert_eq!(seen, ["key-2"]);
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use authmesh::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_tests::forge;
-use authmesh_tests::idp_double::{AUDIENCE, Edge, IdpDouble, Manner, Page};
+use authmesh_tests::idp_double::{AUDIENCE, Edge, IdpDouble, MockBehavior, Page};
 use serde_json::json;
 
 /// Timeout, long enough for busy machines.
@@ -56,7 +56,7 @@ async fn accepted(mesh: &AuthMesh, token: &str, is_expected: impl Fn(&VerifyErro
 /// Fetching the key set must not block requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_refreshes_do_not_delay_requests() {
-    for manner in [Manner::Silent, Manner::Dripping(Duration::from_secs(1))] {
+    for manner in [MockBehavior::Silent, MockBehavior::Dripping(Duration::from_secs(1))] {
         let idp = IdpDouble::start().await;
         let mesh = Arc::new(started(&idp).await);
         let before = idp.key_sets();
@@ -67,7 +67,7 @@ async fn slow_refreshes_do_not_delay_requests() {
             let (mesh, issuer) = (Arc::clone(&mesh), idp.issuer());
             async move { mesh.refresh_keys(&issuer).await.unwrap() }
         });
-        idp.asked_for_keys(before + 1, DEADLINE).await;
+        idp.wait_for_jwks_requests(before + 1, DEADLINE).await;
         for n in 0..200 {
             // Use new tokens, which are not in the cache.
             let token = idp.token_of_kid(&format!("user-{n}"), "key-1");
@@ -247,10 +247,10 @@ async fn invalid_keys_are_skipped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_fetches_have_no_fallback_keys() {
     let failures = [
-        Manner::Failing(500),
-        Manner::Failing(404),
-        Manner::NotModified,
-        Manner::TooMany { retry_after: 1 },
+        MockBehavior::Failing(500),
+        MockBehavior::Failing(404),
+        MockBehavior::NotModified,
+        MockBehavior::TooMany { retry_after: 1 },
     ];
     for manner in failures {
         let idp = IdpDouble::start().await;
@@ -267,7 +267,7 @@ async fn failed_fetches_have_no_fallback_keys() {
             assert!(verify(&mesh, &token).await.is_err(), "{manner:?}");
         }
         assert!(could_not_ask(&verify(&mesh, &good).await), "{manner:?}");
-        idp.behave(Manner::Prompt);
+        idp.behave(MockBehavior::Prompt);
         accepted(&mesh, &good, |error| matches!(error, VerifyError::CouldNotAsk { .. })).await;
     }
 }
@@ -293,7 +293,7 @@ async fn issuers_do_not_affect_each_other() {
         IdpDouble::start().await,
         IdpDouble::start().await,
     );
-    slow.behave(Manner::Silent);
+    slow.behave(MockBehavior::Silent);
     dead.down().await;
     let mesh = Arc::new(node(&[&slow, &dead, &good], KeyPolicy::default()).await);
     verify(&mesh, &good.token("first")).await.unwrap();
@@ -326,7 +326,7 @@ async fn new_keys_are_accepted_immediately() {
         // Wait for the minimum time between two fetches, which real rotations also exceed.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let before = idp.key_sets();
-        idp.behave(Manner::Late(Duration::from_millis(200)));
+        idp.behave(MockBehavior::Late(Duration::from_millis(200)));
         idp.rotate(keep_old);
         let callers: Vec<_> = (0..100)
             .map(|n| {
@@ -341,6 +341,6 @@ async fn new_keys_are_accepted_immediately() {
         // Callers must share a fetch. If a key is missing, a second one confirms that.
         let most = if keep_old { 1 } else { 2 };
         assert!((1..=most).contains(&seen), "{seen} requests for 100 callers");
-        idp.behave(Manner::Prompt);
+        idp.behave(MockBehavior::Prompt);
     }
 }

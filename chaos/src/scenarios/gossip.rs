@@ -1,5 +1,5 @@
 //! Faults of the network between the nodes. Each node has its own network namespace (*space*), in which the kernel
-//! drops packets; `struck` counts the dropped packets, as proof that a fault happened.
+//! drops packets; `affected_packets` counts the dropped packets, as proof that a fault happened.
 
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ pub(super) fn node_pairs(drill: &Drill) -> Vec<(usize, usize)> {
 fn lost_packets(drill: &Drill) -> u64 {
     node_pairs(drill)
         .into_iter()
-        .map(|(from, to)| drill.world.spaces().struck(from, to))
+        .map(|(from, to)| drill.world.spaces().affected_packets(from, to))
         .sum()
 }
 
@@ -101,7 +101,7 @@ async fn cut_one_direction(drill: &mut Drill) {
         declared_dead += drill.suspected().await;
         drill.wait(Duration::from_millis(250)).await;
     }
-    let lost = drill.world.spaces().struck(0, 1);
+    let lost = drill.world.spaces().affected_packets(0, 1);
     drill.world.spaces().heal();
     let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
@@ -120,7 +120,7 @@ async fn isolate_node(drill: &mut Drill) {
     // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();
     drill.wait(Duration::from_secs(10)).await;
-    let lost = drill.world.spaces().struck(node, 0);
+    let lost = drill.world.spaces().affected_packets(node, 0);
     let coherent_for = drill.coherent_for(node, began).saturating_sub(isolated_at - began);
     drill.world.spaces().heal();
     let recovery_time = drill.world.until_healthy().await;

@@ -83,7 +83,7 @@ async fn forge_packets(drill: &mut Drill) {
         unready: true,
         ..NodeSettings::default()
     };
-    let foreign_node = Authmesh::start_shared(&drill.world.idps[0].issuer(), settings).await;
+    let foreign_node = Authmesh::start_with_settings(&drill.world.idps[0].issuer(), settings).await;
     drill.wait(Duration::from_secs(5)).await;
     let members_after = drill.stats("/gossip/members").await;
     drill.check(members_after == members, "foreign", || {

@@ -1,11 +1,11 @@
 //! The identity provider is slow, unavailable or wrong, or rotates its keys. The mock provider (`idp`) responds in the
-//! [`Manner`] that a scenario sets, and `key_sets` counts the JWKS requests that it has received. `rotate(true)` adds a
+//! [`MockBehavior`] that a scenario sets, and `key_sets` counts the JWKS requests that it has received. `rotate(true)` adds a
 //! signing key and keeps the old ones. `excuse_errors` allows nodes to return 503 throughout a scenario.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::idp_double::Manner;
+use authmesh_tests::idp_double::MockBehavior;
 use tokio::task::JoinSet;
 
 use super::scenario;
@@ -103,8 +103,8 @@ async fn provider_fails(drill: &mut Drill) {
     let idp = Arc::clone(&drill.world.idps[0]);
     let began = Instant::now();
     for (name, manner) in [
-        ("500 to every request", Manner::Failing(500)),
-        ("no answer", Manner::Silent),
+        ("500 to every request", MockBehavior::Failing(500)),
+        ("no answer", MockBehavior::Silent),
     ] {
         let (fault, fetches_before, since) = (drill.begin_fault(name), idp.key_sets(), Instant::now());
         idp.behave(manner);
@@ -138,7 +138,7 @@ async fn provider_fails(drill: &mut Drill) {
     drill.check(all_unavailable, "trust-age", || {
         format!("nodes with expired keys answered {verdicts:?}")
     });
-    idp.behave(Manner::Prompt);
+    idp.behave(MockBehavior::Prompt);
     idp.up().await;
     let recovery = drill.until("good tokens are accepted again", Duration::from_secs(60), async || {
         is_accepted_everywhere(drill, valid_token).await
@@ -268,7 +268,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     let idp = Arc::clone(&drill.world.idps[0]);
     let fetches_before = idp.key_sets();
     // The provider delays its responses until the manner changes.
-    idp.behave(Manner::Held);
+    idp.behave(MockBehavior::Held);
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
     let mut requests = JoinSet::new();
@@ -276,7 +276,8 @@ async fn fetcher_killed(drill: &mut Drill) {
         let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
         requests.spawn(async move { (node, caller.verify(token, &text, false).await, Instant::now()) });
     }
-    idp.asked_for_keys(fetches_before + 1, Duration::from_secs(20)).await;
+    idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
+        .await;
     let fetcher_ip = idp.asked().last().map(|request| request.by);
     let victim =
         (0..drill.world.shape.nodes).find(|node| Some(drill.world.spaces().address(*node).into()) == fetcher_ip);
@@ -284,7 +285,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     let fault = drill.begin_fault("the node that fetches keys for all is killed");
     drill.world.kill(victim);
     let killed_at = Instant::now();
-    idp.behave(Manner::Prompt);
+    idp.behave(MockBehavior::Prompt);
     let answers = requests.join_all().await;
     let survivors = answers.iter().filter(|(node, ..)| *node != victim);
     let rejections: Vec<_> = survivors
@@ -310,12 +311,12 @@ async fn garbage(drill: &mut Drill) {
     let valid_token = drill.load.tokens().issue_reserved();
     let idp = Arc::clone(&drill.world.idps[0]);
     for (name, manner) in [
-        ("an empty set", Manner::Instead("{\"keys\":[]}")),
-        ("an empty body", Manner::Instead("")),
-        ("an empty object", Manner::Instead("{}")),
-        ("an HTML page", Manner::Instead("<html>maintenance</html>")),
-        ("10 MiB", Manner::Endless(10 * 1_024 * 1_024)),
-        ("always 304", Manner::NotModified),
+        ("an empty set", MockBehavior::Instead("{\"keys\":[]}")),
+        ("an empty body", MockBehavior::Instead("")),
+        ("an empty object", MockBehavior::Instead("{}")),
+        ("an HTML page", MockBehavior::Instead("<html>maintenance</html>")),
+        ("10 MiB", MockBehavior::Endless(10 * 1_024 * 1_024)),
+        ("always 304", MockBehavior::NotModified),
     ] {
         let (fault, calls_before) = (drill.begin_fault(name), idp.key_sets());
         idp.behave(manner);
@@ -328,11 +329,11 @@ async fn garbage(drill: &mut Drill) {
         );
         drill.end_fault(fault, format!("sent {} times", idp.key_sets() - calls_before));
         let calls_before = idp.key_sets();
-        idp.behave(Manner::Prompt);
+        idp.behave(MockBehavior::Prompt);
         force_refresh(drill, 0, async || idp.key_sets() > calls_before).await;
     }
     let fault = drill.begin_fault("a node starts while the provider reports another issuer name");
-    idp.call_itself(Some("https://elsewhere.test"));
+    idp.set_discovery_issuer(Some("https://elsewhere.test"));
     let (node, calls_before) = (drill.world.shape.nodes - 1, idp.discoveries());
     drill.world.kill(node);
     drill.world.restart(node).await;
@@ -342,7 +343,7 @@ async fn garbage(drill: &mut Drill) {
         format!("a restarted node answered {verdict:?}")
     });
     let calls = idp.discoveries() - calls_before;
-    idp.call_itself(None);
+    idp.set_discovery_issuer(None);
     drill.end_fault(fault, format!("{calls} requests"));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_tests::idp_double::Manner;
+use authmesh_tests::idp_double::MockBehavior;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
@@ -158,11 +158,11 @@ async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
             format!("from node {node}")
         }
         FaultKind::IdpFails => {
-            world.idps[0].behave(Manner::Failing(500));
+            world.idps[0].behave(MockBehavior::Failing(500));
             "the first provider".to_owned()
         }
         FaultKind::IdpHangs => {
-            world.idps[0].behave(Manner::Silent);
+            world.idps[0].behave(MockBehavior::Silent);
             "the first provider".to_owned()
         }
         FaultKind::Rotate => {

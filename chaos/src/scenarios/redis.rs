@@ -255,7 +255,7 @@ async fn black_hole_primary(drill: &mut Drill) {
     }
     drill.wait(Duration::from_secs(10)).await;
     let lost: u64 = (0..drill.world.shape.nodes)
-        .map(|node| drill.world.spaces().struck(node, space))
+        .map(|node| drill.world.spaces().affected_packets(node, space))
         .sum();
     let fault_latency = drill.latency(began, 0.99);
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets vanished")));
@@ -372,7 +372,7 @@ async fn isolate_primary(drill: &mut Drill) {
         accepted += usize::from(receipt != crate::history::Receipt::Refused);
     }
     drill.wait(Duration::from_secs(5)).await;
-    let drops = spaces.struck(0, 1);
+    let drops = spaces.affected_packets(0, 1);
     spaces.heal();
     drill.wait(Duration::from_secs(2)).await;
     drill.end_fault(

@@ -45,13 +45,14 @@ pub(crate) fn warning(raw_id: &str) -> Option<&'static str> {
     let forms_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_FORMS_WARNING);
     let is_rounded = rounded_digits(raw_id) > 0;
     suspicion(raw_id)
-        .or(is_rounded.then_some(ROUNDED))
+        .or(is_rounded.then_some(ROUNDED_WARNING))
         .or_else(forms_warning)
 }
 
 const OTHER_FORMS_WARNING: &str =
     "contains percent-encoding or surrounding characters, so it was also revoked without them";
-pub(crate) const ROUNDED: &str = "may be a number that a spreadsheet has rounded: if so, export the column as text";
+pub(crate) const ROUNDED_WARNING: &str =
+    "may be a number that a spreadsheet has rounded: if so, export the column as text";
 
 /// Whether the ID is a word that databases and programs write for a missing value.
 fn is_null_value(id: &str) -> bool {

@@ -70,7 +70,7 @@ impl Signals {
 
     /// Makes signals terminate the process again. Returns `false` if a signal has already arrived, because only the
     /// first signal is handled.
-    pub(crate) fn immediate_stop(&self) -> bool {
+    pub(crate) fn disable_graceful_stop(&self) -> bool {
         self.can_exit_now.store(true, Ordering::SeqCst);
         !self.stop.is_cancelled()
     }

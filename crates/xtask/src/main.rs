@@ -115,7 +115,7 @@ enum Command {
     /// The same seed gives the same trace. A seed that violates an invariant prints its trace.
     ///
     /// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments.
-    Simulate(simulate::Options),
+    Simulate(simulate::SimulateOptions),
     /// Inject faults into a cluster of real processes and check its history. `--list` names the scenarios, `--help` the
     /// options.
     ///

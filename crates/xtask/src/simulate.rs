@@ -8,7 +8,7 @@ use crate::{Exit, Result, suite};
 
 /// Arguments of `cargo xtask simulate`.
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct SimulateOptions {
     /// How many seeds to run.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
@@ -56,13 +56,13 @@ pub(crate) enum Scenario {
 }
 
 /// Builds the simulation in release mode and runs it, passing its output through.
-pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
+pub(crate) fn run(workspace: &Workspace, options: &SimulateOptions) -> Result<Exit> {
     let mut command = shell::cargo();
     command.current_dir(workspace.root());
     // These scenarios run whole nodes, so each is a test of the crate that has their code.
     let test = match options {
-        Options { records: true, .. } => Some(("authmesh-tokens", "tokens", "every_promise_about_records")),
-        Options { rechecks: true, .. } => Some(("authmesh-core", "sdk", "every_promise_about_rechecks")),
+        SimulateOptions { records: true, .. } => Some(("authmesh-tokens", "tokens", "every_promise_about_records")),
+        SimulateOptions { rechecks: true, .. } => Some(("authmesh-core", "sdk", "every_promise_about_rechecks")),
         _ => None,
     };
     match test {
@@ -88,7 +88,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Exit> {
 }
 
 pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -> Result<Exit> {
-    let options = Options {
+    let options = SimulateOptions {
         seeds,
         from: 0,
         nodes: None,
@@ -103,7 +103,7 @@ pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -
     run(workspace, &options)
 }
 
-fn arguments(options: &Options) -> Vec<String> {
+fn arguments(options: &SimulateOptions) -> Vec<String> {
     let mut arguments = Vec::new();
     let mut add = |name: &str, value: u64| arguments.extend([format!("--{name}"), value.to_string()]);
     add("seeds", options.seeds);
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn all_options_are_passed_on() {
-        let options = Options {
+        let options = SimulateOptions {
             seeds: 5,
             from: 7,
             nodes: Some(3),

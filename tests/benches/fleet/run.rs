@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use authmesh_tests::authmesh::Seat;
+use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::bench::median;
 use authmesh_tests::fleet::{Fleet, Program, key_ring};
 use authmesh_tests::idp_double::IdpDouble;
@@ -78,11 +78,15 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
         environment: Vec::new(),
     };
     let addresses = RefCell::new(Vec::new());
-    let config = |seat: &Seat| {
+    let config = |node_site: &NodeSite| {
         // `Fleet` starts each node right after it has asked for the node's configuration.
         wait_for_next_start(&addresses.borrow());
-        addresses.borrow_mut().push(seat.listen);
-        let (basics, index, urls) = (seat.basics(&idp.issuer(), "warn"), seat.index, redis.urls());
+        addresses.borrow_mut().push(node_site.listen);
+        let (base_config, index, urls) = (
+            node_site.base_config(&idp.issuer(), "warn"),
+            node_site.index,
+            redis.urls(),
+        );
         // With `deny`, a blind node responds with 503, so each request also shows whether its node is coherent.
         let cluster = format!("[cluster]\nnode = \"n{index}\"\nkey_ring_file = {ring:?}\nwhen_blind = \"deny\"\n");
         let (bind, seed) = (gossip_ports[index].address(), gossip_ports[0].address());
@@ -90,7 +94,7 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
             true => format!("[gossip]\nbind = \"{bind}\"\nseeds = \"{seed}\"\n"),
             false => String::new(),
         };
-        format!("{basics}{cluster}[redis]\nurl = {urls:?}\n{gossip}")
+        format!("{base_config}{cluster}[redis]\nurl = {urls:?}\n{gossip}")
     };
     let start_guard = START_LOCK.lock().await;
     let mut fleet = Fleet::start_programs(setup.nodes, |_| program.clone(), config).await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::idp_double::{IdpDouble, Manner, Page, RecordedRequest};
+use authmesh_tests::idp_double::{IdpDouble, MockBehavior, Page, RecordedRequest};
 use serde_json::json;
 
 use crate::Effort;
@@ -165,7 +165,7 @@ pub(crate) async fn run(subject: Subject, effort: Effort) -> Results {
         .await;
     let start_calls = Calls::so_far(&idp);
 
-    idp.behave(Manner::Late(SLOW));
+    idp.behave(MockBehavior::Late(SLOW));
     let began = Instant::now();
     let known = load(tokens(&idp), effort.refresh);
     // Some crates fetch keys when the lifetime ends, others when they receive an unknown key. Cause both.
@@ -176,7 +176,7 @@ pub(crate) async fn run(subject: Subject, effort: Effort) -> Results {
         nodes.carry_out(&new).await
     });
     let refresh_calls = calls_per_refresh(&idp, began);
-    idp.behave(Manner::Prompt);
+    idp.behave(MockBehavior::Prompt);
     // Pending requests must not count towards the next phase.
     tokio::time::sleep(SLOW).await;
 

@@ -8,7 +8,7 @@ use super::{MockServer, RecordedRequest};
 
 /// How the mock responds to requests for the JWKS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Manner {
+pub enum MockBehavior {
     /// Respond immediately.
     #[default]
     Prompt,
@@ -77,29 +77,29 @@ impl MockResponse {
 /// Waits as the current behavior requires, and returns the response for the JWKS. `None` means never to respond.
 pub(super) async fn jwks_response(server: &MockServer, request: &RecordedRequest) -> Option<MockResponse> {
     let mut changes = server.behavior.subscribe();
-    let released = changes.wait_for(|behavior| *behavior != Manner::Held).await;
+    let released = changes.wait_for(|behavior| *behavior != MockBehavior::Held).await;
     let behavior = *released.ok()?;
     match behavior {
-        Manner::Silent => None,
-        Manner::Failing(status) => Some(MockResponse::new(status, "", String::new())),
-        Manner::Instead(body) => Some(MockResponse::json("", body.to_owned())),
-        Manner::Endless(bytes) => Some(MockResponse::json("", format!("{{\"keys\":[\"{}", "A".repeat(bytes)))),
-        Manner::NotModified => Some(MockResponse::new(304, "", String::new())),
-        Manner::TooMany { retry_after } => {
+        MockBehavior::Silent => None,
+        MockBehavior::Failing(status) => Some(MockResponse::new(status, "", String::new())),
+        MockBehavior::Instead(body) => Some(MockResponse::json("", body.to_owned())),
+        MockBehavior::Endless(bytes) => Some(MockResponse::json("", format!("{{\"keys\":[\"{}", "A".repeat(bytes)))),
+        MockBehavior::NotModified => Some(MockResponse::new(304, "", String::new())),
+        MockBehavior::TooMany { retry_after } => {
             let headers = format!("Retry-After: {retry_after}\r\n");
             Some(MockResponse::new(429, &headers, String::new()))
         }
-        Manner::Late(delay) => {
+        MockBehavior::Late(delay) => {
             tokio::time::sleep(delay).await;
             Some(current_jwks(server, request, "application/json"))
         }
-        Manner::Dripping(pause) => {
+        MockBehavior::Dripping(pause) => {
             let mut reply = current_jwks(server, request, "application/json");
             reply.pause = Some(pause);
             Some(reply)
         }
-        Manner::OfType(content_type) => Some(current_jwks(server, request, content_type)),
-        Manner::Prompt | Manner::Held => Some(current_jwks(server, request, "application/json")),
+        MockBehavior::OfType(content_type) => Some(current_jwks(server, request, content_type)),
+        MockBehavior::Prompt | MockBehavior::Held => Some(current_jwks(server, request, "application/json")),
     }
 }
 

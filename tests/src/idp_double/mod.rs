@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-pub use self::answer::{Edge, Manner};
+pub use self::answer::{Edge, MockBehavior};
 use self::keys::Keys;
 use crate::ports::Port;
 
@@ -71,7 +71,7 @@ struct MockServer {
     base_url: String,
     state: Mutex<MockState>,
     /// The current behavior. Waiting requests react to changes.
-    behavior: watch::Sender<Manner>,
+    behavior: watch::Sender<MockBehavior>,
     /// Whether the mock should listen. `listening` reports whether it does.
     desired_state: watch::Sender<ListenerState>,
     listening: watch::Sender<bool>,
@@ -134,7 +134,7 @@ impl IdpDouble {
                 key_sets: 0,
                 discoveries: 0,
             }),
-            behavior: watch::Sender::new(Manner::Prompt),
+            behavior: watch::Sender::new(MockBehavior::Prompt),
             desired_state: watch::Sender::new(ListenerState::On),
             listening: watch::Sender::new(false),
             jwks_request_count: watch::Sender::new(0),
@@ -185,7 +185,7 @@ impl IdpDouble {
     }
 
     /// Sets the behavior for requests for the JWKS and for introspection. Discovery always works.
-    pub fn behave(&self, behavior: Manner) {
+    pub fn behave(&self, behavior: MockBehavior) {
         self.server.behavior.send_replace(behavior);
     }
 
@@ -197,7 +197,7 @@ impl IdpDouble {
     }
 
     /// Sets a wrong issuer for the discovery document, or resets it.
-    pub fn call_itself(&self, name: Option<&str>) {
+    pub fn set_discovery_issuer(&self, name: Option<&str>) {
         self.server.state.lock().issuer_override = name.map(str::to_owned);
     }
 
@@ -299,7 +299,7 @@ impl IdpDouble {
     }
 
     /// Waits until this number of requests for the JWKS has arrived.
-    pub async fn asked_for_keys(&self, count: u64, deadline: Duration) {
+    pub async fn wait_for_jwks_requests(&self, count: u64, deadline: Duration) {
         let mut seen = self.server.jwks_request_count.subscribe();
         let reached = tokio::time::timeout(deadline, seen.wait_for(|seen| *seen >= count)).await;
         assert!(

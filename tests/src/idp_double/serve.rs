@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-use super::answer::{Manner, MockResponse, introspection, jwks_response, userinfo};
+use super::answer::{MockBehavior, MockResponse, introspection, jwks_response, userinfo};
 use super::{ListenerState, MockServer, Page, RecordedRequest};
 use crate::raw::read_head;
 
@@ -71,7 +71,9 @@ async fn serve(stream: TcpStream, server: Arc<MockServer>) -> Option<()> {
         let (request, body, authorization) = read(&mut stream, by).await?;
         let number = server.record(request.clone());
         let reply = match request.page {
-            Page::Introspection if *server.behavior.borrow() == Manner::Prompt => Some(introspection(&server, &body)),
+            Page::Introspection if *server.behavior.borrow() == MockBehavior::Prompt => {
+                Some(introspection(&server, &body))
+            }
             Page::KeySet | Page::Introspection => jwks_response(&server, &request).await,
             Page::Discovery => Some(MockResponse::json(
                 "",

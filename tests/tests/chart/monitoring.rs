@@ -194,7 +194,7 @@ async fn alerts_and_dashboard_use_exported_metrics() {
         provider.issuer(),
         folder.path().join("secret").display(),
     );
-    let node = Authmesh::start_shared(
+    let node = Authmesh::start_with_settings(
         &idp.issuer(),
         NodeSettings {
             node: "a",

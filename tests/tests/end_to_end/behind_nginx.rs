@@ -34,7 +34,7 @@ impl Pair {
     /// `servers` replaces the `server` of the published configuration, if it is not empty.
     async fn start(servers: &str) -> Self {
         let idp = IdpDouble::start().await;
-        let mut nodes = Fleet::start(2, |seat| seat.basics(&idp.issuer(), "warn")).await;
+        let mut nodes = Fleet::start(2, |node_site| node_site.base_config(&idp.issuer(), "warn")).await;
         nodes.ready(DEADLINE).await;
         let token = idp.token("alice");
         for node in 0..2 {

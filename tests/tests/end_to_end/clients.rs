@@ -43,7 +43,7 @@ impl World {
             more: super::redis::REFUND,
             ..NodeSettings::default()
         };
-        let node = Authmesh::start_shared(issuer, shared).await;
+        let node = Authmesh::start_with_settings(issuer, shared).await;
         let (code, secret, errors) = node.command(&["client-secret", CLIENT]);
         assert_eq!((code, &*errors), (0, ""));
         Self {

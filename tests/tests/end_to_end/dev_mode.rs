@@ -12,7 +12,7 @@ async fn printed_commands_have_the_documented_results() {
     let bob = cluster.token(&[("sub", "bob")]).await;
     cluster.verify(2, &bob).await.expect(200, "bob, before");
 
-    let tried = cluster.printed().try_it().await;
+    let tried = cluster.printed().run_commands().await;
     for step in &tried {
         let (command, expectation, answer) = (&step.command, step.expectation(), &step.answer);
         let status = expectation
@@ -53,7 +53,7 @@ async fn printed_commands_have_the_documented_results() {
 async fn printed_commands_work_in_a_terminal_without_the_chosen_admin_token() {
     let chosen = "only-for-this-test-of-dev-mode";
     let mut cluster = DevCluster::start_with_variables(1, &[], &[("AUTHMESH_ADMIN_TOKEN", chosen)]).await;
-    for step in cluster.printed().try_it().await {
+    for step in cluster.printed().run_commands().await {
         let status = step.expectation()[..3].parse().unwrap();
         step.answer.expect(status, &step.command);
     }

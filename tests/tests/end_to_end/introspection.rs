@@ -43,7 +43,7 @@ impl World {
             ..NodeSettings::default()
         };
         Self {
-            node: Authmesh::start_shared(&idp.issuer(), shared).await,
+            node: Authmesh::start_with_settings(&idp.issuer(), shared).await,
             idp,
             folder,
         }

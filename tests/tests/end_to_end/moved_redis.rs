@@ -21,7 +21,7 @@ async fn later_node(world: &World, name: &str, redis: &RedisServer, more: &str) 
         unready: true,
         ..NodeSettings::default()
     };
-    Authmesh::start_shared(&world.idp.issuer(), shared).await
+    Authmesh::start_with_settings(&world.idp.issuer(), shared).await
 }
 
 async fn stop(node: &mut Authmesh) {
@@ -127,7 +127,7 @@ async fn nodes_that_are_replaced_with_another_redis_wait() {
             unready,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&world.idp.issuer(), shared).await
+        Authmesh::start_with_settings(&world.idp.issuer(), shared).await
     };
     let (mut a, b) = (
         start("a", &world.redis, "", false).await,

@@ -18,7 +18,7 @@ async fn node(idp: &IdpDouble, shell: &str, server: &str) -> Authmesh {
         server,
         ..NodeSettings::default()
     };
-    Authmesh::start_shared(&idp.issuer(), shared).await
+    Authmesh::start_with_settings(&idp.issuer(), shared).await
 }
 
 /// Sends a request, and returns the status and the connection, which stays open if the node allows it.

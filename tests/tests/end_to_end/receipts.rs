@@ -41,7 +41,7 @@ impl World {
             more,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(issuer, shared).await
+        Authmesh::start_with_settings(issuer, shared).await
     }
 }
 

@@ -52,7 +52,7 @@ impl World {
             more: &more,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&self.idp.issuer(), settings).await
+        Authmesh::start_with_settings(&self.idp.issuer(), settings).await
     }
 
     /// A token that is old enough to need a recheck.

@@ -100,7 +100,7 @@ pub(crate) async fn start(idp: &Idp, redis: &[String], ring: &Path, node: &str, 
         unready,
         ..NodeSettings::default()
     };
-    Authmesh::start_shared(&idp.issuer(), shared).await
+    Authmesh::start_with_settings(&idp.issuer(), shared).await
 }
 
 /// Gets tokens for alice, bob and carol.
@@ -414,7 +414,7 @@ async fn development_mode_supports_redis() {
     let redis = RedisServer::start(&[]).await;
     let cluster = DevCluster::start_with(2, &["--redis", &redis.url()]).await;
     let other = DevCluster::start_with(1, &["--redis", &redis.url()]).await;
-    let tried = cluster.printed().try_it().await;
+    let tried = cluster.printed().run_commands().await;
     assert_eq!(tried.last().unwrap().answer.status, 401, "{tried:#?}");
     let prefixes: std::collections::BTreeSet<String> = redis
         .cli(&["KEYS", "*"])

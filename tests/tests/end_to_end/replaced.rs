@@ -61,7 +61,7 @@ impl Cluster {
             unready: true,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&self.idp.issuer(), shared).await
+        Authmesh::start_with_settings(&self.idp.issuer(), shared).await
     }
 }
 

@@ -64,7 +64,7 @@ async fn a_complete_receipt_takes_two_round_trips() {
         key_ring: ring.to_str().unwrap(),
         ..NodeSettings::default()
     };
-    let start = |node| Authmesh::start_shared(&issuer, settings(node));
+    let start = |node| Authmesh::start_with_settings(&issuer, settings(node));
     let (origin, _other) = tokio::join!(start("a"), start("b"));
     eventually("a complete receipt takes two rounds", async || {
         round.mark_unchanged();

@@ -66,7 +66,7 @@ async fn a_reader_of_the_log_who_stands_still_stops_no_request() {
         shell: &format!("exec \"$@\" 2> {}", pipe.path.display()),
         ..NodeSettings::default()
     };
-    let mut node = Authmesh::start_shared(&idp.issuer(), shared).await;
+    let mut node = Authmesh::start_with_settings(&idp.issuer(), shared).await;
     let token = idp.token("alice");
     // At level trace, each request has a line, and a pipe has room for some 500.
     for _ in 0..1000 {
@@ -99,7 +99,7 @@ async fn nodes_go_on_without_standard_error() {
             shell: &format!("exec \"$@\" 2> {log}"),
             ..NodeSettings::default()
         };
-        let mut node = Authmesh::start_shared(&idp.issuer(), shared).await;
+        let mut node = Authmesh::start_with_settings(&idp.issuer(), shared).await;
         for user in 0..MANY {
             sign_out(&node, &format!("user-{user}")).await;
         }
@@ -124,7 +124,7 @@ async fn node_with_trail(idp: &IdpDouble, path: &Path) -> Authmesh {
         more: &format!("\n[audit]\nfile = \"{}\"\n", path.display()),
         ..NodeSettings::default()
     };
-    Authmesh::start_shared(&idp.issuer(), shared).await
+    Authmesh::start_with_settings(&idp.issuer(), shared).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -44,7 +44,7 @@ impl Machine {
             shell: &shell,
             ..shared
         };
-        Authmesh::start_shared(&self.world.idp.issuer(), shared).await
+        Authmesh::start_with_settings(&self.world.idp.issuer(), shared).await
     }
 
     /// Signs alice out at a single node, and stops it.

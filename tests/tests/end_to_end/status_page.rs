@@ -95,7 +95,7 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
             issuer: &issuers,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&web, settings)
+        Authmesh::start_with_settings(&web, settings)
     };
     let (a, b) = (start("a").await, start("b").await);
     eventually("the nodes know each other", async || {

@@ -35,7 +35,7 @@ impl Node {
             more: &format!("{tokens}listen = \"{}\"\n", api.address()),
             ..NodeSettings::default()
         };
-        let authmesh = Authmesh::start_shared(issuer, shared).await;
+        let authmesh = Authmesh::start_with_settings(issuer, shared).await;
         Self { authmesh, api }
     }
 

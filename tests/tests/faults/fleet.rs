@@ -14,7 +14,7 @@ fn timeouts_show_the_responses_and_save_the_logs() {
         runtime.unwrap().block_on(async {
             // An unreachable issuer does not prevent nodes from listening.
             let issuer = Port::reserve();
-            let fleet = Fleet::start(2, |seat| seat.basics(&issuer.url(""), "info")).await;
+            let fleet = Fleet::start(2, |node_site| node_site.base_config(&issuer.url(""), "info")).await;
             let deadline = Duration::from_millis(50);
             let only_first = |index, _: &Answer| index == 0;
             fleet

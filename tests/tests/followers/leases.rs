@@ -111,7 +111,7 @@ async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
             server: SETTINGS,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&idp.issuer(), shared).await
+        Authmesh::start_with_settings(&idp.issuer(), shared).await
     };
     let cut = start("cut", format!("redis://{}", link.address)).await;
     let other = start("other", redis.url()).await;

@@ -58,7 +58,7 @@ async fn node(issuer: &str, folder: &Path) -> (Authmesh, String) {
         server: SETTINGS,
         ..NodeSettings::default()
     };
-    let node = Authmesh::start_shared(issuer, shared).await;
+    let node = Authmesh::start_with_settings(issuer, shared).await;
     let secret = secret(&node);
     (node, secret)
 }

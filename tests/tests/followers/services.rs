@@ -253,13 +253,13 @@ async fn no_revocation_is_missed_while_nodes_behind_a_balancer_end() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let redis = RedisServer::start(&[]).await;
     let ring = key_ring(folder.path());
-    let mut fleet = Fleet::start(2, |seat| {
-        let basics = seat.basics(&idp.issuer(), "info");
+    let mut fleet = Fleet::start(2, |node_site| {
+        let base_config = node_site.base_config(&idp.issuer(), "info");
         let cluster = format!(
             "\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = \"{}\"\n",
             redis.url()
         );
-        basics.replace("explain = true\n", SETTINGS) + &cluster
+        base_config.replace("explain = true\n", SETTINGS) + &cluster
     })
     .await;
     fleet.ready(READY_WITHIN).await;

@@ -26,9 +26,11 @@ async fn start_nodes(count: usize, program: &Program, idp: &IdpDouble, redis: &R
     let mut fleet = Fleet::start_programs(
         count,
         |_| program.clone(),
-        |seat| {
-            let basics = seat.basics(&idp.issuer(), "info").replace("explain = true\n", SETTINGS);
-            format!("{basics}\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {redis:?}\n")
+        |node_site| {
+            let base_config = node_site
+                .base_config(&idp.issuer(), "info")
+                .replace("explain = true\n", SETTINGS);
+            format!("{base_config}\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {redis:?}\n")
         },
     )
     .await;

@@ -123,7 +123,7 @@ async fn invalid_messages_are_counted_and_ignored() {
             unready: true,
             ..NodeSettings::default()
         };
-        let stranger = Authmesh::start_shared(&world.idp.issuer(), shared).await;
+        let stranger = Authmesh::start_with_settings(&world.idp.issuer(), shared).await;
         wait_for_increase(&world, "unopened", &before, 3).await;
         let stats = stranger.try_admin("/v1/stats", DEADLINE).await.unwrap().json();
         assert_eq!(stats["gossip"]["members"], 0, "the node must not join this cluster");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use authmesh_tests::authmesh::Seat;
+use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::http;
 use authmesh_tests::fleet::{Fleet, Program, turn};
 use authmesh_tests::idp_double::IdpDouble;
@@ -194,12 +194,12 @@ async fn automatic_memory_fits_into_its_container() {
     };
     let (port, credential) = (Port::reserve(), scratch.path().join("credential"));
     std::fs::write(&credential, CREDENTIAL).unwrap();
-    let config = |seat: &Seat| {
-        let (basics, listen) = (seat.basics(&idp.issuer(), "info"), port.address());
+    let config = |node_site: &NodeSite| {
+        let (base_config, listen) = (node_site.base_config(&idp.issuer(), "info"), port.address());
         // Tokens are used at once, and clocks differ by a moment.
-        let basics = basics.replace("leeway = \"0s\"\n", "");
+        let base_config = base_config.replace("leeway = \"0s\"\n", "");
         format!(
-            "{basics}\n[cache]\nmemory = \"auto\"\n\n[cache_api]\nlisten = \"{listen}\"\ntoken_file = {credential:?}\n"
+            "{base_config}\n[cache]\nmemory = \"auto\"\n\n[cache_api]\nlisten = \"{listen}\"\ntoken_file = {credential:?}\n"
         )
     };
     let mut fleet = Fleet::start_programs(1, |_| program.clone(), config).await;

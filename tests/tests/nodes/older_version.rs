@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use authmesh_tests::authmesh::Seat;
+use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
 use authmesh_tests::eventually;
 use authmesh_tests::fleet::{Fleet, Program, key_ring, turn};
@@ -31,21 +31,21 @@ async fn an_older_node_is_refused_service_rather_than_serving_a_revoked_token() 
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let ring = key_ring(folder.path());
-    let config = |seat: &Seat| {
-        let basics = seat.basics(&idp.issuer(), "info");
-        let (known, own) = match seat.index {
+    let config = |node_site: &NodeSite| {
+        let base_config = node_site.base_config(&idp.issuer(), "info");
+        let (known, own) = match node_site.index {
             // Settings that the previous version does not have.
             OLD => (
-                basics
+                base_config
                     .lines()
                     .filter(|line| !line.contains("claim"))
                     .collect::<Vec<_>>()
                     .join("\n"),
                 "",
             ),
-            _ => (basics, "claim_revocations = true\n"),
+            _ => (base_config, "claim_revocations = true\n"),
         };
-        let (index, url) = (seat.index, redis.url());
+        let (index, url) = (node_site.index, redis.url());
         format!("{known}\n[cluster]\nnode = \"n{index}\"\nkey_ring_file = {ring:?}\n{own}\n[redis]\nurl = [{url:?}]\n")
     };
     let program = |index| {

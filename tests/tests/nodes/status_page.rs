@@ -9,7 +9,7 @@ use authmesh_proto::crypto::{Context, Kind, Sealer};
 use authmesh_proto::member::{Figures, MemberRecord};
 use authmesh_proto::{statement, wire};
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_tests::authmesh::{ADMIN_TOKEN, Seat};
+use authmesh_tests::authmesh::{ADMIN_TOKEN, NodeSite};
 use authmesh_tests::client::Answer;
 use authmesh_tests::fleet::{Fleet, key_ring, turn};
 use authmesh_tests::idp_double::IdpDouble;
@@ -96,12 +96,12 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let scratch = tempfile::tempdir().unwrap();
     let ring = key_ring(scratch.path());
-    let config = |seat: &Seat| {
-        let (basics, url) = (seat.basics(&idp.issuer(), "info"), redis.url());
+    let config = |node_site: &NodeSite| {
+        let (base_config, url) = (node_site.base_config(&idp.issuer(), "info"), redis.url());
         // Tokens are used at once, and clocks differ by a moment.
-        let basics = basics.replace("leeway = \"0s\"\n", "");
-        let basics = basics.replace("[log]\n", "[log]\nrefusals = 1000\n");
-        format!("{basics}\n[cluster]\nnode = \"n1\"\nkey_ring_file = {ring:?}\n\n[redis]\nurl = [{url:?}]\n")
+        let base_config = base_config.replace("leeway = \"0s\"\n", "");
+        let base_config = base_config.replace("[log]\n", "[log]\nrefusals = 1000\n");
+        format!("{base_config}\n[cluster]\nnode = \"n1\"\nkey_ring_file = {ring:?}\n\n[redis]\nurl = [{url:?}]\n")
     };
     let mut fleet = Fleet::start(1, config).await;
     fleet.ready(DEADLINE).await;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh_tests::authmesh::Seat;
+use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::{Answer, http, try_send};
 use authmesh_tests::fleet::{Fleet, key_ring, turn};
 use authmesh_tests::idp::Idp;
@@ -33,12 +33,12 @@ impl World {
         let idp = Idp::start().await;
         let folder = tempfile::tempdir().unwrap();
         let ring = key_ring(folder.path());
-        let config = |seat: &Seat| {
+        let config = |node_site: &NodeSite| {
             format!(
                 "{}\n[[routes]]\npath = \"/refund\"\nsensitive = true\n\n[cluster]\nnode = \"n{}\"\nkey_ring_file = {ring:?}\n\n{}",
-                seat.basics(&idp.issuer(), "info"),
-                seat.index,
-                transport(seat.index),
+                node_site.base_config(&idp.issuer(), "info"),
+                node_site.index,
+                transport(node_site.index),
             )
         };
         let mut fleet = Fleet::start(size, config).await;

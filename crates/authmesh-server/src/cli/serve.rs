@@ -74,7 +74,7 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
         Err(error) => {
             output::say(error);
             // Wait without a limit until the error is written, provided that a signal can still end the process.
-            if signals.immediate_stop() {
+            if signals.disable_graceful_stop() {
                 flush_timeout = Duration::MAX;
             }
             ExitCode::from(2)

@@ -92,7 +92,7 @@ pub(crate) use node::bootstrap::Node;
 pub(crate) use node::database;
 pub(crate) use node::issuer::IssuerClients;
 pub(crate) use node::sign_out::{Effect, EffectStatus, Providers, SignOutResult, SignOutService, join_names};
-pub(crate) use node::state_dir::{OWN_CREDENTIAL, generated_ring};
+pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_PATH, generated_ring_path};
 pub(crate) use observe::logging;
 pub(crate) use observe::telemetry::Metrics;
 pub(crate) use run::running_node::RunningNode;

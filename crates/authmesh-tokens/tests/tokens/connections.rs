@@ -124,7 +124,7 @@ async fn of_several_hosts_the_one_that_accepts_changes_is_used() {
 async fn each_connection_reads_the_password_again() {
     let server = Postgres::start().await;
     run(&server, "CREATE ROLE auth SUPERUSER LOGIN PASSWORD 'first'").await;
-    server.ask_password_of("auth");
+    server.require_password("auth");
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     std::fs::write(&file, "first\n").unwrap();

@@ -27,7 +27,7 @@ fn store(url: &str) -> SqlStore {
 /// Both ways to keep prepared statements apart: none, and that of PgBouncer 1.21.
 fn ways() -> Vec<Vec<&'static str>> {
     let mut ways = vec![vec![TRANSACTION, FEW, IGNORE]];
-    if PgBouncer::can_prepare() {
+    if PgBouncer::supports_prepared_statements() {
         ways[0].push("max_prepared_statements = 0");
         ways.push(vec![TRANSACTION, FEW, IGNORE, "max_prepared_statements = 100"]);
     }

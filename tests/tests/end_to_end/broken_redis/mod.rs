@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Mutex;
 
-use authmesh_tests::authmesh::{Authmesh, NodeSettings, Seat};
+use authmesh_tests::authmesh::{Authmesh, NodeSettings, NodeSite};
 use authmesh_tests::eventually;
 use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp_double::IdpDouble;
@@ -226,9 +226,13 @@ impl Cluster<'_> {
 
     /// Runs `doctor` while no node is running.
     fn doctor(&self) -> (i32, String) {
-        let seat = Seat::on_loopback(0);
-        let file = seat.folder().join("authmesh.toml");
-        std::fs::write(&file, seat.basics(&self.idp.issuer(), "info") + &self.config("a")).unwrap();
+        let node_site = NodeSite::on_loopback(0);
+        let file = node_site.folder().join("authmesh.toml");
+        std::fs::write(
+            &file,
+            node_site.base_config(&self.idp.issuer(), "info") + &self.config("a"),
+        )
+        .unwrap();
         authmesh(&["doctor", "--config", file.to_str().unwrap()])
     }
 
@@ -239,7 +243,7 @@ impl Cluster<'_> {
             shell: "AUTHMESH_LOG_LEVEL=info exec \"$@\"",
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&self.idp.issuer(), settings).await
+        Authmesh::start_with_settings(&self.idp.issuer(), settings).await
     }
 
     async fn assert_revocations_work(&self) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authmesh_tests::certificates::Authority;
 use authmesh_tests::forge;
-use authmesh_tests::idp_double::Manner;
+use authmesh_tests::idp_double::MockBehavior;
 use authmesh_tests::ports::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -29,7 +29,7 @@ enum Breakage {
     None,
     Down,
     /// The JWKS and the introspection endpoint respond in this way.
-    Responds(Manner),
+    Responds(MockBehavior),
     OtherIssuerInDiscovery,
     /// The issuer's URL has `https`, but the server speaks plain HTTP.
     NoTls,
@@ -43,24 +43,30 @@ enum Breakage {
     Garbage,
 }
 
-const HTML: Manner = Manner::Instead("<!DOCTYPE html><title>Sign in</title>");
-const SHORT_KEY: Manner = Manner::Instead(r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#);
+const HTML: MockBehavior = MockBehavior::Instead("<!DOCTYPE html><title>Sign in</title>");
+const SHORT_KEY: MockBehavior = MockBehavior::Instead(r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#);
 
 /// Each breakage, with what `doctor` says in the modes `Signature` and `Introspection`. `None`: requests work.
 const TABLE: [(Breakage, [Option<&str>; 2]); 16] = [
     (Breakage::None, [None, None]),
     (Breakage::Garbage, [None, None]),
     (Breakage::Down, [Some("no connection"); 2]),
-    (Breakage::Responds(Manner::Silent), [Some("timeout"); 2]),
-    (Breakage::Responds(Manner::Failing(500)), [Some("returned 500"); 2]),
-    (Breakage::Responds(Manner::Failing(404)), [Some("returned 404"); 2]),
+    (Breakage::Responds(MockBehavior::Silent), [Some("timeout"); 2]),
     (
-        Breakage::Responds(Manner::Failing(401)),
+        Breakage::Responds(MockBehavior::Failing(500)),
+        [Some("returned 500"); 2],
+    ),
+    (
+        Breakage::Responds(MockBehavior::Failing(404)),
+        [Some("returned 404"); 2],
+    ),
+    (
+        Breakage::Responds(MockBehavior::Failing(401)),
         [Some("set http.token_file"), Some("upstream.client_id")],
     ),
     (Breakage::Responds(HTML), [Some("not JSON"); 2]),
     (
-        Breakage::Responds(Manner::Instead(r#"{"keys":[]}"#)),
+        Breakage::Responds(MockBehavior::Instead(r#"{"keys":[]}"#)),
         [Some("0 keys"), Some("not an introspection response")],
     ),
     (
@@ -114,10 +120,10 @@ async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<St
         Breakage::None | Breakage::Garbage | Breakage::AllInactive => {}
         Breakage::Down => idp.down().await,
         Breakage::Responds(manner) => idp.behave(manner),
-        Breakage::OtherIssuerInDiscovery => idp.call_itself(Some("https://other.example.com")),
+        Breakage::OtherIssuerInDiscovery => idp.set_discovery_issuer(Some("https://other.example.com")),
         Breakage::RejectedCredentials => {
             settings.push_str("http.token_file = \"admin-token\"\n");
-            idp.behave(Manner::Failing(403));
+            idp.behave(MockBehavior::Failing(403));
         }
         Breakage::NoTls | Breakage::UnknownAuthority | Breakage::WrongCaFile => {
             url = format!("https://{}", tls_port.address());
@@ -131,7 +137,7 @@ async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<St
     if breakage == Breakage::WrongCaFile {
         settings.push_str(&format!("http.ca_file = {:?}\n", other_authority.certificate()));
     }
-    if breakage == Breakage::Responds(Manner::Silent) {
+    if breakage == Breakage::Responds(MockBehavior::Silent) {
         settings.push_str("http.connect_timeout = \"1s\"\nhttp.total_timeout = \"1s\"\n");
     }
     let node = start_at(&url, &settings, "").await;

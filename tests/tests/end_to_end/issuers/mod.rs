@@ -33,7 +33,7 @@ async fn start_at(url: &str, issuer: &str, more: &str) -> Authmesh {
         unready: true,
         ..NodeSettings::default()
     };
-    Authmesh::start_shared(url, settings).await
+    Authmesh::start_with_settings(url, settings).await
 }
 
 /// A section for a Keycloak realm whose JWKS is that of the mock.

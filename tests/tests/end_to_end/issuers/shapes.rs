@@ -146,7 +146,7 @@ async fn start_with_ring(idp: &IdpDouble, folder: &tempfile::TempDir, server: &s
         more,
         ..NodeSettings::default()
     };
-    Authmesh::start_shared(&idp.issuer(), settings).await
+    Authmesh::start_with_settings(&idp.issuer(), settings).await
 }
 
 /// Hydra writes `scp` as a list, and zitadel/oidc cannot parse a list in `scope`.
@@ -213,7 +213,7 @@ async fn every_proxy_can_pass_the_token_in_another_header() {
         server: "token_header = \"X-API-Key\"\n",
         ..NodeSettings::default()
     };
-    let node = Authmesh::start_shared(&idp.issuer(), settings).await;
+    let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
     let (alice, bob) = (idp.token("alice"), idp.token("bob"));
     let nginx = "proxy_set_header X-API-Key $http_x_api_key; proxy_set_header Authorization ";
     let envoy = format!("- exact: x-api-key\n{:26}- exact: cookie", "");

@@ -196,7 +196,7 @@ impl<'a> Database<'a> {
             }
             Password => {
                 self.change("ALTER ROLE NAME PASSWORD 'changed'");
-                self.server.ask_password_of(&self.name);
+                self.server.require_password(&self.name);
                 self.server.stop().await;
                 self.server.restart().await;
             }
@@ -234,7 +234,7 @@ impl<'a> Database<'a> {
             shell: OBEY_FILE_MODES,
             ..NodeSettings::default()
         };
-        Authmesh::start_shared(&idp.issuer(), settings).await
+        Authmesh::start_with_settings(&idp.issuer(), settings).await
     }
 
     /// The exit code of `doctor`, and its findings about the database as lines with their level. No node is asked.

@@ -77,7 +77,7 @@ impl Records {
             more: &format!("{section}listen = \"{listen}\"\n[audit]\nfile = \"{path}/audit.jsonl\"\n"),
             ..NodeSettings::default()
         };
-        let node = Authmesh::start_shared(&idp.issuer(), settings).await;
+        let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
         let order = json!({ "kind": "api-key", "owner": "web", "scopes": ["tokens:issue", "tokens:end"] });
         let key = node.admin(Method::POST, "/v1/tokens", Some(&order)).await;
         let service_key = text(&key.expect(201, "the service's key").json()["value"]).to_owned();

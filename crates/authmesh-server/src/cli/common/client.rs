@@ -21,7 +21,7 @@ use super::args::CONFIG_VARIABLE;
 use super::io::{Failure, Io, read_up_to, runtime};
 use super::text::{HIDDEN, path_name, sanitize};
 use crate::config::{Config, Secret};
-use crate::serve::OWN_CREDENTIAL;
+use crate::serve::GENERATED_CREDENTIAL_PATH;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8500";
 const URL_VARIABLE: &str = "AUTHMESH_ADMIN_URL";
@@ -79,7 +79,9 @@ impl AdminClient {
                 Some(path) => read_credential(Path::new(path), TOKEN_FILE_VARIABLE)?,
                 None => generated_credential(&url).map_err(|error| {
                     let hint = match error.kind() {
-                        ErrorKind::PermissionDenied => format!(", or run the command as root to use {OWN_CREDENTIAL}"),
+                        ErrorKind::PermissionDenied => {
+                            format!(", or run the command as root to use {GENERATED_CREDENTIAL_PATH}")
+                        }
                         _ => String::new(),
                     };
                     Failure::new(format!(
@@ -347,7 +349,7 @@ fn generated_credential(url: &Url) -> std::io::Result<String> {
     if !is_loopback(url) {
         return Err(ErrorKind::NotFound.into());
     }
-    std::fs::read_to_string(OWN_CREDENTIAL).map(|text| text.trim().to_owned())
+    std::fs::read_to_string(GENERATED_CREDENTIAL_PATH).map(|text| text.trim().to_owned())
 }
 
 /// The address at which programs on the same machine reach a listener.

@@ -10,7 +10,7 @@ use clap::Args;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::sanitize;
 use crate::config::client_name;
-use crate::serve::generated_ring;
+use crate::serve::generated_ring_path;
 
 const EXAMPLES: &str = "\
 The secret is derived from the key ring, the cluster name and the client name. It is the same on every
@@ -46,7 +46,7 @@ pub(crate) struct ClientSecretArgs {
 pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     client_name(&args.name).map_err(|reason| Failure::new(format!("NAME {reason}, without an audience")))?;
     let config = io.load_config(args.config.as_deref())?.config;
-    let generated_path = generated_ring(&config, io.var("STATE_DIRECTORY").map(OsStr::new));
+    let generated_path = generated_ring_path(&config, io.var("STATE_DIRECTORY").map(OsStr::new));
     // Keep a path that this user cannot access, so that reading it reports the permission error.
     let generated_path = Some(&generated_path).filter(|path| path.try_exists().unwrap_or(true));
     let Some(ring) = config.cluster.key_ring_file.as_ref().or(generated_path) else {

@@ -17,7 +17,7 @@ use crate::serve::ServeError;
 const VOLUME: &str = "/var/lib/authmesh";
 
 /// Where CLI commands on the same machine find the admin credential that a node generated.
-pub(crate) const OWN_CREDENTIAL: &str = "/var/lib/authmesh/admin-token";
+pub(crate) const GENERATED_CREDENTIAL_PATH: &str = "/var/lib/authmesh/admin-token";
 
 /// The name of the key ring that a single node creates beside its snapshot.
 const GENERATED_RING_FILE: &str = "key-ring.toml";
@@ -60,7 +60,7 @@ pub(crate) fn use_ring_beside_snapshot(config: &mut Config) -> Result<(), ServeE
 }
 
 /// The path of the key ring that a single node generated, for CLI commands on its machine.
-pub(crate) fn generated_ring(config: &Config, state_directory: Option<&OsStr>) -> PathBuf {
+pub(crate) fn generated_ring_path(config: &Config, state_directory: Option<&OsStr>) -> PathBuf {
     let folder = find_state_dir(state_directory, "").unwrap_or_else(|| VOLUME.into());
     single_node_ring(config).unwrap_or_else(|| folder.join(GENERATED_RING_FILE))
 }

@@ -137,7 +137,7 @@ impl List {
                 continue;
             }
             match names::warning(id) {
-                Some(reason @ names::ROUNDED) => {
+                Some(reason @ names::ROUNDED_WARNING) => {
                     max_lost_digits = max_lost_digits.max(names::rounded_digits(id));
                     self.rounded.push(RowNote { line, reason });
                 }
