@@ -5,7 +5,7 @@ use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
 use super::*;
 use crate::serve::api::admin;
-use crate::serve::api::tokens::{for_services, public};
+use crate::serve::api::tokens::{for_services, public_router};
 
 const ISSUER: &str = "https://auth.example.com";
 
@@ -39,7 +39,7 @@ impl Fixture {
                 WatchedFiles::default(),
                 limits,
             ),
-            public: public(tokens.clone()),
+            public: public_router(tokens.clone()),
             tokens,
             mesh,
         }
