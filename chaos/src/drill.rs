@@ -23,7 +23,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// in which nodes compare log positions (1 s), and 0.5 s for the request itself on a busy machine.
 pub const BLINDNESS: Duration = Duration::from_millis(7_100);
 
-/// How often a scenario runs at most, if its fault could not be staged.
+/// The maximum number of runs of a scenario whose fault is "not staged", meaning that it did not happen.
 pub const MAX_ATTEMPTS: usize = 3;
 
 /// A scenario of the suite.
@@ -181,7 +181,7 @@ pub struct Drill {
     pub dice: Dice,
     /// The history.
     pub recorder: Recorder,
-    /// Duration of the random scenario.
+    /// Duration of the random scenario, in minutes.
     pub minutes: f64,
     outcome: Outcome,
     bounds: Bounds,

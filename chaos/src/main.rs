@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`.
+//! The command line of `cargo xtask chaos`: runs the selected scenarios, prints their results and writes the report.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used)]
