@@ -64,14 +64,14 @@ pub(crate) fn time(value: Value) -> Option<Duration> {
     Some(Duration::from_secs(seconds?).saturating_add(Duration::from_micros(micros?)))
 }
 
-/// An entry of a Redis stream. `entry` is `None` unless the content is a log entry with this channel and ID.
+/// An entry of a Redis stream. `entry` is `None` unless it holds a log entry with this ID and the stream's shard.
 pub(crate) struct StreamEntry {
     pub(crate) id: StreamId,
     pub(crate) entry: Option<LogEntry>,
 }
 
 impl StreamEntry {
-    /// An invalid entry has no nonce, so its position has a nonce of zeros.
+    /// A position is the stream ID and the entry's random nonce. An invalid entry gets a nonce of zeros.
     pub(crate) fn position(&self) -> Position {
         self.entry.as_ref().map_or(
             Position {

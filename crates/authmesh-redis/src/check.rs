@@ -1,4 +1,4 @@
-//! Checks that a server meets the requirements of authmesh.
+//! Checks that a server meets the requirements of authmesh. Each `info` is the server's reply to `INFO`.
 
 /// The random ID that a Redis process chooses when it starts, in hexadecimal.
 pub(crate) type RunId = [u8; 40];
@@ -15,20 +15,17 @@ pub(crate) struct ServerFacts {
     pub(crate) run_id: Option<RunId>,
 }
 
-/// The value of a field in the reply to `INFO`.
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines()
         .find_map(|line| line.trim_end().strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// The number of connected replicas, from the reply to `INFO replication`.
 pub(crate) fn replicas(info: &str) -> u32 {
     field(info, "connected_slaves")
         .and_then(|count| count.parse().ok())
         .unwrap_or(0)
 }
 
-/// Whether a server reports that it is a primary, from the reply to `INFO replication`.
 pub(crate) fn is_primary(info: &str) -> bool {
     field(info, "role") == Some("master")
 }
@@ -57,7 +54,6 @@ pub(crate) fn has_policy(info: &str) -> bool {
     field(info, "maxmemory_policy").is_some()
 }
 
-/// Whether the reply to `INFO` comes from a node of a Redis Cluster.
 pub(crate) fn is_cluster(info: &str) -> bool {
     field(info, "cluster_enabled") == Some("1")
 }

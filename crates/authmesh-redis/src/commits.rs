@@ -1,7 +1,8 @@
 //! Runs the scripts that commit a statement (a revocation or cache invalidation), and parses their replies.
 //!
-//! A *full* commit appends to the channel's log, and also updates its revocation table or deletes the cached value. A
-//! *log-only* commit only appends. The *head* of a log is its last entry.
+//! A *full* commit appends to the log of a *channel* (shard), and also updates its revocation table (a set of hashes,
+//! or *buckets*) or deletes the cached value. A *log-only* commit only appends. The *head* of a log is its last entry.
+//! An *epoch* identifies a stretch of a log without lost writes.
 
 use std::time::Duration;
 
@@ -24,7 +25,6 @@ const FULL_COMMIT_PAUSE: Duration = Duration::from_millis(30);
 
 pub(crate) type Outcome = Result<Committed, PortError>;
 
-/// What a script did with one statement.
 enum Reply {
     Appended {
         entry: LogEntry,
@@ -176,7 +176,7 @@ impl RedisAdapter {
                  revocation, and it is added to the revocation table when the slot has moved"
             )));
         }
-        // A log-only entry increments the log's generation, which invalidates the channel's entries in L2.
+        // A key invalidation is complete, because a log-only entry invalidates all of the channel's entries in L2.
         Ok(committed)
     }
 

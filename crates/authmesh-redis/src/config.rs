@@ -161,8 +161,8 @@ impl RedisConfig {
         self
     }
 
-    /// The cluster's name, 1 to 64 bytes, the same as on the node. Several clusters can share a Redis. Default:
-    /// `authmesh`.
+    /// The name of the authmesh cluster (not of a Redis Cluster), 1 to 64 bytes, the same as on the node. Several
+    /// clusters can share a Redis. Default: `authmesh`.
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.cluster = cluster.into();
         self
@@ -174,14 +174,14 @@ impl RedisConfig {
         self
     }
 
-    /// How many entries the log of a channel keeps, 128 to 1,000,000. A node that misses trimmed entries loads all
-    /// revocations of the channel again. Default: 4,096.
+    /// How many entries each of the 64 shards of the revocation log keeps, 128 to 1,000,000. A node that misses trimmed
+    /// entries loads all revocations of the shard again. Default: 4,096.
     pub fn log_entries(mut self, entries: usize) -> Self {
         self.log_entries = entries;
         self
     }
 
-    /// The maximum number of registered members, 1 to 65,536. Default: 1,024.
+    /// The maximum number of registered authmesh nodes, 1 to 65,536. Default: 1,024.
     pub fn members(mut self, members: usize) -> Self {
         self.members = members;
         self
@@ -199,8 +199,8 @@ impl RedisConfig {
         self
     }
 
-    /// How long a commit waits for one replica to confirm it (`WAIT`), 1 ms to half of the response timeout. Without
-    /// replicas commits do not wait. Default: 100 ms.
+    /// How long a write to the revocation log waits for one replica to confirm it (`WAIT`), 1 ms to half of the
+    /// response timeout. Without replicas, writes do not wait. Default: 100 ms.
     pub fn replica_wait(mut self, timeout: Duration) -> Self {
         self.replica_wait = timeout;
         self

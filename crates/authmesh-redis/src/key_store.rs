@@ -1,4 +1,5 @@
-//! Stores each signing key of an issuer as a plain JWK in a Redis string, for other programs to read.
+//! Stores each signing key of an issuer as a plain JWK in a Redis string, for other programs to read. The keys share
+//! the hash slot of the member registry.
 
 use std::time::Duration;
 

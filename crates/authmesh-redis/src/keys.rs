@@ -1,4 +1,5 @@
-//! Key names. The keys of a channel (one of 64 shards of the data) share a hash tag, and so a slot of a Redis Cluster.
+//! Key names. A *channel* is one of 64 shards of the data, not a pub/sub channel. Its keys share a hash tag, and so a
+//! slot of a Redis Cluster. A *member* is a running node.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
 use authmesh_proto::marks::{BUCKETS, bucket_of_hour};

@@ -79,9 +79,9 @@
 //! Queued commits of one channel are sent in batches of at most 64. Each commit has its own result, so a rejected
 //! commit does not affect the others. If the connection breaks, any commit of the batch may have been executed.
 //!
-//! The adapter never retries a request that may have been executed. It follows at most 4 redirections, and resends a
-//! script that the server has not cached. After a failure it requests the slot map from another node, at most every 200
-//! ms.
+//! The adapter never retries a request that may have been executed. It follows at most 3 redirections, and resends a
+//! script that the server has not cached. After a failure it requests the slot map from another node, at most every
+//! 200 ms.
 //!
 //! # While a slot moves
 //!

@@ -1,5 +1,6 @@
-//! The `Log` port. Each of the 64 channels has a capped stream, whose last entry is its *head*, and a table of
-//! revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes.
+//! The `Log` port. Each of the 64 *channels* (shards) has a capped stream, whose last entry is its *head*, and a table
+//! of revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to
+//! *mint* is to start one. A read is *proven* if a *probe* showed that the server still accepts writes.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ use crate::answer::{array, bytes, fields, head, number, pairs, stream, unreadabl
 use crate::commits::{bucket_field, bucket_value};
 use crate::link::{RouteError, RoutedReply, SlotId, head_command};
 
-/// The hash field that holds a bucket's digest (16) and its earliest hour (8).
+/// The hash field that holds a bucket's digest (16 bytes) and its earliest expiry hour (8 bytes).
 const SUMMARY_FIELD: &[u8] = b"d";
-/// The length of the rank and digest that precede the encrypted revocation.
+/// The length of the rank (the higher one wins in a merge) and digest that precede the encrypted revocation.
 const VALUE_HEADER_BYTES: usize = 8 + 16;
 
 impl Log for RedisAdapter {
@@ -91,8 +92,8 @@ impl Log for RedisAdapter {
                 script.arg(expected.as_ref().map_or(&[][..], |expected| expected.as_bytes()))
             };
             let reply = match self.link().commit(SlotId::for_channel(channel), &script(true)).await {
-                // Without the buckets, the script keeps the root digest. If the digest is wrong, a new epoch corrects
-                // it after the migration.
+                // Without the buckets, the script cannot recompute the table's digest. If the old one is wrong, a new
+                // epoch corrects it after the migration.
                 Err(RouteError::Migrating) if expected.is_some() => {
                     self.link().commit(SlotId::for_channel(channel), &script(false)).await?
                 }
@@ -168,7 +169,7 @@ impl RedisAdapter {
     /// Loads the whole table with one command per key. Fails if the log has grown meanwhile, because every change of
     /// the table appends an entry.
     ///
-    /// `counts_buckets` saves those commands if no bucket exists, but fails while the slot is migrating.
+    /// `counts_buckets`: first count the buckets, to skip reading an empty table. That fails while the slot migrates.
     async fn load_by_key(&self, channel: ChannelId, counts_buckets: bool) -> Result<TableRead, PortError> {
         let (slot, keys) = (SlotId::for_channel(channel), self.keys());
         let unreadable = || unreadable(self.link().peer());
@@ -176,7 +177,7 @@ impl RedisAdapter {
         if counts_buckets {
             script = script.keys(keys.buckets(channel));
         }
-        // The probe precedes the first head, and the table must not have changed since.
+        // Only this read is probed. The second read of the head, below, shows that the table has not changed since.
         let RoutedReply { value, probe_error, .. } = self.link().read(slot, &script.arg([channel.number()])).await?;
         let [head_before, log_only, bucket_count] = fields(value).ok_or_else(unreadable)?;
         let mut parts = vec![head_before, log_only];
@@ -229,7 +230,7 @@ fn parse_slice(channel: ChannelId, reply: Value) -> Option<LogSlice> {
     Some(LogSlice {
         head: head(channel, newest)?,
         first: stream(channel, first)?.first().map(|first| first.position()),
-        // An invalid entry leaves a gap in the chain, which the follower detects.
+        // An invalid entry leaves a gap, which the node detects because each entry names its predecessor.
         entries: stream(channel, entries)?
             .into_iter()
             .filter_map(|item| item.entry)
@@ -276,7 +277,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
     })
 }
 
-/// Field: hour (8) and the revocation's own field (33). Value: rank (8), digest (16), envelope.
+/// Sizes in bytes. `field`: expiry hour (8), revocation's key (33). `value`: rank (8), digest (16), ciphertext.
 fn parse_mark(field: &[u8], value: &[u8]) -> Option<StoredMark> {
     let (hour, field) = field.split_first_chunk()?;
     let (header, sealed) = value.split_first_chunk::<VALUE_HEADER_BYTES>()?;

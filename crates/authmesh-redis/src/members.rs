@@ -1,4 +1,4 @@
-//! The `Members` port. One hash holds the registry, and two expiring hashes hold the members' statistics
+//! The `Members` port. One hash holds the registry of members, and two expiring hashes hold the members' statistics
 //! (*figures*). A member is a running node, and `sealed` means encrypted.
 
 use std::collections::BTreeSet;

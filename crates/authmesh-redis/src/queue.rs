@@ -1,5 +1,5 @@
-//! Batches commits, each of which writes one statement (a revocation or cache invalidation) to the log of a channel.
-//! While a call for a channel is in flight, further commits for that channel are queued, and then sent in one call.
+//! Batches commits, each of which writes one statement (a revocation or cache invalidation) to the log of a *channel*
+//! (shard). While a call for a channel is in flight, its further commits are queued, and then sent in one call.
 
 use std::collections::VecDeque;
 

@@ -59,7 +59,7 @@ impl Scripts {
             unhold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/unhold.lua")]),
             insert: script(&[WRITES, LIB, include_str!("scripts/insert.lua")]),
             increment: script(&[WRITES, include_str!("scripts/increment.lua")]),
-            // A deletion frees memory.
+            // This script can delete the counter, which frees memory.
             counter: script(&[ALLOW_OOM, include_str!("scripts/counter.lua")]),
             // A node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),

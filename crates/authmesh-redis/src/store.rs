@@ -28,7 +28,7 @@ impl Store for RedisAdapter {
             let mut mget = redis::cmd("MGET");
             mget.arg(self.keys().entry(&name));
             // Two commands with one key each, because Redis refuses a script with two keys while the slot is moving.
-            // The value comes first, so that the head is not older than the value.
+            // The value is read first, so that the log's head (its last entry) is not older than the value.
             let commands = [mget, head_command(&self.keys().log(channel))];
             let replies = self.values().commands(slot, &commands).await?;
             let parse = || {
@@ -96,6 +96,7 @@ impl Store for RedisAdapter {
             match reply.as_deref() {
                 Some(b"T") => Ok(HoldOutcome::Taken),
                 Some(b"R") => Ok(HoldOutcome::Renewed),
+                // `Crowded`: the key has too many holders. `Unborn`: its log does not exist yet.
                 Some(b"C") => Ok(HoldOutcome::Crowded),
                 Some(b"U") => Ok(HoldOutcome::Unborn),
                 _ => Err(unreadable(self.link().peer())),
@@ -172,7 +173,7 @@ impl Store for RedisAdapter {
 }
 
 impl RedisAdapter {
-    /// Begins a call with what every script for an entry takes: the log's key, the entry's key and the channel.
+    /// Begins a script call with the keys of the log and the entry, and the number of their channel (shard).
     fn entry_call<'a>(&self, script: &'a Script, name: &EntryName) -> Call<'a> {
         let channel = name.slot().channel;
         let call = script.call().key(self.keys().log(channel));
@@ -210,7 +211,7 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
     )))
 }
 
-/// Whether the lease with this nonce is held and valid for the channel's current log.
+/// Whether the entry still holds the lease with this nonce, and the log has not invalidated all L2 entries since.
 fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;

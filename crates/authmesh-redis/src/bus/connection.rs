@@ -1,4 +1,5 @@
-//! A pub/sub connection to one primary. It receives *notifications*: copies of the new entries of each channel's log.
+//! A pub/sub connection to one primary. It receives *notifications*: copies of the new entries in the log of each
+//! *channel* (one of 64 shards of the revocation log).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,7 @@ use crate::link::RedisServer;
 const MAX_NOTIFICATION_BYTES: usize = 8192;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval after [`IDLE_AFTER`] without a message. Heartbeats would otherwise be most of an idle node's load on
-/// Redis. A node still finds every lost notification when it reads the heads, once a second.
+/// Redis. A node still finds every lost notification when it polls the logs, once a second.
 const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// The longest timeout of a heartbeat, and the timeout of a subscription.
@@ -60,7 +61,7 @@ impl SubscriptionState {
 
 /// A connection and its subscribed channels. It closes when this value is dropped.
 pub(super) struct SubscriberConnection {
-    /// The number of the server's command connection when this connection was opened.
+    /// The sequence number that the server's shared command connection had when this connection was opened.
     shared_connection_number: u64,
     connection: Connection,
     has_ended: Arc<AtomicBool>,
@@ -167,7 +168,7 @@ pub(super) struct Subscriber {
 
 impl Subscriber {
     /// Subscribes to each channel with its own command, because one command cannot span several slots. `Ok` means that
-    /// the channel is subscribed at its primary. Only in a Redis Cluster does that take a check for each channel.
+    /// the channel is subscribed at its primary. In a Redis Cluster, a check follows each channel to confirm that.
     pub(super) async fn subscribe(
         mut self,
         requests: Vec<SubscribeRequest>,
@@ -220,7 +221,7 @@ impl Subscriber {
     }
 }
 
-/// Handles a push message. Must not block.
+/// Runs in the connection's task, so it must not block.
 fn receive(push: PushInfo, state: &SubscriptionState, has_ended: &AtomicBool) {
     match push.kind {
         PushKind::SMessage => {
@@ -254,7 +255,6 @@ struct AdaptiveTimeout {
 }
 
 impl Default for AdaptiveTimeout {
-    /// Starts with the longest timeout.
     fn default() -> Self {
         Self { slowest: MAX_TIMEOUT }
     }

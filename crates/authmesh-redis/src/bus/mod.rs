@@ -1,4 +1,5 @@
-//! The `Bus` port over Redis sharded pub/sub. Each subscription has its own connection to each primary.
+//! The `Bus` port over Redis sharded pub/sub. A subscription receives the new entries (*notifications*) of all 64
+//! *channels* (shards of the revocation log), on its own connection to each primary.
 //!
 //! The pub/sub of client libraries can go silent after a server fault without reporting it. So each connection sends a
 //! heartbeat, and is replaced when the reply is missing, when the server cancels a subscription, or when another server
@@ -55,7 +56,7 @@ impl Bus for RedisAdapter {
 }
 
 impl RedisAdapter {
-    /// Subscribes to every channel, and to the messages that other members send to `member`.
+    /// Subscribes to every channel, and to the messages that other nodes send to the node `member`.
     async fn listen(&self, member: Option<Origin>) -> Result<BusStream, PortError> {
         let (notifications, stream) = mpsc::channel(QUEUE_CAPACITY);
         let mut subscription = Subscription {
@@ -138,8 +139,8 @@ impl Subscription {
         }
     }
 
-    /// On a single server, retires the connections that are older than the shared connection. Returns `true` if this is
-    /// a routine renewal: some connections were retired, and none of them had failed.
+    /// On a single server, retires the connections that are older than its command connection. Returns `true` if this
+    /// is a routine renewal: some connections were retired, and none of them had failed.
     fn retire_outdated(&mut self, link: &Link) -> bool {
         if !link.known_map().is_some_and(|map| map.is_single) {
             return false;

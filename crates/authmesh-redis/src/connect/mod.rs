@@ -183,12 +183,11 @@ impl Connector {
     }
 }
 
-/// The last settings whose files were usable. They stay in use while the files are unusable.
+/// The last connector whose password and certificate files were usable. It stays in use while they are unusable.
 #[derive(Default)]
 pub(crate) struct ConnectorCache(Mutex<Option<Connector>>);
 
 impl ConnectorCache {
-    /// Reads the files again.
     fn reload(&self, config: &RedisConfig) -> Result<Connector, PortError> {
         let mut last_usable = self.0.lock();
         match (Connector::new(config), &*last_usable) {

@@ -1,7 +1,7 @@
 //! Which name a server's certificate must have if a Redis Cluster announces its nodes by IP address.
 //!
-//! Certificates of managed services often contain only names. The node connects to the announced address, and accepts a
-//! certificate for the host name that the cluster announces with it, or for a host of the settings.
+//! Certificates of managed services often contain only names. The adapter connects to the announced address, and
+//! accepts a certificate for the host name that the cluster announces with it, or for a configured host.
 
 use std::net::IpAddr;
 

@@ -28,7 +28,6 @@ use crate::config::RedisConfig;
 const UNUSABLE: &str = "the certificates of redis.ca_file and redis.client_certificate cannot be used: both must be PEM, and \
                         the key must match the certificate";
 
-/// Builds the TLS configuration from the configured certificate files.
 pub(super) fn settings(config: &RedisConfig) -> Result<Arc<ClientConfig>, PortError> {
     let unusable = || PortError::Refused(UNUSABLE.into());
     let mut roots = RootCertStore::empty();

@@ -11,7 +11,7 @@ pub(super) fn explain(code: &str, details: &str) -> String {
             return "it does not accept the user name or password: check redis.username and redis.password".into();
         }
         "NOPERM" => return explain_missing_permission(details),
-        // Redis 7.0, and later versions, report NOPERM inside a script in these ways. The texts repeat no value.
+        // NOPERM inside a script, as Redis 7.0 and as later versions word it. Neither text quotes a secret.
         "ERR" if details.starts_with("The user executing the script") => return explain_missing_permission(details),
         "ERR" if details.starts_with("ACL failure in script") => return explain_missing_permission(details),
         "ERR" if details.contains("command is not allowed from script") => {

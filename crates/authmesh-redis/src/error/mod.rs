@@ -62,7 +62,6 @@ pub(crate) enum CallError {
     TryAgain,
     /// `NOSCRIPT`: the server has not cached the script. Nothing was executed.
     NoScript,
-    /// Any other error.
     Failed(Failure),
 }
 
@@ -195,7 +194,7 @@ pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
     })
 }
 
-/// Converts the error that a commit script returned for one statement of a batch.
+/// Converts the error that a commit script returned for one revocation or invalidation of a batch.
 pub(crate) fn from_commit_reply(peer: &str, text: &str) -> PortError {
     let split = |text| str::split_once(text, ' ').unwrap_or((text, ""));
     let (code, details) = split(text);

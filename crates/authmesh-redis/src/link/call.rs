@@ -2,7 +2,7 @@
 
 use redis::Cmd;
 
-/// A script and its hash. A server that has run the script accepts the hash instead.
+/// A script and its hash. A server that has run the script accepts the hash instead of the code.
 pub(crate) struct Script {
     code: String,
     hash: String,

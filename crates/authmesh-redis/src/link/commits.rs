@@ -1,4 +1,4 @@
-//! Sends commits, and waits for a replica to confirm each of them.
+//! Sends *commits* (scripts that write to the revocation log), and waits for a replica to confirm each of them.
 //!
 //! `WAIT` covers only the writes of its own connection, and blocks every later request on it. So a commit and its
 //! `WAIT` use one of a few connections that carry nothing else.
@@ -19,7 +19,6 @@ use crate::error::{CallError, Failure};
 
 /// Limit on concurrent commits to a server with replicas. Further commits wait.
 const MAX_CONCURRENT: usize = 8;
-/// How long the number of replicas is cached.
 const REPLICA_COUNT_TTL: Duration = Duration::from_secs(1);
 
 /// The connections for commits to one server.
@@ -30,7 +29,8 @@ pub(super) struct CommitPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Idle connections, each with the number that the shared connection had when it was opened.
+    /// Idle connections, each with the sequence number that the server's *shared connection* (for all other commands)
+    /// had when it was opened.
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
     /// When `replicas` was read.

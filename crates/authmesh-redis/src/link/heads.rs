@@ -1,4 +1,5 @@
-//! Reads the head (the last entry) of every channel's log. Those reads prove that a node has missed nothing.
+//! Reads the head (the last entry) of the revocation log of each of the 64 *channels* (shards). Those reads prove that
+//! a node has missed nothing.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +26,8 @@ pub(crate) fn head_command(log: &str) -> Cmd {
 }
 
 impl Link {
-    /// Reads all heads, in the order of the channels. Each primary is probed and then read, concurrently with the
-    /// others. Fails as a whole if any read or probe fails.
+    /// Reads all heads, in the order of the channels. All primaries are read concurrently, each after a *probe* that it
+    /// still accepts writes. Fails as a whole if any read or probe fails.
     pub(crate) async fn read_heads(&self, keys: &Keys) -> Result<Vec<Option<Head>>, PortError> {
         let map = self.map().await?;
         let mut by_server: BTreeMap<&Address, Vec<ChannelId>> = BTreeMap::new();
@@ -52,7 +53,7 @@ impl Link {
         Ok(heads.into_iter().map(|(_, head)| head).collect())
     }
 
-    /// Takes the heads that the server tracks from the cache, and reads each of the others.
+    /// Takes what heads it can from the client-side cache (`CLIENT TRACKING`), and reads the other heads one by one.
     async fn read_heads_of(
         &self,
         server: &RedisServer,

@@ -1,8 +1,9 @@
-//! Routes the requests that a node depends on: commits, registrations, notifications, and the reads that prove that the
-//! node is *current* (has missed no log entry). Each goes to the single server, or to the primary of its slot.
+//! Routes the requests that a node depends on: *commits* (writes to the revocation log), registrations, pub/sub
+//! messages, and the reads that prove that the node is *current* (has missed no log entry). Each goes to the single
+//! server, or to the primary of its slot. A *primary probe* checks that a server still accepts writes.
 //!
 //! The cluster client of the `redis` crate, which [`values`](crate::values) uses, does not fit here. It cannot keep a
-//! commit and its `WAIT` on one connection, and a read of all heads must fail as a whole within the timeout.
+//! commit and its `WAIT` on one connection, and a read of all logs must fail as a whole within the timeout.
 
 mod call;
 mod commits;
@@ -49,9 +50,8 @@ struct LinkState {
     servers: Mutex<BTreeMap<Address, RedisServer>>,
     /// `None` until a server has reported the map.
     map: watch::Sender<Option<Arc<SlotMap>>>,
-    /// Incremented when the shared connection to any server is replaced.
+    /// Incremented when the main command connection to any server is replaced.
     reconnections: Arc<watch::Sender<u64>>,
-    /// The search for a new slot map.
     search: tokio::sync::Mutex<LastSearch>,
     is_searching: AtomicBool,
     /// Round-robin offset of the server that the next search starts with.
@@ -143,7 +143,7 @@ impl Link {
     pub(crate) fn server(&self, address: &Address) -> RedisServer {
         let mut servers = self.0.servers.lock();
         if servers.len() >= MAX_SERVERS && !servers.contains_key(address) {
-            // Servers keep redirecting to new addresses.
+            // Bounds the memory if servers keep redirecting to new addresses.
             servers.clear();
         }
         let server = servers.entry(address.clone()).or_insert_with(|| {
@@ -192,7 +192,6 @@ impl Link {
         outcome
     }
 
-    /// Runs a script.
     pub(crate) async fn invoke(&self, slot: SlotId, call: &Call<'_>) -> Result<Value, RouteError> {
         Ok(self.route(slot, Request::Script(call)).await?.value)
     }

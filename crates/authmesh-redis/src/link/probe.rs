@@ -2,8 +2,8 @@
 //!
 //! A demoted server keeps its clients and still serves reads, from stale data. So every read that proves that a node is
 //! up to date follows a script that declares writes but makes none. Redis runs that script only if it would accept a
-//! commit. The script comes *first*: otherwise a lagging replica could serve the read and be promoted before the script
-//! runs.
+//! *commit* (a write to the revocation log). The script comes *first*: otherwise a lagging replica could serve the read
+//! and be promoted before the script runs.
 
 use authmesh::ports::PortError;
 use redis::{Cmd, Value};
@@ -32,7 +32,7 @@ pub(super) enum ProbeOutcome {
     },
 }
 
-/// The probe script. `key` must be in a slot of the server.
+/// `key` must be in a slot of the server.
 pub(super) fn script(key: &str) -> Cmd {
     let mut script = redis::cmd("EVAL");
     script.arg(SCRIPT).arg(1).arg(key);
@@ -63,7 +63,7 @@ pub(super) fn evaluate(
     let reject = |error| ProbeOutcome::Refused { error, demoted: false };
     match script {
         Ok(Value::Int(1)) => {}
-        // The slot is moving away. Only a primary can be its source.
+        // The slot is migrating away from this server, which only happens to a primary.
         Err(CallError::Ask(_)) if is_cluster => {}
         Err(CallError::Moved(to)) => return ProbeOutcome::Moved(to),
         Err(CallError::Failed(failure)) => {

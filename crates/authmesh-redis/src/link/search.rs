@@ -1,4 +1,4 @@
-//! Searches for the current slot map, by querying the known servers.
+//! Searches for the current slot map (which Redis server serves which hash slot), by querying the known servers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,7 @@ use crate::error::CallError;
 
 /// The shortest time between two searches.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
-/// How many servers one search queries, unless more are configured.
+/// How many servers one search queries, unless more seed addresses are configured.
 const MAX_CANDIDATES: usize = 16;
 /// How long to wait for one server before also querying the next.
 const STAGGER_DELAY: Duration = Duration::from_millis(100);
@@ -88,7 +88,6 @@ impl Link {
         }
     }
 
-    /// Handles a `MOVED` redirection.
     pub(crate) fn handle_moved(&self, slot: SlotId, address: &Address) {
         if let Some(map) = self.known_map()
             && !map.is_single

@@ -49,11 +49,13 @@ struct ServerState {
     has_warned: AtomicBool,
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
-    /// Notifies the owners of other connections that the shared one was replaced.
+    /// Notifies the pub/sub subscriptions that the shared connection was replaced.
     reconnections: Arc<watch::Sender<u64>>,
     /// Locked while connecting, so that only one attempt runs at a time.
     attempts: tokio::sync::Mutex<ConnectBackoff>,
+    /// The connections for writes to the revocation log.
     commits: CommitPool,
+    /// The client-side cache of each log's last entry.
     tracking: Mutex<TrackingState>,
     /// The connection for cached values, with the number that the shared connection had when it was opened.
     values_connection: tokio::sync::Mutex<Option<(u64, CommandConnection)>>,
@@ -224,7 +226,8 @@ impl RedisServer {
         self.send_on(&mut shared, commands, is_importing).await
     }
 
-    /// Like [`Self::commands`], preceded by a primary probe. `key` must be in a slot of this server.
+    /// Like [`Self::commands`], preceded by a *primary probe*: a check that the server still accepts writes, so that
+    /// its data is current. `key` must be in a slot of this server.
     pub(super) async fn probed_send(
         &self,
         key: &str,
@@ -340,8 +343,8 @@ impl RedisServer {
         }
     }
 
-    /// Sentinel demotes a replaced primary only about 10 s after a failover. Until then, the only sign is that the
-    /// server has lost its replicas. The old connection serves reads until the new one is open.
+    /// Sentinel demotes a replaced primary only about 10 s after a failover. Until then, the only sign is that it
+    /// rejects writes for lack of replicas. The old connection serves reads until the new one is open.
     fn renew_early(&self, shared: &SharedConnection) {
         let mut state = self.0.state.lock();
         if state.number == shared.number
@@ -497,8 +500,8 @@ impl RedisServer {
             info.push_str(&format!("\nmaxmemory_policy:{policy}"));
         }
         let facts = check::verify(self.peer(), &info, self.config().any_eviction_policy).map_err(PortError::Refused)?;
-        // A server that rejects scripts is unusable, unless it is still loading its data. Other obstacles to a commit
-        // may be temporary, and each call reports them.
+        // A server that rejects scripts is unusable, unless it is still loading its data. Other reasons to reject a
+        // write may be temporary, and each call reports them.
         let is_loading = info.lines().any(|line| line.trim_end() == "loading:1");
         for reply in replies {
             if let Err(CallError::Failed(failure)) = reply

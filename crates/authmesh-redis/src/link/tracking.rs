@@ -1,10 +1,10 @@
-//! Caches the heads of the logs, so that a node reads only those that have changed. A head is a log's last entry.
+//! Caches the *head* (last entry) of the revocation log of each *channel* (shard), so that only changed ones are read.
 //!
 //! This is Redis's client-side caching (`CLIENT TRACKING`). When a key that a connection has read is modified, deleted,
 //! flushed or migrated, Redis sends an invalidation on that connection, ahead of the reply to any later command. So
-//! once a reply has arrived, a head that is still cached is what a read next to that command would have returned.
+//! once a reply has arrived, a head that is still cached was current when Redis ran that command.
 //!
-//! The cache is only an optimization: callers read every head that it does not return in the usual way.
+//! The cache is only an optimization: if it does not return a head, the caller reads that head from Redis.
 //! `docs/decisions/0092-heads-are-cached-with-client-tracking.md` gives the reasons for each check.
 
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub(super) struct TrackingState {
 
 /// A connection on which Redis tracks the logs, and the heads that were read on it.
 ///
-/// Unlike the shared connection, it is not renewed at intervals. Redis remembers a closed connection until the tracked
-/// key changes, so renewals would grow its memory for as long as the logs are idle.
+/// Unlike the *shared connection* for other commands, it is not replaced at intervals. Redis remembers a closed
+/// connection until the tracked key changes, so that would grow its memory for as long as the logs are idle.
 struct Tracker {
     connection: CommandConnection,
     /// Identifies the Redis process. The tracker is used only while the shared connection leads to the same one.
@@ -201,8 +201,8 @@ impl RedisServer {
         })
     }
 
-    /// Returns the current heads of these channels, after a primary probe and in one round trip. Omits a channel
-    /// whenever anything is in doubt.
+    /// Returns the current heads of these channels, in one round trip that also checks that the server accepts writes.
+    /// Omits each channel whose head may not be current.
     pub(super) async fn read_tracked_heads(
         &self,
         keys: &Keys,

@@ -25,7 +25,6 @@ use crate::link::map;
 
 /// The number of slots in a Redis Cluster.
 pub const SLOTS: u32 = 16_384;
-/// How many primaries are surveyed.
 const MAX_PRIMARIES: usize = 128;
 // What nodes lose if a part of Redis does not work.
 const WITHOUT_PUB_SUB: &str = "pub/sub does not work, so revocations take up to a second longer to reach other nodes";
@@ -37,10 +36,10 @@ const WITHOUT_L2: &str = "the L2 cache does not work fully, so nodes may not sha
 pub struct Survey {
     /// The servers that answered: the single server, or the primaries of a Redis Cluster in the order of their slots.
     pub servers: Vec<Server>,
-    /// The configured addresses and primaries that did not answer, with the reason.
+    /// The configured addresses and primaries that did not respond or are unusable, with the reason.
     pub silent: Vec<Silent>,
-    /// How many of the [`SLOTS`] have a primary, by the most complete report of a configured address. `None` for a single server,
-    /// and if the cluster did not report its slots.
+    /// How many of the [`SLOTS`] have a primary, according to the configured address that reports the most. `None` for
+    /// a single server, and if the cluster did not report its slots.
     pub slots: Option<u32>,
     /// The error, if the nodes of the cluster could not be listed.
     pub topology: Option<String>,
@@ -56,7 +55,7 @@ pub struct Silent {
     pub why: String,
     /// Whether the cluster lists it as a primary. Its data is then unavailable.
     pub primary: bool,
-    /// Whether a server responded but rejected the client, because of a wrong password or a missing permission.
+    /// Whether a server responded but is unusable, for example because of a wrong password or a missing permission.
     pub refused: bool,
 }
 
@@ -101,9 +100,9 @@ pub struct Server {
     pub clock_ahead_millis: Option<i64>,
     /// Half of the round-trip time.
     pub clock_uncertainty: Duration,
-    /// What the user may do.
+    /// What the Redis user may do.
     pub permissions: Permissions,
-    /// Why the server rejects a commit or another essential call despite sufficient permissions, and what to change.
+    /// Why the server rejects revocations or another essential call despite sufficient permissions, and what to change.
     pub refusal: Option<String>,
     /// What else failed on the server, and why. Nodes can verify and revoke tokens without it.
     pub limitations: Vec<String>,

@@ -23,7 +23,7 @@ const SETTINGS: [&str; 7] = [
 /// How many times to read the server's clock. The fastest reply is the most accurate.
 const CLOCK_ROUNDS: usize = 3;
 
-/// Reads `INFO`. Fails for a Sentinel.
+/// Fails if the server does not reply, or is a Sentinel.
 pub(super) async fn read_info(client: &mut SurveyClient) -> Result<String, Silent> {
     let info: Result<String, RedisError> = redis::cmd("INFO").query_async(&mut client.connection).await;
     let info = info.map_err(|error| client.to_silent(&error))?;

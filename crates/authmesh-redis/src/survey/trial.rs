@@ -1,4 +1,4 @@
-//! The trial: makes the calls of a node on scratch keys, to find out whether Redis accepts them.
+//! The trial: makes a node's calls on scratch keys of one channel (shard) per server, to see if Redis accepts them.
 //!
 //! Permissions do not show whether a server runs the scripts: managed services forbid some commands only inside scripts,
 //! and a primary may reject all writes. The scratch keys have fixed names, so that a trial deletes what an interrupted
@@ -22,9 +22,9 @@ const EPOCH: Epoch = Epoch([1; 16]);
 const PAYLOAD: &[u8] = b"trial";
 const VALUE_TTL: Duration = Duration::from_secs(60);
 
-/// Sets `refusal` and `limitations` of each server that has no other known obstacle.
+/// Sets `refusal` and `limitations` of each server that is a ready primary and grants the essential permissions.
 pub(super) async fn run(config: &RedisConfig, keys: &Keys, servers: &mut [Server]) -> Result<(), ConnectError> {
-    // The caller evaluates the eviction policy.
+    // A bad eviction policy must not stop the trial: the survey reports it separately.
     let config = config.clone().danger_any_eviction_policy(true);
     let adapter = RedisAdapter::with_keys(&config, keys.for_trial())?;
     for server in servers {
@@ -78,7 +78,7 @@ struct ChannelTrial<'a> {
 }
 
 impl ChannelTrial<'_> {
-    /// Fails if the revocation log does not work. Otherwise returns the limitations.
+    /// Fails if the revocation log does not work. Otherwise describes the optional features that fail.
     async fn run(&self) -> Result<Vec<String>, PortError> {
         let calls = async {
             self.try_log().await?;

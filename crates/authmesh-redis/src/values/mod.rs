@@ -1,5 +1,5 @@
 //! Sends the requests that a node can do without, such as those for cached values. They use the `redis` crate's cluster
-//! client on a Redis Cluster, and the connection for all other commands on a single server.
+//! client on a Redis Cluster, and the main command connection on a single server.
 
 mod connection;
 mod node;
@@ -38,7 +38,7 @@ struct Client {
     map: Arc<SlotMap>,
     connection: ClusterConnection<NodeConnection>,
     /// Holds a dummy request that is never sent. When the library's task has polled all of its requests, it wakes
-    /// itself once more, which makes a hit a fifth slower. The dummy ensures that one request always stays unpolled.
+    /// itself once more, which slows an L2 hit by 20%. The dummy ensures that one request always stays unpolled.
     #[expect(dead_code, reason = "only dropped")]
     dummy_request: JoinSet<()>,
 }
@@ -52,7 +52,6 @@ impl Values {
         }
     }
 
-    /// Runs a script.
     pub(crate) async fn invoke(&self, slot: SlotId, call: &Call<'_>) -> Result<Value, PortError> {
         match self.send_one(slot, &call.by_hash()).await? {
             Err(CallError::NoScript) => self.command(slot, &call.by_code()).await,

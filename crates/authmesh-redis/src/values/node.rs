@@ -20,7 +20,7 @@ use crate::address::Address;
 use crate::link::map::SlotMap;
 use crate::link::{Link, RedisServer, RouteError, SlotId};
 
-/// The links, by the numbers of their [`LinkRegistration`]s.
+/// The links (each adapter's router to its servers), by the numbers of their [`LinkRegistration`]s.
 static LINKS: Mutex<BTreeMap<i64, Link>> = Mutex::new(BTreeMap::new());
 
 /// Makes a link available to [`NodeConnection::connect_with_config`], which receives only the cluster client's
