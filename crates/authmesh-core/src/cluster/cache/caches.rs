@@ -20,7 +20,7 @@ use crate::ports::{Asked, Entropy};
 #[derive(Debug)]
 pub(crate) struct Caches {
     pub(crate) entries: Store<Entry>,
-    /// Has a random per-process key. Each policy and each namespace derives its own digester from it.
+    /// Has a random per-process key. Each verification policy and namespace derives its own hasher from it.
     pub(crate) digester: Digester,
     pub(super) values: ValueDigester,
     /// The loads in progress, which concurrent callers share.
@@ -31,7 +31,7 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    /// `warm_from_peers`: how many of its most used entries to request from another node at start-up.
+    /// `warm_from_peers`: how many entries to preload at start-up, chosen from another node's most used ones.
     pub(crate) fn new(pool: &Arc<Pool>, warm_from_peers: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
         Self {
             entries: Store::new(pool),

@@ -19,7 +19,7 @@ const EXACT_HITS: u32 = 16;
 /// The invalidation versions of an entry's name, namespace and tags, from before its source was read.
 pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
-/// `repr(C)` keeps the fields that a hit reads together, up to `summary.renews`, on few CPU cache lines.
+/// A hit reads the fields from `state` to `summary.renews`. `repr(C)` keeps them together on few CPU cache lines.
 #[repr(C)]
 pub(crate) struct Entry {
     pub(crate) state: RowState,
@@ -90,16 +90,16 @@ impl std::fmt::Debug for Entry {
     }
 }
 
-/// What the consistency check compares with the entries of the same name on other nodes and in L2.
+/// What a background consistency check compares with the entries of the same name on other nodes and in L2.
 #[derive(Debug, Clone, Copy)]
 #[repr(C)]
 pub(crate) struct EntrySummary {
-    /// Whether nodes may hold different valid values for this entry.
+    /// Whether the value is refreshed before it expires, so that nodes may hold different valid values.
     pub(crate) renews: bool,
     /// The keyed digest of the encoded value.
     pub(crate) digest: Digest,
     /// When the source was read, by the wall clock of the filling node.
     pub(crate) filled_at: Unix,
-    /// The tag of the entry's namespace.
+    /// The invalidation tag that all entries of the namespace have.
     pub(crate) namespace_tag: ScopeId,
 }

@@ -1,7 +1,7 @@
 //! Single-flight fills: many callers wait for one load, a *flight*, which runs in its own task.
 //!
-//! A caller only joins a flight with the same invalidation versions. So a caller that arrives after an invalidation
-//! never gets a value that was loaded before the invalidation.
+//! A caller only joins a flight with the same *invalidation versions* (counters that each invalidation increments). So
+//! a caller that arrives after an invalidation never gets a value that was loaded before the invalidation.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -25,14 +25,14 @@ use super::{Cache, Caches, Entry, Loader, ValueFilter};
 use crate::base::error::CacheError;
 use crate::base::telemetry::span;
 
-/// The lifetime of a lease, and how long to wait for the lease of another node.
+/// The lifetime of a *lease* (the loading node's lock on an L2 entry), and how long to wait for another node's lease.
 pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An entry name with the invalidation versions of the entry and its namespace.
 type FlightKey = (EntryName, [Stamp; 2]);
-/// The value, or an error of the type that the first caller expects.
+/// The value, or an error of the type that the first caller expects. `None`: the flight has no result (yet).
 type FlightResult = Option<Result<Arc<Entry>, Arc<dyn Any + Send + Sync>>>;
 
 pub(super) type Flights = Mutex<HashMap<FlightKey, watch::Receiver<FlightResult>>>;
@@ -145,11 +145,12 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let filter = loader.demand();
         let mut loader = Some(loader);
         let mut permit = None;
-        // A value that this caller rejects but others accept. It is put back if the fill stores nothing.
+        // The lease replaces an L2 value that only this caller rejects. That value is put back if the fill stores
+        // nothing.
         let mut displaced = None;
         let mut loaded = None;
         let mut result = None;
-        // The log's epoch and generation under which the value is stored in L2.
+        // The version of the revocation log (epoch and generation) for which the value in L2 will be valid.
         let mut destination = None;
         while let Some(action) = fill.poll() {
             let input = match action {
@@ -175,7 +176,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     }
                 }
                 Action::Lease(stale) => {
-                    // Get the permit first, so that a node does not hold the lease while it waits for a permit.
+                    // Get the loader's concurrency permit first, so that the lease is not held during that wait.
                     if let (None, Some(loader)) = (&permit, &mut loader) {
                         permit = Some(loader.admit().await.map_err(admission_error::<E>)?);
                     }

@@ -1,4 +1,4 @@
-//! Reads and writes cache entries in L2. Every failure counts as a miss.
+//! Reads and writes cache entries in L2. Every failure counts as a miss. A *record* is the encrypted form of an entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,8 +69,9 @@ pub(super) enum L2Lookup<T> {
 }
 
 impl CacheState {
-    /// Reads a record. It is valid if the node has applied the log up to its head, and the record has the head's epoch
-    /// and generation, can be decrypted, has not expired, and has no tag that was invalidated since the fill.
+    /// Reads a record. It is valid if the node has applied the whole revocation log, and the record has the log's
+    /// current *place*, can be decrypted, has not expired, and has no tag that was invalidated since the fill. The
+    /// place (epoch and generation) changes whenever all L2 values of a shard become invalid.
     pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Duration, Vec<u8>)> {
         let node = &*self.node;
         let read = node.machine().begin_read(node.now(), *name);
@@ -123,7 +124,7 @@ impl CacheState {
         }
     }
 
-    /// Asks for the fill lease. `None`: L2 is unavailable.
+    /// Tries to take the *lease*, the lock of the one node that loads the entry. `None`: L2 is unavailable or disabled.
     pub(super) async fn lease(&self, name: &EntryName, nonce: Nonce, stale: Option<Vec<u8>>) -> Option<LeaseOutcome> {
         if !self.namespace.l2 {
             return None;

@@ -13,7 +13,7 @@ pub(crate) type ValueFilter<V> = Arc<dyn Fn(&V) -> bool + Send + Sync>;
 /// Loads a value, decides which cached values are acceptable, and controls when it runs. All waiting callers get its
 /// error `E`.
 pub(crate) trait Loader<V, E>: Send + 'static {
-    /// A permit to load. Dropping it releases the permit.
+    /// A permit to load, which limits concurrent loads. Dropping it releases the permit.
     type Turn: Send;
 
     /// The filter for cached values. A value that fails it is loaded again. `None` accepts all values.
@@ -21,7 +21,7 @@ pub(crate) trait Loader<V, E>: Send + 'static {
         None
     }
 
-    /// How long to wait for the load of another node before this one runs too.
+    /// How long to wait for the load of another node before this loader runs too.
     fn wait_timeout(&self) -> Duration {
         FILL_CONFIG.wait
     }

@@ -171,7 +171,7 @@ pub(crate) struct CacheState {
     node: Arc<Node>,
     caches: Arc<Caches>,
     namespace: Namespace,
-    /// The tag of all entries of the namespace.
+    /// The invalidation tag that all entries of the namespace have.
     namespace_tag: ScopeId,
     /// Hashes a key for L1, several times as fast as computing its entry name.
     digester: KeyDigester,
@@ -244,7 +244,6 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         self.shared.name(key)
     }
 
-    /// The value in L1, if it may be served now.
     pub(crate) fn cached(&self, name: &EntryName) -> Option<Arc<V>> {
         self.shared.read_l1_by_name(name, None)?.downcast().ok()
     }
@@ -342,7 +341,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         match self.shared.lease(&name, nonce, None).await {
-            // Log positions only compare within an epoch, which is the lifetime of one log.
+            // This node got the L2 fill lock (*lease*). The value records log positions, which are only comparable
+            // within one *epoch* (a stretch of the log without lost writes).
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
                 let lease = (epoch, generation);
                 self.shared.store(&name, nonce, lease, &captured, &prepared).await;
@@ -449,7 +449,7 @@ impl CacheState {
     }
 
     fn tag(&self, tag: &str) -> ScopeId {
-        // The empty value is the tag of the whole namespace.
+        // The `=` keeps an empty tag apart from the tag of the whole namespace, whose value is empty.
         let value = format!("={tag}");
         self.node
             .codec
@@ -478,7 +478,7 @@ impl CacheState {
         }
     }
 
-    /// Returns the value in L1, if it may be served now. Finds only entries that have the key's digest as their alias.
+    /// Returns the value in L1, if it may be served now. Finds only entries that were read by key before.
     fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
         let now = self.node.boot();
         let digest = self.digester.digest(key);
@@ -587,7 +587,7 @@ impl FillCapture {
     }
 }
 
-/// The message to all nodes that invalidates all entries with a tag.
+/// Builds the message that makes all nodes invalidate the entries with a tag.
 pub(crate) fn tag_mark(node: &Node, tag: ScopeId) -> Body {
     scope_mark(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
 }

@@ -24,7 +24,7 @@ impl CacheState {
     }
 }
 
-/// Summarizes an entry's value in L2, if a read would accept it. `namespace_tag` is the tag of the entry's namespace.
+/// Summarizes an entry's value in L2, if a read would accept it. `namespace_tag` identifies the entry's namespace.
 pub(crate) async fn summarize_l2(
     node: &Arc<Node>,
     caches: &Arc<Caches>,
@@ -44,7 +44,7 @@ pub(crate) async fn summarize_l2(
 }
 
 /// Keyed 128-bit HighwayHash. The nodes of the cluster share the key. A digest on the network reveals neither the value
-/// nor whether two names have the same value.
+/// nor whether two entries have the same value.
 pub(crate) struct ValueDigester(HighwayHasher);
 
 impl ValueDigester {

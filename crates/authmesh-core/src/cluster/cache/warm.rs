@@ -28,8 +28,8 @@ const MEMBERS_TO_ASK: usize = 3;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a joining node waits until it is coherent and knows a member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a missing entry is read. On a node that has just joined, a recently invalidated key misses in L2 until the
-/// node has seen the invalidation in the revocation log.
+/// How many times a missing entry is read. On a node that has just joined, a recently invalidated key misses in L2
+/// until the node has seen the invalidation in the revocation log.
 const MAX_ROUNDS: u32 = 4;
 /// Doubles after each round.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct WarmupState {
     /// How many names to request. 0 disables warming from members.
     max_names: u16,
-    /// The tags of the namespaces whose warming has started.
+    /// The namespaces whose warming has started, each identified by the invalidation tag of all its entries.
     namespaces: Mutex<HashSet<ScopeId>>,
     /// Only one request is served at a time. The others are dropped.
     request_permits: Arc<Semaphore>,

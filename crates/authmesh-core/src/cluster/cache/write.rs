@@ -1,5 +1,5 @@
-//! Writes to a cache's source in four steps: hold the keys, invalidate them, write, and invalidate them again. A
-//! *hold* is a marker in L2 that keeps all nodes from caching a key.
+//! Writes to a cache's *source*, such as a database, in four steps: hold the keys, invalidate them, write, and
+//! invalidate them again. A *hold* is a marker in L2 that keeps all nodes from caching a key.
 //!
 //! `docs/decisions/0010-a-write-holds-its-keys.md` explains this order. An old value can stay cached until it expires
 //! only if the writer dies and one of the following also happens:
@@ -87,8 +87,8 @@ pub struct Written<T> {
     /// other nodes can keep old values until they expire. `false` if Redis is unavailable, if the write took longer
     /// than [`WriteRules::longest`], or if the namespace does not use Redis.
     pub held: bool,
-    /// Whether every key's invalidation is committed. If not, the invalidations are in effect on this node, and are
-    /// committed as soon as possible.
+    /// Whether every key's invalidation is committed, so that all nodes will apply it. If not, the invalidations are in
+    /// effect on this node, and are committed as soon as possible.
     pub committed: bool,
 }
 
@@ -171,7 +171,6 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 }
 
-/// One write in progress.
 struct SourceWriter {
     shared: Arc<CacheState>,
     names: BTreeSet<EntryName>,
@@ -184,7 +183,6 @@ struct SourceWriter {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HoldState {
-    /// All holds were renewed.
     Renewed,
     /// At least one hold was new, or had been lost.
     Taken,
@@ -215,8 +213,7 @@ impl SourceWriter {
             }
         };
         let committed = self.await_commits(self.invalidate_keys()).await;
-        // Otherwise the holds are left to expire: the write may still take effect, or other nodes may not have the
-        // invalidations yet.
+        // Leave the holds to expire if the write may still take effect, or other nodes may lack the invalidations.
         if committed && !matches!(result, Err(WriteError::StillRunning)) {
             self.release_holds().await;
         }
@@ -233,7 +230,7 @@ impl SourceWriter {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
             let tickets = self.invalidate_keys();
-            // The invalidations take effect here at once, and the in-process L2 has no failover that loses a hold.
+            // Without Redis, invalidations take effect at once, and the in-process L2 cannot lose a hold.
             if !self.shared.node.ports.has_log {
                 return state != HoldState::Missing;
             }
@@ -257,7 +254,7 @@ impl SourceWriter {
         match self.hold(self.rules.hold).await {
             HoldState::Renewed => true,
             HoldState::Missing => false,
-            // Invalidates the values that were kept in the gap.
+            // The hold had been lost: invalidate the values that were cached meanwhile.
             HoldState::Taken => self.protect().await,
         }
     }

@@ -16,7 +16,7 @@ impl RowKey {
         self.0[0]
     }
 
-    /// The next 64 bits, which select a shard or a set independently of the hash.
+    /// The next 64 bits, which select an index shard or a thread cache's set, independently of the hash.
     pub(super) const fn second_word(&self) -> u64 {
         self.0[1]
     }
@@ -38,12 +38,10 @@ impl std::fmt::Debug for RowKey {
     }
 }
 
-/// Separates the derived keys of a policy and a namespace that have the same name.
+/// Separates the derived hash keys of a verification policy and a cache namespace that have the same name.
 #[derive(Debug, Clone, Copy)]
 enum Domain {
-    /// Tokens under one policy.
     Tokens = 1,
-    /// Keys of one namespace of the cache.
     Cache = 2,
 }
 

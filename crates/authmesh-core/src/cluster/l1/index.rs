@@ -18,7 +18,7 @@ const SHARDS: usize = 64;
 /// A shard with room for at most this many rows is never shrunk.
 const MIN_CAPACITY: usize = 64;
 
-/// Rows by the first word of their key, and of their alias (a second key). A lookup then compares the whole key.
+/// Rows by the first 64 bits of their key, and of their alias (a second key). A lookup then compares the whole key.
 type Map<R> = HashMap<u64, Arc<R>, FirstWordHasher>;
 
 /// Aligned, so that locking a shard does not slow down its neighbours.

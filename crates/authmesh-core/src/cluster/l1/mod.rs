@@ -29,7 +29,7 @@ pub(crate) const fn allocated(bytes: usize) -> usize {
     }
 }
 
-/// Uses the first word of a key as its hash, since keys are outputs of keyed pseudo-random functions.
+/// Uses the first 64 bits of a key as its hash, since keys are outputs of keyed pseudo-random functions.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FirstWordHasher(u64);
 

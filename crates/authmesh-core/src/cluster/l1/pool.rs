@@ -20,7 +20,7 @@ use super::{FirstWordHasher, Row};
 
 type Moka = Cache<PoolKey, Handle, FirstWordHasher>;
 
-/// An index whose rows a pool holds.
+/// A store's map from keys to rows, as the pool sees it.
 pub(super) trait RowIndex: Send + Sync {
     /// Removes this exact row, if it is still there, and passes it to [`Pool::defer_drop`].
     fn release(&self, row: Arc<dyn Row>);
@@ -77,7 +77,7 @@ impl Drop for Handle {
 }
 
 pub(crate) struct Pool {
-    /// Replaced when the limit changes, since mini-moka's is fixed.
+    /// Replaced when the limit changes, because a mini-moka cache cannot be resized.
     moka: RwLock<Moka>,
     /// The size of all rows. `limit` is in bytes too.
     bytes: AtomicU64,
@@ -188,7 +188,7 @@ impl Pool {
         self.has_released.store(true, Ordering::Release);
     }
 
-    /// Drops released rows, without any lock.
+    /// Drops the rows in `released`. The caller must hold no lock.
     pub(super) fn free_released(&self) {
         if self.has_released.load(Ordering::Acquire) {
             let mut released = self.released.lock();
@@ -220,8 +220,8 @@ impl PoolGuard<'_> {
 
 fn insert(moka: &Moka, row: Arc<dyn Row>, index_ref: Weak<dyn RowIndex>) {
     let key = row.state().pool_key();
-    // Report the miss, because a full mini-moka only admits keys that were requested. Other misses are not reported, so
-    // that invalid tokens have no influence.
+    // Report a miss for this key, because a full mini-moka only admits keys that were requested. Misses without an
+    // insert are not reported, so that invalid tokens do not affect eviction.
     drop(moka.get(&PoolKey::new(key.word, 0)));
     moka.insert(key, Handle::new(row, index_ref));
 }

@@ -8,7 +8,7 @@
 //!
 //! mini-moka does bookkeeping on every read, so only a sample of the hits is reported to it.
 //!
-//! Several stores can share a [`Pool`], which holds mini-moka and limits their common size.
+//! Several stores can share a [`Pool`], which holds the mini-moka cache and limits their total size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -138,7 +138,7 @@ impl<R: Row> Store<R> {
             None => &*row_from_index.insert(self.get(key)?),
         };
         let result = serve(row)?;
-        // The CPU cannot predict which hits are sampled, so none are until mini-moka needs them.
+        // Sampling costs branch mispredictions, so it only starts when evictions are near.
         if self.pool.is_half_full() && thread::is_sampled(HIT_SAMPLE_INTERVAL) {
             self.pool.count_hit(&row.state().pool_key());
         }

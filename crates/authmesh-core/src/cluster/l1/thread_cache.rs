@@ -2,7 +2,7 @@
 //! counter.
 //!
 //! A row is an L1 entry. Thread caches need no notifications: a row has a flag that shows whether it has left the
-//! index, and each hit checks that the row was not invalidated.
+//! shared index behind these caches, and each hit checks that the row was not invalidated.
 
 use std::sync::{Arc, OnceLock};
 
@@ -76,7 +76,7 @@ impl<R: Row> Slots<R> {
         (key.second_word() >> 32) as usize % SETS
     }
 
-    /// The row with this key or alias, unless it has left the index.
+    /// The row with this key or alias (second key), unless it has left the index.
     #[inline]
     pub(super) fn find(&mut self, key: &RowKey) -> Option<&Arc<R>> {
         let first_slot = Self::set_index(key) * WAYS;

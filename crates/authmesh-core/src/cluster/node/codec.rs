@@ -16,15 +16,15 @@ use authmesh_proto::statement::{Mark, Statement};
 
 use crate::ports::{Entropy, StoredMark};
 
-/// Derives keyed names, and encrypts and decrypts with the current key ring.
+/// Derives *names* (keyed hashes of subjects and cache keys), and encrypts and decrypts with the current key ring.
 #[derive(Debug)]
 pub(crate) struct Codec {
     pub(crate) namer: Namer,
-    /// Identifies the key from which `namer` derives names. That key never changes.
+    /// Identifies the *naming key*, from which `namer` derives names. That key never changes.
     naming: NamingKeyId,
     /// Replaced when the key ring changes. Operations that have begun finish under the old one.
     sealer: ArcSwap<Sealer>,
-    /// Issues and checks the nonces that clients must put into proofs of possession. Replaced with the sealer.
+    /// Issues and checks the nonces that clients must put into DPoP proofs. Replaced together with `sealer`.
     nonces: ArcSwap<ServerNonces>,
     cluster: Box<str>,
     entropy: Arc<dyn Entropy>,
@@ -135,7 +135,7 @@ impl Codec {
         Notice::decode(&bytes).map_err(|_| OpenError::Forged)
     }
 
-    /// Decrypts a revocation of a channel's table.
+    /// Decrypts an *element* (a stored revocation) of the table of a channel (shard).
     ///
     /// # Errors
     /// When this node lacks the key, or the element was altered or moved, or its plaintext fields contradict it.
@@ -148,7 +148,7 @@ impl Codec {
             Err(OpenError::Version(_)) => return Err(UnreadableMark::Foreign(None)),
             Err(_) => return Err(UnreadableMark::Garbage),
         };
-        // The first byte of an envelope is its version.
+        // The first byte of the encrypted data is its format version.
         let version = stored.sealed.first().copied().unwrap_or_default();
         let mark = Mark::unpack(version, &bytes).map_err(|_| UnreadableMark::Garbage)?;
         let is_valid = mark.key.field() == stored.field

@@ -4,7 +4,9 @@
 //! decrypted on the way back. The machine's reports become log lines and counters.
 //!
 //! Each *channel* (shard) has a log of *statements* (revocations and cache invalidations), whose last entry is its
-//! *head*, and a *table* of revocations (*marks*). To *seal* is to encrypt, and to *open* is to decrypt.
+//! *head*, and a *table* of revocations (*marks*). To *seal* is to encrypt, and to *open* is to decrypt. A *member* is
+//! a node of the cluster, and its *origin* is the random ID of its current run. An *epoch* identifies a stretch of a
+//! log without lost writes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -53,7 +55,7 @@ const REPORT_PERIOD: Duration = Duration::from_millis(250);
 /// A starting node is not logged as blind during this time.
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
 
-/// The result of a background task of the driver. `None` means that the stream could not be opened.
+/// The result of a background task of the driver. `None` means that the pub/sub or gossip stream could not be opened.
 enum JobResult {
     Input(Box<Input>),
     Subscribed(Option<BusStream>),
@@ -69,7 +71,6 @@ pub(crate) struct Driver {
     gossip: Option<GossipStream>,
     /// The response channels for pending requests from members.
     responders: BTreeMap<u64, oneshot::Sender<Vec<u8>>>,
-    /// The ID of the last request from a member.
     last_request_id: u64,
     rejection_logger: RejectionLogger,
     /// Channels whose lost writes were already reported. While Redis accepts no commits, they are detected repeatedly.
@@ -158,7 +159,6 @@ impl Driver {
         machine.tick(node.now(), &*node);
     }
 
-    /// Executes the machine's pending actions.
     fn execute_actions(&mut self) {
         let actions: Vec<Action> = {
             let mut machine = self.node.machine();
@@ -194,7 +194,7 @@ impl Driver {
             // Another node's statement has no caller here.
             Call::Commit { statement, .. } => self.node.statements.span_for(&statement.name),
             Call::Log(channel, _) => repair_span("read", *channel),
-            // Reading the table of a settled channel is an audit, not a repair.
+            // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
             Call::Table(channel, _) if self.node.machine().follower().settled(*channel).is_none() => {
                 repair_span("load", *channel)
             }
@@ -259,7 +259,8 @@ impl Driver {
         }
     }
 
-    /// Best effort: without the notice, a revocation is certain to be on every node only after a lease.
+    /// Sends a direct message (*notice*), such as an acknowledgement, to a member. If it is lost, a revocation is known
+    /// to be on every node only after the coherence lease has passed.
     fn notify(&self, member: Origin, notice: &Notice) {
         let (node, sealed) = (
             Arc::clone(&self.node),
@@ -333,7 +334,7 @@ impl Driver {
         });
     }
 
-    /// Sends what is left, then tells the other members that this node leaves.
+    /// Executes the remaining actions, then tells the other members that this node leaves.
     async fn leave(&mut self) {
         let node = Arc::clone(&self.node);
         node.machine().leave(node.now(), &*node);
@@ -487,7 +488,7 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
     })
 }
 
-/// `announced` is true if the log already has a log-only entry for the statement.
+/// `announced`: an earlier attempt wrote the statement to the log but not to the table (a *log-only* entry).
 async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<Answer> {
     let effect = match &statement.body {
         Body::Drop(name) => Effect::Drop(*name),
@@ -518,7 +519,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
             Some(answer)
         }
         Err(error) => {
-            // An announced statement has reached every node, and an outage is reported as such.
+            // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
             if !announced && node.log_error().is_none() {
                 node.reports.record_commit_failure(node.boot(), statement.name, error);
             }
@@ -563,7 +564,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
     }
 }
 
-/// Reads and decrypts a table. `None`: it could not be read, or has elements that only other nodes can decrypt.
+/// Reads and decrypts a table. `None`: it could not be read, or has revocations that only other nodes can decrypt.
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
     let (table, proves) = call_log(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
     let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
@@ -574,6 +575,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         node.counters.unopened.add();
         node.reports.record_event(node.boot(), event, channel);
     };
+    // The digest of the whole table, to compare with the one in the head.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
         if table.same.contains(bucket) {
@@ -605,8 +607,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             Err(UnreadableMark::Foreign(_)) if stored.hour.saturating_mul(3600) < past_before => {
                 root = root.toggled(stored.digest);
             }
-            // A lifetime guarantee revokes no token. It is re-encrypted once this node has the key, or has given the
-            // same guarantee.
+            // A *lifetime guarantee* only records how long revocations live, and revokes no token. It is re-encrypted
+            // once this node has the key, or has given the same guarantee.
             Err(UnreadableMark::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
                 root = root.toggled(stored.digest);
                 other_keys.insert(key);
@@ -668,7 +670,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
 
 /// The differences between a channel's table and the revocations of this node.
 pub(crate) struct Differences {
-    /// Whether the table agrees with its log.
+    /// Whether the table matches the digest in the head of its log.
     pub(crate) whole: bool,
     /// Revocations that this node has, but that are in neither the table nor the log.
     pub(crate) lacking_there: Vec<Mark>,
@@ -676,8 +678,8 @@ pub(crate) struct Differences {
     pub(crate) lacking_here: Vec<Mark>,
 }
 
-/// Compares a channel's table with the revocations of this node: first the digests of the buckets, then the content of
-/// those that differ. Changes nothing. `None`: the table could not be read.
+/// Compares a channel's table with the revocations of this node: first the digests of its parts (*buckets*), then the
+/// content of those that differ. Changes nothing. `None`: the table could not be read.
 pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Differences> {
     let known_digests = node.revocations().digests(channel);
     let mut table = load_table(node, channel, Some(known_digests)).await?;

@@ -1,4 +1,4 @@
-//! A feed of the newest revocations, for services that follow them.
+//! A feed of the newest revocations, for *followers*: client services that stream them from this node.
 
 use std::collections::VecDeque;
 
@@ -21,6 +21,7 @@ pub(crate) struct RevocationFeed {
 
 #[derive(Debug, Default)]
 struct Recent {
+    /// The table keys of the newest revocations (*marks*), oldest first. Empty while there is no follower.
     keys: VecDeque<MarkKey>,
     /// The position of the next revocation. Positions count the revocations since the node started.
     end: u64,
@@ -55,7 +56,6 @@ impl RevocationFeed {
         self.added.subscribe()
     }
 
-    /// The position of the next revocation.
     pub(crate) fn end(&self) -> u64 {
         self.recent.lock().end
     }

@@ -39,19 +39,19 @@ pub(crate) struct JoinState {
 }
 
 impl JoinState {
-    /// Records that revocations were loaded from the snapshot.
     pub(crate) fn restored(&self) {
         self.restored.store(true, Ordering::Release);
     }
 
-    /// Returns the `loaded` flag and the lease end to publish.
+    /// Takes the state machine's `loaded` flag (the node has the revocations) and lease end, and returns those that
+    /// requests may rely on. The lease end is 0 while other nodes may still be writing.
     pub(super) fn withhold_while_others_write(&self, loaded: bool, lease_end: u64) -> (bool, u64) {
         let min_end = self.min_lease_end.load(Ordering::Acquire);
         if min_end == 0 {
             return (loaded, lease_end);
         }
         let restored = self.restored.load(Ordering::Acquire);
-        // With a snapshot, `loaded` is set before the node follows every log, so only a lease counts.
+        // With a snapshot, `loaded` is set before all logs are read, so only a lease shows that the node has caught up.
         if min_end == UNDECIDED && (lease_end > 0 || loaded && !restored) {
             self.caught_up.notify_one();
         }
@@ -68,7 +68,7 @@ impl JoinState {
 }
 
 /// Call this before the driver runs. No lease is valid until all writers have finished. A node with gossip does not
-/// wait, because the members have what Redis lacks.
+/// wait, because it gets what Redis lacks from the other nodes.
 pub(crate) fn start_join_tasks(node: &Arc<Node>) {
     if !node.ports.has_log {
         return;
@@ -94,7 +94,7 @@ async fn wait_for_writers(node: Arc<Node>) {
             has_waited = true;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        // The node knows the last writes once it has read the logs after them.
+        // Accept only a lease that begins from now on, because only its read of the logs includes the last writes.
         let min_end = if has_waited {
             node.boot().plus(node.lease).as_nanos()
         } else {

@@ -64,7 +64,7 @@ pub struct Member {
 impl Node {
     /// Records the time that Redis reported for a request from `sent_at`. Logs changes of the clock skew.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
-        // Skip if the other clock is this machine's too, or if the machine was suspended and the response is old.
+        // Skip without Redis, where both clocks are this host's, or if the host was suspended and the response is old.
         if !self.ports.has_log || self.boot().since(sent_at) > 2 * CALL_TIMEOUT {
             return;
         }
@@ -215,7 +215,7 @@ impl Node {
     }
 
     /// Removes a member's registration, and tells the other nodes that it is permanently gone. Returns `false` if no
-    /// member has this incarnation.
+    /// member has this `incarnation` (its origin in hexadecimal).
     pub(crate) async fn forget_member(&self, incarnation: &str) -> Result<bool, PortError> {
         let Ok(id) = <[u8; 16]>::from_hex(incarnation) else {
             return Ok(false);
@@ -237,7 +237,7 @@ impl Node {
             self.ports.members.forget(id.to_vec()).await?;
             return Ok(true);
         }
-        // Remove the registration first: a running member keeps its Redis lease until it notices the removal.
+        // Remove the registration first: a running member counts itself as up to date until it notices that.
         if let Err(error) = self.ports.members.forget(id.to_vec()).await {
             tracing::warn!(
                 target: "authmesh::node::members",

@@ -1,10 +1,10 @@
-//! The node: the state that all parts of a mesh share, and the driver that keeps it coherent.
+//! The node: the state that all parts of an `AuthMesh` share, and the driver (event loop) that keeps it coherent.
 //!
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
 //!
 //! A node is *coherent* while it holds a *lease*: a recent proof that it has every revocation. Otherwise it is *blind*.
-//! A *statement* is a revocation (a *mark*) or a cache invalidation, as nodes exchange it.
+//! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster.
 
 mod codec;
 mod driver;
@@ -70,7 +70,6 @@ const L2_TIMEOUT: Duration = Duration::from_millis(250);
 /// The L2 calls that requests wait for. They are skipped while L2 is unresponsive.
 const REQUEST_PATH_CALLS: [&str; 2] = ["read", "lease"];
 
-/// The state that all parts of a mesh share.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) name: String,
@@ -83,9 +82,8 @@ pub(crate) struct Node {
     lease: Duration,
     pub(crate) ports: Ports,
     pub(crate) codec: Arc<Codec>,
-    /// Read by every request.
     pub(crate) validity: Validity,
-    /// The newest revocations, for services that follow them.
+    /// The newest revocations, for client services that stream them.
     pub(crate) feed: feed::RevocationFeed,
     /// Lock order: first this, then the revocations.
     machine: Mutex<NodeMachine>,
@@ -94,9 +92,9 @@ pub(crate) struct Node {
     pub(crate) counters: Counters,
     /// The node's request rates, for operators.
     figures: Mutex<Figures>,
-    /// Set if there is a meter.
+    /// Latency histograms. Set if metrics are enabled.
     timings: OnceLock<Timings>,
-    /// Reports that are not logged yet.
+    /// Events and errors that wait to be logged.
     pub(crate) reports: Reports,
     rotation: rotation::Rotation,
     pub(crate) joining: joining::JoinState,
@@ -109,7 +107,7 @@ pub(crate) struct Node {
 
 /// A hook for a module above the node. The node owns its extensions, so an extension must not own the node.
 pub(crate) trait Extension: fmt::Debug + Send + Sync {
-    /// Whether this extension serves a member's request. The machine serves all other requests.
+    /// Whether this extension serves this gossip request. The state machine serves all other requests.
     fn answers(&self, request: &[u8]) -> bool;
 
     /// Answers the request in its own task, so that the driver does not wait.
@@ -118,11 +116,10 @@ pub(crate) trait Extension: fmt::Debug + Send + Sync {
     /// Called after an entry was invalidated.
     fn dropped(&self, _name: &EntryName) {}
 
-    /// Called before the node is coherent for the first time. It answers no request until this returns.
+    /// Called before the node is coherent for the first time. The node is not coherent until this returns.
     fn before_first_coherence(&self, _node: &Node) {}
 }
 
-/// The node's tasks and their cancellation tokens.
 #[derive(Debug, Clone)]
 pub(crate) struct Tasks {
     tracker: TaskTracker,
@@ -155,7 +152,7 @@ pub(crate) struct NodeParts {
     pub(crate) max_skew: Duration,
     /// The maximum token lifetime that the node's policies accept.
     pub(crate) max_token_lifetime: Duration,
-    /// A node without a cluster is its own authority: it is always coherent.
+    /// Whether the node has no cluster. It then cannot miss a revocation, and is always coherent.
     pub(crate) is_alone: bool,
     pub(crate) extensions: Vec<Arc<dyn Extension>>,
 }
@@ -237,7 +234,7 @@ impl Node {
     }
 
     pub(crate) fn set_timings(&self, timings: Timings) {
-        // There is only one meter.
+        // This is called only once.
         let _ = self.timings.set(timings);
     }
 
@@ -284,8 +281,8 @@ impl Node {
         limits
     }
 
-    /// A full hour that all clocks agree is at least an hour ago. Services that follow this node can drop revocations
-    /// that expired before it.
+    /// A Unix time, rounded down to the hour, that is at least an hour ago by all known clocks. Services that stream
+    /// revocations from this node can drop those that expired before it.
     pub(crate) fn past(&self) -> Unix {
         let now = self.now();
         let cutoff = match self.machine().past_before(now) {
@@ -379,7 +376,8 @@ impl Node {
         value
     }
 
-    /// Tries to take the lease on an L2 entry. Returns `None` if L2 failed.
+    /// Tries to take the single-flight lock on an L2 entry. It is also called a lease, but is unrelated to coherence.
+    /// `stale` is an outdated value that the lock may replace. Returns `None` if L2 failed.
     pub(crate) async fn take_lease(
         &self,
         name: EntryName,
@@ -431,7 +429,7 @@ pub(crate) struct Validity {
     data_versions: InvalidationVersions,
     /// When the node last noticed that Redis had lost statements. 0: never.
     lost_at: AtomicU64,
-    /// The tag of all verdicts, and how often it was invalidated.
+    /// The invalidation tag that all verdicts have. `clears` counts its invalidations.
     all_verdicts: OnceLock<ScopeId>,
     clears: AtomicU64,
     pub(crate) revocation_counter: RevocationCounter,
@@ -491,7 +489,7 @@ impl Validity {
         Moment::from_nanos(self.coherent_until.load(Ordering::Acquire))
     }
 
-    /// How long ago the node last noticed that Redis had lost statements. Older responses may be invalid.
+    /// How long ago the node last noticed that Redis had lost statements. Older provider responses may be invalid.
     pub(crate) fn since_loss(&self, now: Moment) -> Duration {
         match self.lost_at.load(Ordering::Acquire) {
             0 => Duration::MAX,
@@ -512,7 +510,7 @@ pub enum Coherence {
     /// The node has proven that it has every revocation that is older than one lease.
     Coherent,
     /// The node has had no such proof for this long, counted from its start if it never had one. It has loaded the
-    /// revocations, or an outage started_at before it could load them.
+    /// revocations, or an outage started before it could load them.
     Blind(Duration),
     /// The node serves nothing. It has not loaded the revocations yet, cannot read them, or was removed from the
     /// cluster.
@@ -581,7 +579,7 @@ impl Node {
         self.validity.loaded.load(Ordering::Acquire)
     }
 
-    /// Whether the other members have forgotten this node, so that it must be restarted.
+    /// Whether the other members have removed this node from the cluster, so that it must be restarted.
     pub(crate) fn is_forgotten(&self) -> bool {
         self.validity.forgotten.load(Ordering::Acquire)
     }

@@ -21,12 +21,13 @@ pub(crate) struct Ports {
     pub(crate) entropy: Arc<dyn Entropy>,
     /// Whether the node shares a revocation log and an L2 cache with other nodes, normally in Redis.
     pub(crate) has_log: bool,
-    /// Set before the driver runs, if this node has gossip.
+    /// Set before the node's event loop runs, if this node has gossip.
     pub(super) gossip: OnceLock<Arc<dyn Gossip>>,
+    /// The wall clock of Redis, as this node last read it.
     pub(crate) shared_clock: SharedClock,
     /// Why the last periodic read of the revocation logs failed. `None` if it succeeded.
     pub(super) log_error: Mutex<Option<String>>,
-    /// When L2 last timed out, in nanoseconds of the monotonic clock. Zero if the log has responded since.
+    /// When L2 last timed out, in nanoseconds of the monotonic clock. Zero if never, or if Redis has responded since.
     pub(super) l2_timed_out_at: AtomicU64,
 }
 

@@ -1,4 +1,5 @@
-//! Re-encrypts the revocation tables when the key ring changes, so that only the ring's first key is needed.
+//! Re-encrypts the revocation tables with the first key of the key ring when the ring changes, so that the other keys
+//! can be removed. The ring also has a *naming key* for keyed hashes, which never changes.
 //!
 //! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations (*marks*). A
 //! running node has every revocation, so it can re-encrypt even elements whose key was removed. See
@@ -26,16 +27,16 @@ use crate::ports::StoredMark;
 /// Twice the 16 keys that a ring can have.
 const MAX_RETIRED_KEYS: usize = 32;
 const RESEAL_BATCH_SIZE: usize = 128;
-/// The size of a table at the default limit of 1,000,000 revocations. The pause after it is a whole audit period.
+/// The size of a table at the default limit of 1,000,000 revocations. After re-encrypting such a table, the node pauses
+/// for a whole *audit period*: the interval of its routine table checks.
 const FULL_TABLE_LEN: u32 = 16_000;
 /// The pause after a small table is the audit period divided by this.
 const MIN_PAUSE_DIVISOR: u32 = 100;
 
-/// A node that loads a table reads log-only entries from up to ten minutes before the newest epoch. One minute is added
-/// for clock skew.
+/// A node that loads a table also reads the *log-only* entries (revocations in the log but not the table) from up to
+/// ten minutes before the log's newest *epoch* (stretch without lost writes). One minute is added for clock skew.
 const LOG_ONLY_READ_WINDOW: Duration = Duration::from_secs(11 * 60);
 
-/// What a node knows about the keys of the tables.
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
     state: Mutex<RotationState>,
@@ -138,7 +139,7 @@ impl Node {
     }
 
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
-    /// needs the naming key, confirms everything but the note.
+    /// needs the naming key, confirms everything but the note of who revoked and why.
     fn reconstruct_mark(&self, channel: ChannelId, stored: &StoredMark) -> Option<Mark> {
         let key = MarkKey::from_field(&stored.field).filter(|key| key.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
@@ -199,7 +200,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     let current_key = node.codec.sealer().key_ids().next();
     let mut outdated = table.marks;
     outdated.retain(|stored| key_of(Kind::Mark, &stored.sealed).ok() != current_key);
-    // Lifetime guarantees that this node does not know yet are retried later.
+    // *Lifetime guarantees* are elements that record how long revocations live. Unreadable ones are retried later.
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
     let is_guarantee = |stored: &StoredMark| stored.field.starts_with(guarantee_scope.as_bytes());
     let needs_retry = outdated
@@ -232,7 +233,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     (!needs_retry).then_some(table_len)
 }
 
-/// The key of a *log-only* entry: one whose revocation could not be added to the table, because its slot was migrating.
+/// The encryption key of a log-only entry. Such an entry is written while the channel's Redis slot migrates.
 pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
     match &entry.payload {
         Payload::Bare(sealed) => key_of(Kind::Statement, sealed).ok(),

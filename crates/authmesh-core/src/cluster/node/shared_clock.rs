@@ -1,4 +1,4 @@
-//! The wall clock of the server where members register, normally Redis. Every node compares its own clock with it.
+//! The wall clock of the server where the nodes register, normally Redis. Every node compares its own clock with it.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ struct ClockState {
 /// The time that the shared clock showed at some point between the request and the response.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
-    /// Since 1970-01-01T00:00:00Z.
+    /// Since the Unix epoch.
     server_time: Duration,
     sent_at: Moment,
     received_at: Moment,
@@ -75,8 +75,8 @@ impl SharedClock {
         self.earliest(now).map(|server_time| server_time.min(now.wall))
     }
 
-    /// Our wall clock, or the shared clock if it proves that ours is behind. A reading after `max_time` is implausible,
-    /// and is ignored.
+    /// The latest possible wall-clock (*civil*) time: our clock, or the shared clock if it proves that ours is behind.
+    /// A reading after `max_time` is implausible, and is ignored.
     pub(crate) fn latest_civil(&self, now: Now, max_time: Unix) -> Unix {
         let proof = self.0.lock().reading.filter(|reading| {
             let lower_bound = reading.earliest(now.boot);

@@ -1,5 +1,5 @@
 //! The start-up rule: a node serves without the cluster's revocations only if Redis is unreachable and nothing suggests
-//! that revocations exist. [`Node::decide_start`] weighs the evidence, and the machine enforces the result.
+//! that revocations exist. [`Node::decide_start`] weighs the evidence, and the state machine enforces the result.
 
 use std::sync::OnceLock;
 
@@ -16,7 +16,7 @@ pub(crate) enum SnapshotState {
     Complete { is_empty: bool },
     /// The file is partly or wholly unreadable. The string gives the cause and the remedy.
     Unreadable(String),
-    /// The file has revocations under another naming key or cluster name, so no member of this cluster has them.
+    /// The file has revocations that were hashed with another key or cluster name, so no node of this cluster has them.
     Foreign(String),
 }
 
@@ -55,7 +55,7 @@ impl Node {
             (_, None) => return,
             // No other node can have revoked anything.
             (SnapshotState::Complete { .. }, Some(_)) if is_alone => return,
-            // The snapshot may fill an empty Redis, but it lacks whatever an unreachable Redis has received since.
+            // If Redis is empty, the node may start from its snapshot. If Redis is unreachable, it may hold newer data.
             (SnapshotState::Complete { is_empty }, Some(cause)) => (cause, !is_empty),
             (SnapshotState::Absent, Some(cause)) => (cause, false),
         };
@@ -63,7 +63,7 @@ impl Node {
         let mut machine = self.machine();
         machine.expect_revocations();
         machine.await_cluster(!may_bootstrap);
-        // Clear the initial lease: a node without a cluster is created as coherent.
+        // Stop serving for now: a node without a cluster is created as coherent.
         self.publish(Standing::default());
     }
 

@@ -24,10 +24,10 @@ use crate::base::telemetry::{Timer, Timing, attr_value, span};
 /// after this timeout.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-/// Tracks a submitted statement. While a caller holds the ticket, members are asked for their confirmation.
+/// Tracks a submitted statement. While a caller holds the ticket, other nodes are asked to confirm it.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    /// `None` if a whole channel was invalidated instead. No progress is reported in that case.
+    /// `None` if a whole channel (one of 64 shards of the cache) was invalidated instead. No progress is reported then.
     pub(crate) name: Option<StatementName>,
     progress: watch::Receiver<Progress>,
     /// The snapshot write to wait for. Only set for a revocation on a node with a snapshot and no Redis.
@@ -72,7 +72,6 @@ impl From<Rejected> for RevokeError {
 /// What [`Node::submit_once`] did for a revocation.
 #[derive(Debug)]
 pub(crate) enum Deduplication {
-    /// A new statement was submitted.
     Submitted(Ticket),
     /// These earlier statements cover the revocation, and are not committed yet.
     Pending(Vec<StatementName>),
@@ -96,14 +95,14 @@ struct AwaitedStatement {
     progress: watch::Sender<Progress>,
 }
 
-/// The statements whose progress callers of a node wait for.
+/// The submitted statements that callers are waiting for.
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
     /// Lock order: first the machine, then this.
     awaited: Mutex<BTreeMap<StatementName, AwaitedStatement>>,
-    /// Wakes the driver, because the machine has new actions.
+    /// Wakes the driver (the node's event loop), because the state machine has new actions.
     pub(super) wake: Notify,
-    /// The number of running writes to cache sources, which still have keys to invalidate.
+    /// The number of running `Cache::write` calls. Each still has keys to invalidate.
     running_writes: AtomicUsize,
     /// Nothing is committed after this is set.
     has_driver_ended: AtomicBool,
@@ -265,8 +264,8 @@ impl Node {
         Ok(tickets)
     }
 
-    /// Invalidates an entry's whole channel: on this node at once, and on the others by a new epoch. This needs no room
-    /// in the queue. Revocations have no such fallback.
+    /// Invalidates an entry's whole channel: on this node at once, and on the others by starting a new epoch of its
+    /// log. This needs no room in the commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> Ticket {
         let channel = name.slot().channel;
         self.counters.soiled.add();
@@ -333,7 +332,7 @@ impl Drop for WriteGuard {
 }
 
 /// Revocations that are in effect on this node and not known to be committed, whether submitted here or received by
-/// gossip. Their number is bounded by the outbox and by gossip's buffer of recent statements.
+/// gossip. Their number is bounded by the commit queue and by gossip's buffer of recent statements.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommits {
     marks: Mutex<PendingMarks>,
@@ -350,7 +349,7 @@ impl PendingCommits {
     /// Adds a statement. Call it before the statement is in effect, so that callers who find its revocation also find
     /// it here.
     pub(super) fn insert(&self, name: StatementName, body: &Body) {
-        // [`Node::submit_once`] is never used for tags.
+        // [`Node::submit_once`] is never used for the invalidation of a cache tag.
         if let Body::Mark(mark) = body
             && mark.kind != ScopeKind::Tag
         {

@@ -18,7 +18,7 @@ const SHARDS: usize = 512;
 #[derive(Debug)]
 pub(crate) struct Wakes {
     shards: Box<[Notify]>,
-    /// Whether the node could prove that it has every revocation, at the driver's last step.
+    /// Whether the node could prove that it has every revocation, at the last step of its event loop.
     coherent: watch::Sender<bool>,
 }
 
@@ -48,7 +48,7 @@ impl Wakes {
         self.coherent.subscribe()
     }
 
-    /// Registers for every change of the revocations in these scopes, from this call on, polled or not.
+    /// Registers for every change of the revocations in these scopes, even before the listener is first polled.
     pub(crate) fn listen(&self, scopes: &TokenScopes) -> RevocationListener<'_> {
         RevocationListener(
             scopes

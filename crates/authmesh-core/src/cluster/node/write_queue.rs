@@ -1,4 +1,4 @@
-//! The revocations (*marks*) that wait to be written to the snapshot file. Without Redis, a revoke call waits for that.
+//! The revocations (*marks*) that wait to be written to the snapshot file. Without Redis, revoking waits for the write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -34,7 +34,7 @@ pub(crate) struct PendingWrite {
     last_finished: watch::Receiver<u64>,
 }
 
-/// Invalidated tags are left out, since caches do not survive the node.
+/// Invalidations of cache tags are left out, since the caches do not survive a restart.
 pub(crate) fn belongs_in_snapshot(mark: &Mark) -> bool {
     mark.kind != ScopeKind::Tag
 }
@@ -45,7 +45,7 @@ impl WriteQueue {
         self.is_enabled.store(true, Ordering::Relaxed);
     }
 
-    /// Copies those of these statements that belong in the snapshot. Returns none unless the queue is enabled.
+    /// Copies the revocations in `bodies` that belong in the snapshot. Returns none unless the queue is enabled.
     pub(super) fn select(&self, bodies: &[Body]) -> Vec<Mark> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Vec::new();

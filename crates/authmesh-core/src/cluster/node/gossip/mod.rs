@@ -61,7 +61,7 @@ fn machine_peer(peer: GossipPeer) -> Peer {
     }
 }
 
-/// Converts the machine's peer type to the port's. Returns `None` if the peer has no valid address.
+/// Converts the state machine's peer type to the port's. Returns `None` if the peer has no valid address.
 pub(crate) fn port_peer(peer: &Peer) -> Option<GossipPeer> {
     let address: SocketAddr = peer.address.parse().ok()?;
     Some(GossipPeer {
@@ -153,7 +153,7 @@ pub(super) async fn exchange(node: &Node, to: &Peer, request: Vec<u8>, by_stream
 }
 
 impl Node {
-    /// The members that SWIM reaches, without this node.
+    /// The other nodes that SWIM can reach.
     pub(crate) fn members_up(&self) -> Vec<Peer> {
         let machine = self.machine();
         let members = machine.gossip().into_iter().flat_map(gossip::Gossip::members);

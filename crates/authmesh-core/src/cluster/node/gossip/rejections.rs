@@ -9,9 +9,9 @@ use crate::ports::GossipCounts;
 /// Keeps a sender from flooding the log.
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Remembers the counters that were last logged.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionLogger {
+    /// The totals at the last log line.
     logged: RejectionCounts,
     /// The earliest time for the next line.
     next_line_at: Option<Moment>,
