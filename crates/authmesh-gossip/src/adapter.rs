@@ -1,4 +1,4 @@
-//! Implements the `Gossip` port: starts the driver task, and turns the node's calls into commands and streams.
+//! Implements the `Gossip` trait: turns the node's calls into commands for the driver task, or into TCP streams.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::packet_filter::{AllowAll, PacketFilter};
 use crate::stream::{self, Acceptor, EXCHANGE_TIMEOUT};
 use crate::swim::{Identity, MAX_NAME_BYTES};
 
-/// Limit on concurrent outgoing streams.
+/// Limit on concurrent *pulls*: outgoing requests over TCP.
 const MAX_PULLS: usize = 64;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -134,7 +134,6 @@ impl SwimGossip {
             Arc::clone(&counters),
             SystemClock.boot(),
         );
-        // Without seeds there is nothing to look up.
         let (seed_sender, seed_receiver) = watch::channel(GossipSeeds {
             resolved: self.config.seeds.is_empty(),
             ..GossipSeeds::default()

@@ -25,7 +25,8 @@ impl Counter {
     }
 }
 
-/// The live values behind [`GossipCounts`]. "Taken" means accepted, and "unopened" means that decryption failed.
+/// The live values behind [`GossipCounts`]. "Taken" means accepted, "unopened" that decryption failed, and "limited"
+/// that a size, rate or time limit was hit. "Challenged" senders had to prove their address.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) datagrams_sent: Counter,

@@ -10,7 +10,7 @@
 //! | `driver` | the task of a node: sockets, DNS lookups, timers |
 //! | `engine` | the protocol over datagrams, as a state machine without sockets and clock |
 //! | `datagram` | layout, sessions, replay window, rate limits before decryption |
-//! | `swim` | membership, by foca |
+//! | `swim` | membership and failure detection, by the `foca` crate |
 //! | `spread` | broadcasts |
 //! | `stream` | one request and one response over TCP |
 //! | [`PacketFilter`] | drops traffic in tests |

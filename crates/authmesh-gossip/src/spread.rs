@@ -1,4 +1,4 @@
-//! Broadcasts items. Each new item, local or received, is forwarded a fixed number of times.
+//! Broadcasts *items* (opaque messages). Each node forwards each new item, local or received, in a few *rounds*.
 //!
 //! The SWIM library foca has its own broadcast, but there adding an item takes time in proportion to the backlog, new
 //! items displace older ones, and items near the packet limit are never sent. This module sends every item.

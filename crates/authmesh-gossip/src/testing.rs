@@ -1,4 +1,4 @@
-//! Test support: seals with known keys, and a mesh in virtual time.
+//! Test support: encryption (*seals*) with known keys, and a simulated network of nodes in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Rate limits for datagrams, checked before decryption.
+//! Rate limits for datagrams, checked before decryption. A source address is *proven* once it has answered a challenge,
+//! which shows that it has the key ring and is not spoofed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,12 +22,11 @@ const fn per_second(rate: u32, burst: u32) -> Rate {
     }
 }
 
-/// The limit for each source that has not answered a challenge.
 const UNPROVEN_RATE: Rate = per_second(16, 32);
-/// The limit for all unproven sources together. During a challenge's lifetime it admits fewer datagrams than the
-/// challenge table holds, so a flood cannot crowd out the challenge of a legitimate new node.
+/// The limit for all unproven sources together; the other two rates apply to each source. During a challenge's lifetime
+/// it admits fewer datagrams than the challenge table holds, so a flood cannot crowd out the challenge of a legitimate
+/// new node.
 const ALL_UNPROVEN_RATE: Rate = per_second(256, 512);
-/// The limit for each source that has answered a challenge.
 const PROVEN_RATE: Rate = per_second(5000, 5000);
 
 /// Capacity of each of the two tables of sources.

@@ -1,10 +1,10 @@
-//! Sessions between nodes, which prove a sender's address and prevent replays.
+//! Sessions between nodes, which prove a sender's address and prevent replays. A *link* is the state of one session.
 //!
 //! To send to a node, a sender needs a *session*, a random number that the receiver chose for it. The receiver ignores
 //! the content of a datagram without a known session, and answers with a challenge that contains a session. The first
-//! datagram in that session, from the same address and origin, proves that the sender has the key ring, receives what
-//! is sent to its address, and is alive now. So recorded datagrams are useless: at the same node because of their
-//! sequence numbers, at other nodes and after a restart because sessions are random.
+//! datagram in that session, from the same address and *origin* (run of a node), proves that the sender has the key
+//! ring, receives what is sent to its address, and is alive now. So recorded datagrams are useless: at the same node
+//! because of their sequence numbers, at other nodes and after a restart because sessions are random.
 //!
 //! A challenge repeats session and sequence number of the datagram that it answers. A node ignores challenges that do
 //! not match what it sent.
@@ -33,7 +33,6 @@ const MAX_RESENT_DATAGRAMS: usize = 8;
 /// How long to keep a sent datagram. This is longer than any round trip.
 const RESEND_WINDOW: Duration = Duration::from_secs(1);
 
-/// How to handle a received datagram.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// The datagram is new, and its sender is proven.
@@ -63,7 +62,6 @@ struct Inbound {
     last_heard: Moment,
 }
 
-/// A datagram that may have to be sent again.
 #[derive(Debug)]
 struct SentDatagram {
     session: Session,
@@ -259,7 +257,7 @@ impl Links {
 impl Outbound {
     fn encode_next(&mut self, origin: Origin, kind: Kind, body: Vec<u8>, now: Moment, random: Random<'_>) -> Vec<u8> {
         if self.session == NO_SESSION {
-            // Without a session the sequence number is random, so that only the receiver can repeat it in a challenge.
+            // Without a session the sequence number is random, so that a replayed challenge cannot match it.
             let mut cookie = [0; 8];
             random(&mut cookie);
             self.sequence = u64::from_be_bytes(cookie);

@@ -4,8 +4,8 @@
 //! 1 | origin (16) | session (16) | sequence (8) | kind (1) | length (2) | body | zeros
 //! ```
 //!
-//! These bytes are encrypted in an envelope of kind 6. The zeros pad datagrams that are shorter than a challenge, so
-//! that a challenge is never longer than the datagram that it answers.
+//! Sizes are in bytes, and all of it is encrypted. A node answers an unknown sender with a *challenge*. The zeros pad
+//! each datagram to the size of a challenge, so that a forged source address cannot amplify traffic.
 
 mod limits;
 mod links;
@@ -50,7 +50,6 @@ const NO_SESSION: Session = [0; 16];
 /// A random ID that a receiver assigns to a sender. Using it proves that the sender receives traffic at its address.
 pub(crate) type Session = [u8; 16];
 
-/// Fills bytes from a random source.
 pub(crate) type Random<'a> = &'a mut dyn FnMut(&mut [u8]);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +89,7 @@ impl Kind {
 /// The plaintext of a datagram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Datagram {
-    /// The ID of the sender's run.
+    /// The ID of the sender's process, which is new after each restart.
     origin: Origin,
     session: Session,
     /// Counts the datagrams of a session, so that replays are detected.

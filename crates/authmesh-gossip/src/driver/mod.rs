@@ -1,4 +1,5 @@
-//! The driver task: moves bytes between the sockets and the engine, and runs timers and DNS lookups.
+//! The driver task: moves bytes between the sockets and the engine (the gossip state machine), and runs timers and DNS
+//! lookups. "The node" is the rest of authmesh in this process, which sends commands and reads events.
 
 mod seeds;
 mod sockets;
@@ -36,10 +37,9 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(300);
 const LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(2);
 const FEW_MEMBERS: usize = 3;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The time between the two messages that a leaving node sends.
+/// A leaving node sends its leave message twice, this far apart, in case one is lost.
 const LEAVE_REPEAT_DELAY: Duration = Duration::from_millis(50);
 
-/// What the adapter asks the driver to do.
 #[derive(Debug)]
 pub(crate) enum Command {
     Broadcast(Vec<u8>),
@@ -216,7 +216,7 @@ impl Driver {
         while self.engine.has_events() {
             let permit = match self.acceptor.events.try_reserve() {
                 Ok(permit) => permit,
-                // End the stream, so that the node opens a new one: membership events must not get lost.
+                // Membership events must not be dropped. If too many wait, end the stream; the node then reopens it.
                 Err(_) => return !self.engine.is_stuck() && !self.acceptor.events.is_closed(),
             };
             let Some(event) = self.engine.poll_event() else { break };

@@ -1,6 +1,7 @@
 //! One node's gossip as a state machine: datagrams, timers and commands go in, datagrams and events come out.
 //!
-//! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`].
+//! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`], which also
+//! encrypts and decrypts. An *item* is a broadcast message. `links` holds the sessions that authenticate senders.
 
 mod join;
 
@@ -38,7 +39,7 @@ pub(crate) enum Event {
     Down(Origin),
     /// The member has left. It comes back only after a restart, with a new origin.
     Left(Origin),
-    /// A broadcast message that this node has not seen before.
+    /// An item that this node has not seen before.
     Item(Vec<u8>),
     /// A member's request. The response goes to the member's address and repeats `number`.
     Request {

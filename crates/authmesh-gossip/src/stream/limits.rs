@@ -65,6 +65,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        // Only releases the slot for unproven streams, if this stream still has one.
         self.mark_proven();
         self.limits.0.lock().total -= 1;
     }

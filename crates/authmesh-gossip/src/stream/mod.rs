@@ -1,6 +1,7 @@
 //! One request and one response over TCP, in encrypted frames.
 //!
-//! The accepting node first sends 16 random bytes. Each frame is
+//! The accepting node first sends 16 random bytes. An *envelope* is a ciphertext with its header. With sizes in bytes,
+//! each frame is
 //!
 //! ```text
 //! length of the envelope (4) | envelope around:

@@ -1,4 +1,4 @@
-//! The client side of a stream.
+//! The client side of a *stream*: one encrypted request and its response over a TCP connection.
 
 use std::sync::Arc;
 

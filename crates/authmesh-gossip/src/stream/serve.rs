@@ -1,4 +1,4 @@
-//! The server side of a stream.
+//! The server side of a *stream*: one encrypted request and its response over a TCP connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::{Direction, EXCHANGE_TIMEOUT, FIRST_FRAME_TIMEOUT, Frames, StreamErro
 use crate::counters::Counters;
 use crate::swim::decode_identity;
 
-/// The state that the tasks for incoming streams share.
+/// The state that the tasks for incoming streams share. `seal` encrypts and decrypts with the key ring.
 #[derive(Debug, Clone)]
 pub(crate) struct Acceptor {
     pub(crate) seal: Arc<dyn DatagramSeal>,

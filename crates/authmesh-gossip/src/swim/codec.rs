@@ -1,4 +1,4 @@
-//! Encodes foca's messages: fixed layouts, big-endian numbers.
+//! Encodes the messages of foca, the SWIM library: fixed layouts, big-endian numbers, sizes in bytes.
 //!
 //! ```text
 //! identity  origin (16) | family (1): 4 or 6 | address (4 or 16) | port (2) | rank (8) | renewals (1)
@@ -25,7 +25,7 @@ pub(crate) enum CodecError {
     Full,
 }
 
-/// The codec for foca. It treats an announcement to an unknown node as addressed to this node.
+/// The codec for foca. A message for a placeholder identity, as sent to a seed, counts as addressed to this node.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
     /// Where others reach this node.

@@ -1,7 +1,7 @@
 //! SWIM membership and failure detection, implemented by the `foca` crate.
 //!
 //! Wraps foca in a state machine that gets the time as an argument. It also stores what foca leaves to its user:
-//! timers, members, and the addresses of former members.
+//! timers, members, and the addresses of former members. An *origin* identifies one run of a node.
 
 mod codec;
 mod identity;
@@ -131,7 +131,7 @@ impl Swim {
         if !is_member && self.foca.iter_membership_state().len() >= MAX_MEMBERS {
             return true;
         }
-        // A member may send only in its own name.
+        // The sender in the message must be the one that the datagram's session has authenticated.
         let mut header = message;
         match decode_identity(&mut header) {
             Ok(identity) if identity.origin == from => {}
@@ -188,8 +188,8 @@ impl Swim {
     }
 
     /// Compensates for a stall of this node. Due timers are postponed by a round trip, so that responses that wait in
-    /// the socket still count. Suspicions are extended by `lag`, and all timeouts are stretched for a while. A
-    /// suspicion also restarts, but only once, so that a node that is often slow still detects dead members.
+    /// the socket still count, and all timeouts are stretched for a while. A suspected member gets `lag` more time. It
+    /// also gets a full extra suspicion period, but only once, so that an often slow node still detects dead members.
     pub(crate) fn compensate_for_lag(&mut self, lag: Duration, now: Moment) {
         let runtime = &mut self.runtime;
         let round_trips = lag.as_nanos() / runtime.timings.probe_rtt.as_nanos().max(1);

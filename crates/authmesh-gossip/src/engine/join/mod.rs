@@ -1,8 +1,8 @@
 //! Addresses where other nodes may be, and when to contact them.
 //!
 //! The node keeps an address while a seed resolves to it, while it belongs to a member, and for a while after it was
-//! *suggested*, which means found in a member's registration in Redis. Pods behind a name come and go, and their old
-//! addresses must not crowd out new ones.
+//! *suggested*, which means found in a member's registration in Redis. Pods behind a DNS name come and go, and their
+//! old addresses must not crowd out new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -42,7 +42,7 @@ pub(crate) struct AddressBook {
     addresses: BTreeMap<SocketAddr, Reasons>,
     /// Other addresses of this node, known because its own datagrams came back. A subset of `addresses`.
     aliases: BTreeSet<SocketAddr>,
-    /// Which node answers from an address, whatever address it advertises. A subset of `addresses`.
+    /// Which run of a node (*origin*) answers from an address, whatever address it advertises. A subset of `addresses`.
     responders: BTreeMap<SocketAddr, Origin>,
     /// The result of [`AddressBook::seed_origins`] may have changed.
     has_changed: bool,
