@@ -1,6 +1,7 @@
 //! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
 //! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
-//! log of its *channel* (shard).
+//! log of its *channel* (shard). The *follower* applies the logs, and its *watermark* is the last applied entry. It
+//! *adopts* a new *epoch* of a log after Redis has lost writes.
 //!
 //! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's follower has *passed*
 //! (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone does not
@@ -10,15 +11,15 @@
 //! | situation | reaction |
 //! | --- | --- |
 //! | the commit succeeded, and the follower has not passed the statement | wait for the follower |
-//! | the same, and the channel is settled without having passed it | the statement was lost, or a load skipped it: commit it again |
+//! | the commit succeeded, and the follower has read the whole log without passing the statement | the statement was lost, or the follower skipped it by loading the revocation table: commit it again |
 //! | the commit failed, but the follower has passed the statement | done: only the response was lost |
 //! | the commit failed | commit again after a wait |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing others | leave it to the origin, for 10 s at most |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: members tell a new node all their recent statements |
-//! | a key or tag invalidation is done, and soon after the channel adopts another log | commit it again: a primary that was about to be deposed may have accepted it |
+//! | a key or tag invalidation is done, and soon afterwards the follower adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
 //!
-//! Completed token revocations need not be remembered: a node that adopts another log commits every revocation that the
+//! Completed token revocations need not be remembered: a node that adopts a new epoch commits every revocation that the
 //! log's table lacks.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -55,7 +56,8 @@ pub struct CommitConfig {
     /// How long a completed key or tag invalidation is remembered, in case its log turns out to be lost. Longer than
     /// Redis takes to depose a primary. Default: 60 s.
     pub remember: Duration,
-    /// How many invalidations are remembered. If more are lost, the whole channel is invalidated. Default: 4,096.
+    /// How many completed invalidations are remembered. If evicted ones may have been lost, their whole channel is
+    /// invalidated. Default: 4,096.
     pub remembered: usize,
     /// How many statements of other nodes are committed at once. Default: 64.
     pub held_at_once: usize,
@@ -89,7 +91,7 @@ pub enum Attempt {
         replicas: u32,
     },
     /// The statement is in the log, so every follower will apply it. The revocation table or L2 was not updated,
-    /// because the channel's slot is migrating.
+    /// because the channel's Redis Cluster slot is migrating.
     Announced,
     /// The commit failed, or its outcome is unknown.
     Failed,
@@ -190,7 +192,7 @@ struct PendingCommit {
     needs_search: bool,
     /// How often the commit was left to the statement's origin.
     deferrals: u8,
-    /// When the next attempt is due; `None` while an attempt is in flight.
+    /// When the next attempt is due. `None`: an attempt is queued, in flight or has succeeded.
     due: Option<Moment>,
     in_flight: bool,
     /// The number of failed attempts.
@@ -350,8 +352,9 @@ impl Commits {
     /// Returns the pending statements among `entries`, each with whether the table or L2 has its effect. Also returns
     /// the position at which the search continues, unless it has ended.
     ///
-    /// Entries after the watermark are ignored. So are entries from before the newest epoch, because the new epoch
-    /// invalidates more than they do. Apply the statements at the watermark, since a later entry may repeat one.
+    /// Entries after the watermark are ignored. So are entries from before the newest epoch, because the new epoch has
+    /// invalidated the whole channel. Give the statements the watermark as their position, since a later entry may
+    /// repeat one.
     #[must_use]
     pub fn found(&self, entries: Vec<OpenedEntry>, watermark: &Head) -> (Vec<(Statement, bool)>, Option<Position>) {
         let end = watermark.position.id;
@@ -555,14 +558,13 @@ impl Commits {
         }
     }
 
-    /// Reports the statement as done, if its commit has succeeded and the follower has read it.
     fn finish_if_done(&mut self, now: Moment, name: StatementName) {
         let Some(commit) = self.pending.get(&name) else { return };
         let (Some(replicas), true) = (commit.replicas, commit.is_stored) else {
             return;
         };
         self.actions.push_back(Action::Done(name, replicas));
-        // All invalidations of one tag look alike, so no table would show that the newest one is missing.
+        // Remember it: the table does not distinguish repeated invalidations of a tag, so it would not show a loss.
         if let Some(PendingCommit {
             statement,
             foreign: false,
@@ -639,7 +641,7 @@ impl Unpositioned {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether no entry or tag waits for a position.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

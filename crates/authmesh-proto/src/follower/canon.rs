@@ -11,8 +11,8 @@ use crate::time::Moment;
 
 impl Follower {
     /// Hashes all state that affects behavior from `now` on. `reads` has the start of each read in flight, with its
-    /// channel (`None`: all channels). A position before the watermark is hashed if such a read may return it as a
-    /// valid proof, or if `may_recur` says that another input may refer to it.
+    /// channel (`None`: all channels). A log position before the last applied one (the *watermark*) is hashed only if
+    /// such a read may still return it as the end of the log, or if `may_recur` says that another input may name it.
     pub(crate) fn canonical(
         &self,
         now: Moment,
@@ -59,7 +59,7 @@ impl ChannelState {
             proven_at,
             // Only affects whether a node that was never coherent may serve requests.
             table_read: _,
-            // Only matters while the node awaits logs, which never happens in the model checker.
+            // Only matters while the node waits for others to create logs, which the model checker omits.
             has_log: _,
             next_repair,
             last_epoch_start: _,

@@ -1,5 +1,6 @@
 //! The follower's state for one channel (one of the 64 shards of the revocation log). The *watermark* is the last log
-//! entry that this node has applied, and an *epoch* identifies a stretch of the log without lost writes.
+//! entry that this node has applied, and an *epoch* identifies a stretch of the log without lost writes. A *head* is a
+//! log's last entry, as a read returned it.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -9,7 +10,7 @@ use crate::ident::{ChannelId, Epoch, Position};
 use crate::log::Head;
 use crate::time::Moment;
 
-/// Remembered positions distinguish a duplicate from a gap, and the current branch from one lost in a failover.
+/// Remembered positions distinguish a duplicate from a gap, and this log from one that a failover discarded.
 const MAX_RECENT_POSITIONS: usize = 1024;
 
 /// If the log shows a remembered epoch again, it has lost the start of a later epoch.
@@ -22,7 +23,7 @@ const MAX_PAST_EPOCHS: usize = 8;
 /// | current | nothing is known to be missing ([`Phase::Current`]) |
 /// | suspect | an entry may be missing; the log is read next ([`Phase::Suspect`], then [`Phase::ReadingLog`]) |
 /// | rejected | this node cannot apply the entry after the watermark; the channel renews no lease until an entry is applied again |
-/// | dirty | something in the channel is invalid that no statement names; this node starts an epoch, which invalidates all of it |
+/// | dirty | a cached value is outdated, but no invalidation will be logged for it; this node starts an epoch, which invalidates all of it |
 /// | settled | current and not dirty: the channel's L2 values may be used |
 #[derive(Debug, Clone)]
 pub(super) struct ChannelState {
@@ -50,12 +51,12 @@ pub(super) struct ChannelState {
     /// Number of recommits in flight. A recommit writes the revocations that the table in Redis lacks.
     pub(super) recommits: u32,
     pub(super) recommit_failed: bool,
-    /// When to load again, since some revocations were not committed after an adoption.
+    /// When to load the table again, because it may still lack some revocations.
     pub(super) reload_at: Option<Moment>,
 }
 
 /// What the follower is doing for a channel. The repair of a `Suspect` channel begins at `due`. `Recommitting` commits
-/// the revocations that the table lacks, and is followed by a new epoch.
+/// the revocations that the table lacks, and is followed by a new epoch if the log is still in the `expected` one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
     Current,

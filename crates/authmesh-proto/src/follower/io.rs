@@ -1,4 +1,6 @@
-//! Inputs and actions of the follower, which applies the revocation logs. The [parent module](super) defines the terms.
+//! Inputs and actions of the follower, which applies each channel's log of *statements* (revocations and
+//! invalidations). The *head* is a log's last entry, and the *watermark* is the last applied one. A new *epoch* begins
+//! after a log loses writes, and raises the *generation*, which invalidates the channel's L2 values.
 //!
 //! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it.
 
@@ -60,9 +62,9 @@ pub enum OpenedPayload {
     Statement(Statement),
     /// A statement that only the log has: its revocation is not in the table yet.
     LogOnly(Statement),
-    /// Nothing to apply: a log-only entry without a statement, or the start of an epoch.
+    /// Nothing to apply: the entry has no statement, or starts an epoch.
     Nothing,
-    /// The entry did not open, or this version does not know it. The channel renews no lease.
+    /// The entry did not open, or this version does not know it. The lease is then not renewed.
     Refused(Refused),
 }
 
@@ -87,12 +89,13 @@ pub struct Slice {
 }
 
 /// How much older than the watermark a log must be to count as restored. A new primary's clock may lag by less than
-/// this, and origins recommit their invalidations of the last minute.
+/// this, and nodes commit their invalidations of the last minute again anyway.
 const RESTORED_LOG_AGE_MS: u64 = 60_000;
 
 impl Slice {
-    /// Whether this log, which has another epoch, is an old copy: its old entries end before the watermark, and no epoch
-    /// or generation has begun in it since. A new one would already have invalidated the L2 values from that time.
+    /// Whether this log, which has another epoch, is an old copy: its old entries end before the watermark, and no
+    /// epoch or generation has begun in it since. A new epoch or generation would already have invalidated the old L2
+    /// values.
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
@@ -119,7 +122,7 @@ pub enum Input {
     /// A part of a log. `None`: the read failed.
     Slice(ChannelId, Moment, Option<Slice>),
     /// The revocations of a channel were loaded and **merged into this node's revocations**, with the log's head at
-    /// that instant. Outer `None`: the load failed, or the digest did not match.
+    /// that instant. `None`: the load failed, or the server accepts no commits. `Some(None)`: there is no log.
     Loaded(ChannelId, Moment, Option<Option<Head>>),
     /// A channel's revocation table does not match the digest in the head: revocations are missing or were altered. The
     /// revocations that could be decrypted were **merged into this node's revocations**.

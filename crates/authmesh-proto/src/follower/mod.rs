@@ -2,7 +2,9 @@
 //!
 //! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
 //! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
-//! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it.
+//! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
+//! new epoch raises the *generation*, which invalidates the L2 values of the channel. To *load* is to merge the table
+//! into this node's revocations.
 //!
 //! This is a pure state machine. The driver decrypts the entries, gives them to [`Follower::handle`], executes the
 //! actions of [`Follower::poll`], and calls [`Follower::tick`] at [`Follower::poll_timeout`].
@@ -12,11 +14,11 @@
 //! | the entry after the watermark | applies it |
 //! | an entry that it applied recently | ignores the duplicate |
 //! | anything else | reads the log. Until then the channel is *suspect*: it renews no lease, and its L2 values are misses |
-//! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were *lost*: then only what they may have dropped is invalidated |
+//! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were *lost*: then only the cached values that they may have invalidated are dropped |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
 //! | the same epoch without the watermark | the log lost writes. The follower loads, commits the missing revocations, **starts an epoch**, and adopts it |
-//! | an epoch that this node followed earlier, or a lower generation of a log that is not new | the log lost the start of an epoch. The follower does the same |
-//! | another epoch, older than the watermark by more than a minute | an old log was restored. The follower does the same |
+//! | an epoch that this node followed earlier, or a lower generation of a log that is not new | the log lost the start of an epoch. The follower handles this as lost writes |
+//! | another epoch, older than the watermark by more than a minute | an old log was restored. The follower handles this as lost writes |
 //! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The follower needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
 //!
@@ -48,7 +50,6 @@ pub struct Follower {
     config: FollowerConfig,
     channels: Vec<ChannelState>,
     actions: VecDeque<Action>,
-    /// When to read the heads again.
     next_heads: Moment,
     heads_in_flight: bool,
     /// Whether a channel that was never loaded and has no log waits for another node to create the log.
@@ -95,7 +96,7 @@ impl Follower {
         self.awaits_logs && channel.watermark.is_none() && channel.has_log != Some(true)
     }
 
-    /// Whether this node waits for a log that it has found to be missing.
+    /// Whether this node waits for logs, and a read has confirmed that one of them does not exist.
     #[must_use]
     pub fn lacks_logs(&self) -> bool {
         let lacks_log = |channel: &ChannelState| channel.watermark.is_none() && channel.has_log == Some(false);
@@ -134,9 +135,9 @@ impl Follower {
         channel.dirty || channel.dirty_before_new_epoch
     }
 
-    /// Invalidates a whole channel, because it contains an invalid value that no statement will name. The channel
-    /// becomes *dirty*: its invalidation versions are incremented, and its L2 values are misses. This node then starts
-    /// an epoch, which invalidates the channel on every node. Call this after the change, then poll.
+    /// Invalidates a whole channel, because it contains an outdated value for which no invalidation will be logged. The
+    /// channel becomes *dirty*: its invalidation versions are incremented, and its L2 values are misses. This node then
+    /// starts an epoch, which invalidates the channel on every node. Call this after the change, then poll.
     pub fn invalidate_channel(&mut self, id: ChannelId) {
         self.channels[id.index()].dirty = true;
         self.actions.push_back(Action::BumpChannel(id));
@@ -395,7 +396,7 @@ impl Follower {
         let purpose = match (purpose, head) {
             // The log is still in the epoch that lost writes.
             (LoadPurpose::BeforeNewEpoch { epoch, .. }, Some(head)) if epoch == Some(head.incarnation) => purpose,
-            // Another node has started an epoch since the log was read, which covers this loss too.
+            // Another node has started an epoch since the log was read, which repairs this loss too.
             (LoadPurpose::BeforeNewEpoch { has_loss, .. } | LoadPurpose::Adopt { has_loss }, Some(head))
                 if !channel.has_followed(head.incarnation) =>
             {
@@ -437,8 +438,8 @@ impl Follower {
         }
     }
 
-    /// A node that has followed the log knows which revocations the table lacks, and repairs the table. A new node
-    /// waits for such a node.
+    /// Handles a damaged table. Only a node that has followed the log knows which revocations the table lacks, so it
+    /// repairs the table. A new node waits for that repair.
     fn on_damaged(&mut self, now: Moment, id: ChannelId, head: Option<Head>) {
         let channel = &mut self.channels[id.index()];
         let Phase::LoadingTable(_) = channel.phase else { return };

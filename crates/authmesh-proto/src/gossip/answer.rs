@@ -1,4 +1,6 @@
-//! Responds to the requests of other members. `limit` is always the maximum size of the response, in bytes.
+//! Responds to the requests of other members. `limit` is always the maximum size of the response, in bytes. A
+//! *statement* carries one revocation (*mark*) or invalidation, and its *origin* is the run of the node that made it. A
+//! *change* is anything that this node has applied. A *bucket* is a part of the revocation table with its own digest.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,9 +17,9 @@ use crate::time::Now;
 
 const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
 const MAX_CHANGE_BYTES: usize = 28;
-/// The size of a response without its evidence and statements.
+/// The size of a response without its statements and per-member data.
 const FRAME_BYTES: usize = 120;
-/// The revocations in one page. Each has a scope, a few timestamps and a note of up to 512 bytes.
+/// The most revocations in one page. Each has a scope, a few timestamps and a note of up to 512 bytes.
 const MAX_PAGE_MARKS: usize = PAGE_BYTES / 640;
 
 impl Gossip {
@@ -61,6 +63,7 @@ impl Gossip {
         }
     }
 
+    /// What this node reports about itself. `with_evidence`: add how long ago it last caught up with each member.
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
         let speaks = self.announcement(now.wall);
         let now = now.boot;

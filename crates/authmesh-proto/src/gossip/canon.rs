@@ -1,4 +1,4 @@
-//! The canonical form of [`Gossip`], for the model checker. Machines with equal forms behave the same.
+//! Hashes [`Gossip`] for the model checker, so that states that will behave alike get the same hash.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -14,7 +14,7 @@ fn age(now: Moment, at: Option<Moment>, limit: Duration) -> Option<Duration> {
     at.map(|at| now.since(at)).filter(|age| *age <= limit)
 }
 
-/// If a limit is never reached, no age matters.
+/// Turns "no limit" into zero, so that `age` hides all ages: none of them affects behavior.
 const fn zero_if_unlimited(limit: Duration) -> Duration {
     match limit {
         Duration::MAX => Duration::ZERO,
@@ -43,8 +43,8 @@ impl Gossip {
             unsent,
             flush_at,
             last_flush,
-            // The model checker's leases are too short for a node to become calm, and its clusters too small for the
-            // budget to matter.
+            // These never matter in the model checker: its leases are too short for a node to slow its polls, and its
+            // clusters too small to use up the budget.
             push_budget: _,
             deferred_broadcasts: _,
             pace: _,
@@ -62,7 +62,7 @@ impl Gossip {
         } = self;
         actions.len().hash(hasher);
         if config.period == Duration::MAX {
-            // This node never polls, so only the statements that it has applied affect its behavior.
+            // This node never polls, so only the revocations and invalidations that it has applied affect its behavior.
             for (origin, entry) in &recent.origins {
                 for (channel, set) in &entry.sets {
                     (origin, channel, set.upto, &set.ahead).hash(hasher);
@@ -166,7 +166,7 @@ impl View {
                 address,
                 name,
                 is_up,
-                // Only the node machine reads these fields.
+                // Only `NodeMachine` uses these fields, to remove earlier runs of its node.
                 predates_join: _,
                 heard_at: _,
                 last_active,
@@ -194,7 +194,7 @@ impl View {
             (synced_version, synced, merged_view, speaks, active_pull.is_some()).hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
-            // Any future gap is newer than every completed poll.
+            // This time is compared with the start of a gap in the counters, and any future gap starts later.
             if has_gaps || !has_joined {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);
@@ -231,7 +231,7 @@ impl View {
 }
 
 impl RecentStatements {
-    /// An age or a deadline matters only if old statements are trimmed.
+    /// `None` if nothing is ever removed for its age, because the duration then has no effect.
     fn if_trimming(&self, duration: Duration) -> Option<Duration> {
         (self.retention != Duration::MAX).then_some(duration)
     }

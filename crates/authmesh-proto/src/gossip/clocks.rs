@@ -1,5 +1,5 @@
-//! What members announce in their responses: the kinds of statements that they support, and their wall clocks. Without
-//! Redis, those clocks are the second opinion on whether a revocation has expired.
+//! What members announce in their responses: a list of the message *kinds* that they support, which also encodes their
+//! wall clocks. Without Redis, a node checks its own clock against those before it treats a revocation as expired.
 
 use alloc::vec::Vec;
 
@@ -9,7 +9,7 @@ use crate::announced;
 use crate::time::{Moment, Unix};
 
 impl Gossip {
-    /// What this node announces in each response.
+    /// What this node announces in each response. It adds its clock only if it also announces a token lifetime.
     pub(super) fn announcement(&self, wall: Unix) -> Speaks {
         let mut speaks = self.config.speaks.clone();
         if announced::lifetime_in(&speaks.kinds).is_some() {

@@ -1,5 +1,7 @@
 //! Handles members' responses. A response claims what its sender has applied, and this node fetches what it lacks by
-//! stream (a *pull*). The claim then becomes *evidence*: this node has everything that the member had.
+//! stream (a *pull*). The claim then becomes *evidence*: this node has everything that the member had. A *statement*
+//! carries one revocation (*mark*) or invalidation. A *view* is a node's set of members, identified by their *origins*.
+//! A *full sync* compares all statement counters and all *buckets* (parts) of the revocation table.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -24,7 +26,7 @@ pub(super) struct Claim {
     /// The version of the member's newest change, and how many statements it has made.
     pub(super) version: u64,
     pub(super) made_count: u64,
-    /// The ages of the member's evidence of other members, and of its newest Redis proof.
+    /// The ages of the member's evidence of other members, and of its newest confirmed read of Redis.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
     /// Whether the member has confirmed, since this node last registered, that this node is in its view.
@@ -83,7 +85,7 @@ impl Gossip {
         }
     }
 
-    /// Records a member's state, and returns its claim.
+    /// Records a member's state, and returns its claim. `None`: the response must be ignored.
     fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<Claim> {
         if state.origin != from || self.is_outdated(state) {
             return None;
@@ -189,7 +191,7 @@ impl Gossip {
         if has_all_changes && (synced || self.view.loaded) {
             self.finish_pull(now, pending, marks);
         } else if self.is_calm() && !to_confirm.is_empty() {
-            // A push goes to every member, and needs only confirmations. Routine polls catch up with one at a time.
+            // This poll only delivered new statements, as it did to every member. Routine polls will catch up later.
         } else if since == 0 && !synced {
             self.full_sync(now.boot, pending, None, marks);
         } else {
@@ -414,7 +416,7 @@ impl Gossip {
             (member.synced_version, member.synced) = (0, false);
             return;
         }
-        // Set only now, because the member may have confirmed earlier statements to others without this node.
+        // Set only now: before the member knew this node, it may have confirmed statements that this node lacked.
         member.knows_me |= claim.knows_me;
         member.synced_version = claim.version;
         member.synced |= is_full_sync;

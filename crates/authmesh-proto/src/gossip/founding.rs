@@ -24,8 +24,8 @@ pub struct Seeds {
 }
 
 impl Gossip {
-    /// Records that the node has applied revocations from its snapshot. No list of changes contains them, so every
-    /// member needs a full sync with this node.
+    /// Records that the node has applied revocations from its snapshot. The list of recent changes, which members poll,
+    /// lacks them, so every member must compare its whole table with this node's.
     pub(crate) fn restored(&mut self) {
         self.view.has_stored_marks = true;
         self.recent.restart();
@@ -36,8 +36,8 @@ impl Gossip {
         self.view.awaits_cluster = should_wait;
     }
 
-    /// Whether a reachable member has not admitted this node. Without a log, that member may know of revocations that
-    /// no node has.
+    /// Whether, without Redis, a reachable member has not confirmed that it knows this node. That member may be
+    /// blocking the bootstrap, because it knows that revocations are missing.
     pub(crate) fn is_held_back(&self) -> bool {
         let mut members = self.view.iter();
         !self.config.has_log && members.any(|(_, member)| member.is_up && !member.knows_me)
@@ -55,7 +55,7 @@ impl View {
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
     /// have applied everything that the others have.
     pub(super) fn may_found(&self, now: Moment, config: &GossipConfig) -> bool {
-        // The age of the evidence does not matter here, since the lease checks it.
+        // The sync may be old. That is safe, because the node gets a lease only from recent responses.
         let may_join = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
         let is_complete = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
         !self.awaits_cluster && is_complete && self.members.values().all(may_join)

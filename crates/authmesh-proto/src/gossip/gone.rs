@@ -1,4 +1,5 @@
-//! Gone runs (node processes that left or were removed), and the digests by which members compare their views.
+//! Gone runs (node processes that left or were removed), and the digests by which members compare their views. A *view*
+//! is the set of members that a node knows, and an *origin* is the ID of a run.
 //!
 //! A view's digest covers only its members. Nodes need not agree on the gone runs: after thousands of runs, each node
 //! has evicted different ones. Older versions compare the gone runs as well, so they receive a digest of both.
@@ -10,10 +11,9 @@ use super::view::View;
 use crate::ident::Origin;
 
 pub(super) const MAX_GONE: usize = 4096;
-/// A pseudo wire version, which a member announces if it compares views by members only. No message has this version.
+/// A feature flag, announced among the wire versions: the member compares views by their members only.
 pub(super) const COMPARES_MEMBERS: u8 = 128;
 
-/// Runs that have left or were removed.
 #[derive(Debug, Clone)]
 pub(super) struct GoneRuns {
     pub(super) origins: BTreeSet<Origin>,
@@ -22,7 +22,6 @@ pub(super) struct GoneRuns {
     pub(super) cap: usize,
     /// Whether the gone runs are part of the comparison of views, as in older versions.
     are_compared: bool,
-    /// The digest of `origins`.
     digest: u64,
 }
 
@@ -132,8 +131,8 @@ impl View {
         }
     }
 
-    /// Whether this view contains all members of the view that `from` identifies by `digest`. Where it matters, this
-    /// node must also know which runs that member considers gone.
+    /// Whether this view contains all members of the view that `from` identifies by `digest`. If that member may be
+    /// unaware of a removal, the gone runs must match too.
     pub(super) fn covers(&self, from: &Origin, digest: u64) -> bool {
         let last_view = self.members.get(from).and_then(|member| member.merged_view);
         last_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
@@ -155,8 +154,8 @@ impl View {
         }
     }
 
-    /// Whether the view that `from` identifies by `digest` has exactly this node's members, so that its list of
-    /// evidence ages can be decoded.
+    /// Whether the view that `from` identifies by `digest` has exactly this node's members, so that the per-member
+    /// values in its response can be matched to members by position.
     pub(super) fn has_same_members(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
         if self.gone.are_compared {

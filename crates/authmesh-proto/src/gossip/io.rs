@@ -1,5 +1,7 @@
 //! Inputs and actions of gossip. A *statement* carries one revocation or invalidation, and has a *position* once this
-//! node has read it from the log. An *origin* identifies a run of a node. The *view* is the set of known members.
+//! node has read it from the log. An *origin* identifies a run of a node. The *view* is the set of known members. A
+//! *Redis proof* shows that the node had read all logs at some instant, and *evidence* shows that it has everything
+//! that a member had applied. A new *epoch* of a log invalidates its channel.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,14 +19,14 @@ pub struct GossipConfig {
     pub period: Duration,
     /// How many members it polls each time. Default: 3.
     pub fanout: usize,
-    /// To how many members a new statement is sent directly in any case. It goes to all members, as long as that takes
-    /// at most 64 times as many datagrams in one `period`. Default: 16.
+    /// A new statement is sent directly to all members, up to 64 times this many datagrams in one `period`. Beyond
+    /// that, it goes directly to only this many members. Default: 16.
     pub push_to: usize,
-    /// How long a node stays coherent after its evidence. Default: 3 s.
+    /// How long evidence keeps a node coherent. Default: 3 s.
     pub lease: Duration,
     /// How long applied statements are kept for other members. Default: 10 min.
     pub ring_life: Duration,
-    /// How many statements, and how many changes, are kept. Default: 32,768.
+    /// How many statements, and how many entries of the list of applied changes, are kept. Default: 32,768.
     pub ring_cap: usize,
     /// For how long after the newest Redis proof a lease can be renewed by gossip alone. Default: 1 h.
     pub redis_limit: Duration,
@@ -41,7 +43,7 @@ pub struct GossipConfig {
     pub expect: usize,
     /// Maximum number of members. Default: 1,024.
     pub member_cap: usize,
-    /// Maximum number of origins whose statements are counted. Their counters fit one message. Default: 2,048.
+    /// Maximum number of origins whose statements are tracked, so that their counters fit one message. Default: 2,048.
     pub origin_cap: usize,
     /// The random seed for choosing which members to poll.
     pub seed: u64,
@@ -116,7 +118,7 @@ pub enum Input {
     Logged(Statement),
     /// A whole channel was invalidated here, for this reason.
     Voided(ChannelId, VoidId),
-    /// Revocations were added to a bucket without their statements, from a table or from another member.
+    /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
     /// The channels that wait for a new epoch.
     Dirty(Vec<ChannelId>),
@@ -177,10 +179,10 @@ pub enum Action {
     Apply(Statement),
     /// Merge these revocations, then give [`Input::Merged`] for each bucket that changed.
     Merge(Vec<Mark>),
-    /// Raise all invalidation versions of a channel.
+    /// Invalidate all of a channel's L1 entries, on this node only.
     BumpChannel(ChannelId),
-    /// The channel has an invalid value that no remaining statement names. A new epoch must invalidate the channel on
-    /// every node.
+    /// A statement that may have invalidated a value of this channel is lost. A new epoch must invalidate the channel
+    /// on every node.
     InvalidateChannel(ChannelId),
     /// A statement without a position was dropped and its channel invalidated. Do not wait for its position.
     Forget(StatementName),
@@ -210,7 +212,7 @@ pub enum Event {
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old
     /// copy of itself, such as a virtual machine restored from a memory snapshot. It counts as removed.
     Outdated(Origin),
-    /// This node has completed a full sync with this member.
+    /// This node has completed a full sync (a comparison of all state) with this member.
     TakenOver(Origin),
     /// A statement is lost: no member has it.
     LostStatement(StatementName),

@@ -1,14 +1,14 @@
-//! Lapsed registrations. A member that stops renewing its registration in Redis is *dropped* from the view, and the
-//! same can happen to this node.
+//! Lapsed registrations. A member that stops renewing its registration in Redis is *dropped* from the *view* (the set
+//! of known members), and the same can happen to this node. A member *confirms* a node by saying that its view has it.
 //!
 //! Two partitioned groups of nodes may drop each other: one group while it has Redis, and the other when it reaches
-//! Redis later. Both groups would then be coherent, because the first keeps its gossip lease up to the limit. A dropped
-//! node may not know that it was dropped. To be safe, it would have to wait out that limit for every member that
-//! crashed while Redis was unavailable. Instead, only the larger group continues, and the smaller group knows this:
+//! Redis later. Both would then be coherent, because gossip alone renews the first group's leases for up to
+//! `redis_limit` (1 h). A node that returns to Redis would have to wait that long for every member that crashed in the
+//! meantime. Instead, only the larger group continues:
 //!
 //! - A group that has dropped at least as many members as it keeps loses its gossip lease soon after it loses Redis.
-//! - So if fewer members are silent than have confirmed it again, a node whose registration lapsed only waits for their
-//!   registrations to lapse. A single silent member has no lease without Redis anyway.
+//! - So if a node whose registration lapsed is in the larger group (it and the members that have confirmed it again),
+//!   it waits only until the others' registrations lapse. A single other member has no lease without Redis anyway.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -22,7 +22,7 @@ use crate::time::Moment;
 
 impl View {
     /// Drops members that cannot hold a lease any more. They have no Redis lease, since their registration has lapsed.
-    /// A gossip lease needs evidence of this node if this node is in their view, and otherwise ends at its time limit.
+    /// Gossip alone renews their lease only with this node, if they know it, and otherwise until `redis_limit`.
     pub(super) fn drop_lapsed(&mut self, now: Moment, registered: &BTreeSet<Origin>, config: &GossipConfig) {
         let (grace, max_wait) = (config.gone_after, config.redis_limit.max(config.gone_after));
         let outnumbers = self.outnumbers_silent(now, config);
@@ -48,7 +48,7 @@ impl View {
         }
     }
 
-    /// Removes a member that may return, unlike one that is gone.
+    /// Removes a member from the view, but not permanently: it may return.
     pub(super) fn drop_member(&mut self, now: Moment, origin: Origin) {
         self.remove_member(origin);
         if self.dropped.len() >= MAX_GONE {
@@ -67,15 +67,15 @@ impl View {
         self.joined && is_recent && (silent_count == 1 || silent_count <= confirming.count())
     }
 
-    /// For how long after a Redis proof this node may renew its lease by gossip alone.
+    /// For how long after Redis last proved it up to date (`proof_at`) this node may renew its lease by gossip alone.
     pub(super) fn gossip_only_limit(&self, proof_at: Moment, config: &GossipConfig) -> Duration {
         let recent_drops = self
             .dropped
             .values()
             .filter(|at| proof_at.since(**at) <= config.redis_limit);
         match recent_drops.count() > self.members.len() {
-            // The other group waits `gone_after` plus a lease from this node's last registration. That registration
-            // keeps Redis proofs valid for `registration_life`.
+            // The other group waits `gone_after` plus a lease from this node's last registration, and `proof_at` can be
+            // up to `registration_life` after that registration.
             true => config
                 .gone_after
                 .saturating_add(config.lease)
@@ -86,7 +86,7 @@ impl View {
 
     /// Records that this node's registration was written by a call from `sent_at`.
     pub(super) fn on_registered(&mut self, now: Moment, sent_at: Moment) {
-        // If the registration still existed, no member has dropped this node: a registration is removed first.
+        // Members drop a node only after its registration is gone, so a mere renewal needs no confirmations.
         if self.registered_at.is_none() {
             // Any member may have dropped this node, so each of them must confirm again that it knows it.
             self.reregistered_at = Some(now);

@@ -1,7 +1,9 @@
 //! The messages of gossip: requests, their responses, and broadcast items. A *statement* carries one revocation or
-//! invalidation, and is named by its *origin* (the run that made it), its channel and a counter.
+//! invalidation, and is named by its *origin* (the run that made it), its channel and a counter. A *view* is the set of
+//! members that a node knows. *Evidence* of a member means that a node has everything that this member had applied at
+//! some instant, and a *Redis proof* means the same for the logs. A *bucket* is a part of the revocation table.
 //!
-//! All messages are sealed, and sent between members that have proven that they have the key ring. Their sizes are
+//! All messages are encrypted, and sent between members that have proven that they have the key ring. Their sizes are
 //! limited all the same, since a member may be broken.
 
 use alloc::string::String;
@@ -68,8 +70,8 @@ impl Name {
     }
 }
 
-/// Identifies the reason why a whole channel was invalidated: the epoch that was adopted, or a random number. A second
-/// invalidation for the same reason has no effect.
+/// Identifies the reason why a whole channel was invalidated: an ID from the channel's log, or a random number. A
+/// second invalidation for the same reason has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct VoidId(pub [u8; 16]);
 
@@ -97,7 +99,7 @@ pub enum Change {
 /// A poll: what have you applied since this version?
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Ask {
-    /// The requester has applied all changes of the answering member up to this version; 0: none.
+    /// The requester has applied the responder's changes up to this *version* (their sequence number); 0: none.
     pub since: u64,
     /// Statements of the requester, for the other member to apply.
     pub push: Vec<Vec<u8>>,
@@ -153,9 +155,9 @@ pub struct State {
 /// What a member understands.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Hash, Encode, Decode)]
 pub struct Speaks {
-    /// Wire versions.
+    /// Wire versions. Numbers from 128 on are feature flags.
     pub versions: Vec<u8>,
-    /// Statement kinds.
+    /// Statement kinds, and settings that are encoded as kinds.
     pub kinds: Vec<u16>,
 }
 
@@ -180,7 +182,7 @@ pub enum Request {
         /// What the requester has applied, so that only the first of many members sends a statement.
         counters: Vec<Counted>,
     },
-    /// A full sync.
+    /// A full sync: everything that the requester lacks, for when the list of changes does not suffice.
     Everything {
         /// The statements that the requester has applied.
         counters: Vec<Counted>,
@@ -226,7 +228,7 @@ pub enum Answer {
         next: Option<Name>,
         /// Buckets that differ.
         differing: Vec<(u8, u8)>,
-        /// Channels that wait for a new epoch.
+        /// Channels that the member has invalidated as a whole, which Redis does not show yet.
         dirty: Vec<u8>,
     },
     /// To [`Request::Buckets`].
@@ -248,7 +250,6 @@ pub enum Answer {
 
 /// The variant index of [`Answer::Buckets`] on the wire.
 const BUCKETS_ANSWER: u32 = 3;
-/// The field `next` of [`Answer::Buckets`].
 type BucketsCursor = Option<(u32, Option<MarkKey>)>;
 
 /// The lowest wire version that can express a pagination cursor.
@@ -362,7 +363,6 @@ impl Item {
     }
 }
 
-/// Validates a channel number and a bucket number.
 pub(super) fn parse_bucket(channel: u8, bucket: u8) -> Option<(ChannelId, usize)> {
     let bucket = usize::from(bucket);
     (bucket < BUCKETS).then_some((ChannelId::new(channel)?, bucket))

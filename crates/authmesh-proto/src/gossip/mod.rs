@@ -6,6 +6,8 @@
 //!
 //! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
 //! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
+//! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
+//! Redis.
 //!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
 //! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
@@ -14,7 +16,7 @@
 //! | the response reports | reaction |
 //! | --- | --- |
 //! | a statement that this node does not know | the response contains it, and the node applies it. If not, the node reads all changes by stream |
-//! | revocations without a statement | the node reads the revocations of that bucket |
+//! | revocations without a statement | the node reads that *bucket* (part) of the member's revocation table |
 //! | a channel was invalidated | the node invalidates it too, once for each reason |
 //! | more changes than the member remembers | a *full sync*: the two compare all counters and digests. The node copies what it lacks, and invalidates the affected channels |
 
@@ -56,7 +58,7 @@ pub use message::{Peer, Speaks, VoidId};
 #[cfg(test)]
 mod tests;
 
-/// In seconds. Longer than any node lets a revocation live.
+/// The longest plausible lifetime of a revocation (*mark*), in seconds. Longer than any node would choose.
 const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
 /// How many seconds a `not_before` may be ahead of its origin's clock, which allows for skew of the issuer's clock.
 const MAX_NOT_BEFORE_AHEAD: Unix = 3600;
@@ -161,8 +163,8 @@ impl Gossip {
         by_redis.max(by_gossip)
     }
 
-    /// Like [`Gossip::coherent_until`], for a node that has a lease until `old_end`. A larger view needs more evidence,
-    /// but does not shorten a lease that was already proven.
+    /// Like [`Gossip::coherent_until`], for a node that has a lease until `old_end`. A new member does not shorten that
+    /// lease, although there is no evidence of it yet.
     #[must_use]
     pub fn renewed(&self, old_end: Moment, now: Moment, redis_end: Moment) -> Moment {
         match self.forgotten() {
@@ -190,7 +192,7 @@ impl Gossip {
         self.view.loaded
     }
 
-    /// Whether an operator has removed this node from the cluster.
+    /// Whether this node is out of the cluster for good: it has left, was removed, or was replaced by another run.
     #[must_use]
     pub const fn forgotten(&self) -> bool {
         self.view.forgotten
@@ -229,7 +231,7 @@ impl Gossip {
         self.last_departure <= proof_time && members.all(|(_, member)| member.completed_at > Some(since))
     }
 
-    /// Whether a member has a gossip address, so that it polls this node.
+    /// Whether a member has a gossip address, so that it polls this node. It may be down nonetheless.
     #[must_use]
     pub fn reaches(&self, origin: &Origin) -> bool {
         let member = self.view.get(origin);
@@ -463,7 +465,7 @@ impl Gossip {
         self.remove_by(origin, View::forget);
     }
 
-    /// Removes a run with `remove`, and reports it if that run is this node.
+    /// Removes a run with the given function, and reports it if that run is this node.
     fn remove_by(&mut self, origin: Origin, remove: fn(&mut View, Origin)) {
         let was_forgotten = self.view.forgotten;
         remove(&mut self.view, origin);
@@ -553,7 +555,6 @@ impl Gossip {
         }
     }
 
-    /// Reports an origin whose clock is ahead.
     fn compare_clock(&mut self, now: Now, origin: Origin, made_at: Unix) {
         let seconds = made_at.saturating_sub(now.wall);
         if seconds >= CLOCK_WARNING_THRESHOLD && now.boot >= self.next_clock_warning {
@@ -565,7 +566,6 @@ impl Gossip {
         }
     }
 
-    /// Records that members have confirmed statements.
     fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementName)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
         for (origin, name) in confirmations {

@@ -1,4 +1,6 @@
-//! The changes that this node applied recently, in order, and counters of all applied statements.
+//! The changes that this node applied recently, numbered by *version*, and counters of all applied *statements*
+//! (revocations and invalidations). Each *origin* (run of a node) numbers its statements in each channel. A statement
+//! is *positioned* once this node has read it from the log in Redis.
 //!
 //! The changes answer "what have you applied since version v?". The counters answer "have you applied this statement?".
 //! Counters have no gaps per origin and channel, except where statements arrived out of order.
@@ -85,7 +87,7 @@ pub(super) struct RecentStatements {
     /// The changes. `first` is the version of the first one.
     pub(super) changes: VecDeque<(Moment, Change)>,
     pub(super) first: u64,
-    /// For each bucket of revocations (channel, bucket), the version of its newest change. Older ones add nothing.
+    /// For each part (channel, bucket) of the revocation table, the version of its newest change. Only that is sent.
     pub(super) buckets: BTreeMap<(u8, u8), u64>,
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
@@ -268,7 +270,7 @@ impl RecentStatements {
         stale_channels
     }
 
-    /// Forces a full sync on every member that polls, because the list of changes is incomplete.
+    /// Clears the list of changes because it is incomplete. Every member that polls must then compare all state.
     pub(super) fn restart(&mut self) {
         // Skips one version, so that a member that knew the newest one does not think that it knows all.
         self.first = self.version() + 2;
@@ -301,7 +303,7 @@ impl RecentStatements {
         gaps
     }
 
-    /// Gives up a missing statement and all others up to the next known one.
+    /// Stops waiting for a missing statement: counts the whole gap as applied.
     pub(super) fn give_up(&mut self, now: Moment, name: &StatementName) {
         let set = self
             .origins

@@ -1,8 +1,9 @@
 //! Members that were removed although they may still be running.
 //!
 //! A member that leaves gives up its lease first, but a member that others removed may not know of its removal. It
-//! stays coherent while another unaware member gives it evidence, and for one lease after that. Until then, no
-//! statement counts as confirmed by all nodes.
+//! stays coherent while another unaware member answers its polls, and for one lease after that. Until then, no
+//! revocation counts as confirmed by all nodes. A node's *view* is the set of members that it knows, by their
+//! *origins*: the IDs of their runs. A run is *gone* once it has left or was removed.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -57,7 +58,7 @@ impl RemovedMembers {
         self.origins.is_empty() && self.lapsed_leases_end.is_none()
     }
 
-    /// The canonical form, with the remaining time of the leases.
+    /// What the model checker hashes: the state, with the remaining time of the leases.
     pub(super) fn canonical(&self, now: Moment) -> (&BTreeSet<Origin>, &BTreeSet<Origin>, [Option<Duration>; 2]) {
         let ends = [self.leases_end, self.lapsed_leases_end].map(|end| end.map(|at| at.since(now)));
         (&self.origins, &self.unaware, ends)
@@ -78,7 +79,7 @@ impl RemovedMembers {
 impl View {
     /// Permanently removes a member that may still be running.
     pub(super) fn forget(&mut self, origin: Origin) {
-        // A node that joins never gave evidence to a member that it did not know.
+        // A node that is still joining cannot have renewed the lease of a member that it did not know.
         let may_be_live = origin != self.me && !self.gone.contains(&origin) && (self.joined || self.contains(&origin));
         self.remove(origin);
         if may_be_live {

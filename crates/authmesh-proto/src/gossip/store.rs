@@ -1,4 +1,5 @@
-//! Encoded statements in one contiguous buffer, so that a burst needs only about 100 bytes per revocation.
+//! Encoded *statements* (revocations and invalidations) in one contiguous buffer, so that a burst needs only about 100
+//! bytes per revocation. A statement's *name* is its ID: the run that made it (*origin*), a channel and a counter.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -8,7 +9,7 @@ use crate::ident::{ChannelId, Origin, StatementName};
 use crate::statement::Statement;
 use crate::time::Moment;
 
-/// Fewer unused bytes are not worth compacting.
+/// The buffer is compacted only if more bytes than this are unused.
 const MIN_RECLAIM_BYTES: usize = if cfg!(test) { 100 } else { 16 << 10 };
 
 #[derive(Debug, Clone, Default)]
@@ -20,7 +21,6 @@ pub(super) struct StatementStore {
     count: usize,
 }
 
-/// Where a statement is in the buffer.
 #[derive(Debug, Clone, Copy)]
 struct StatementSpan {
     counter: u64,

@@ -1,9 +1,11 @@
 //! The view: the members of the cluster, what each of them is known to have applied, and which lease follows from that.
-//! Members are identified by their *origins*. A *Redis proof* shows that a node had read all logs at some instant.
+//! Members are identified by their *origins*, the IDs of their runs. A *Redis proof* shows that a node had read all
+//! logs at some instant. A member *confirms* this node by saying that its own view has this node.
 //!
 //! **Evidence** of a member: this node has applied everything that the member had applied at some instant. Evidence is
 //! transitive. If this node has applied everything that P had, and P everything that M had, then this node has applied
-//! everything that M had. So members relay evidence with its age, and each hop counts from before its request.
+//! everything that M had. So members relay evidence with its age, and each node counts that age back from when it sent
+//! its request.
 //!
 //! A member enters the view as soon as this node learns of it, from Redis or by gossip. That is safe, because more
 //! members only make a lease harder to hold. A member leaves the view when it says so, when an operator removes it, or
@@ -88,7 +90,7 @@ pub(super) struct View {
     pub(super) removed: RemovedMembers,
     /// The changes that are not reported yet.
     pub(super) changes: Vec<ViewChange>,
-    /// This node has left, or was removed by an operator.
+    /// This node is out of the cluster for good: it has left, was removed, or was replaced by another run.
     pub(super) forgotten: bool,
     /// This node has joined: every member of its view had it in its own view.
     pub(super) joined: bool,
@@ -292,8 +294,8 @@ impl View {
                     .last_active
                     .max(subtract_age(sent_at, registered.still_for).unwrap_or_default());
                 member.was_renewed = registered.moves;
-                // A record shows the state at the time it was written. It confirms that the member knows this node only
-                // if it is newer than a list that was read after this node's last registration.
+                // A record confirms that the member knows this node only if it was written after this node registered.
+                // That is certain if it changed after an earlier read of the list that followed the registration.
                 let written_at = subtract_age(sent_at, registered.still_for);
                 let is_recent = registered.moves && listed_before.is_some() && written_at > listed_before;
                 // A member without gossip renews by Redis alone, and need not know other members.
@@ -308,7 +310,7 @@ impl View {
         }
     }
 
-    /// While this node is joining, drops the unreachable members that `members`, another member's view, lacks.
+    /// While this node is joining, drops the unreachable members that are not in another member's view, `members`.
     pub(super) fn drop_unlisted(&mut self, now: Moment, members: &[Peer], config: &GossipConfig) {
         if self.joined {
             return;
@@ -436,7 +438,7 @@ impl View {
         now < self.redis_lease_end(redis_end, config) || now < self.gossip_lease_end(now, config)
     }
 
-    /// `redis_end`, as far as this node's registration and its members' confirmations let it count.
+    /// Limits `redis_end` to the life of this node's registration. No lease until all members confirm the node.
     pub(super) fn redis_lease_end(&self, redis_end: Moment, config: &GossipConfig) -> Moment {
         let counts = config.has_log && self.joined && self.vouched && !self.forgotten;
         match self.registered_at {
@@ -469,7 +471,8 @@ impl View {
         let (Some(redis), false) = (self.newest_proof, evidence.is_empty()) else {
             return Moment::ORIGIN;
         };
-        // Evidence of every member; or of a majority including this node, if the newest Redis proof is part of it.
+        // A lease follows from evidence of every member, or from evidence of a majority (counting this node) together
+        // with a Redis proof. In each case it counts from the oldest of these instants.
         let full_at = evidence.iter().min().copied().flatten();
         let middle = evidence.len() / 2;
         let quorum_at = evidence.select_nth_unstable(middle).1.map(|at| at.min(redis));

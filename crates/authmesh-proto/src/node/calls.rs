@@ -1,4 +1,6 @@
-//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses.
+//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The *follower* applies the
+//! revocation logs, whose entries are *statements*. A *head* is a log's last entry, and a *table* holds one channel's
+//! revocations.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -35,8 +37,9 @@ pub(super) enum CallPurpose {
     StartEpoch(ChannelId),
     Register,
     Members,
-    /// Remove the registration of a member that has lapsed or was removed.
+    /// Remove the registration of a member that has stopped renewing it, or that was removed from the cluster.
     Forget,
+    /// Remove the registration that an earlier process with this node's name has left behind.
     RemoveOldRun(Origin),
 }
 
@@ -55,7 +58,6 @@ pub(super) struct Calls {
     pub(super) queue: VecDeque<(Call, CallPurpose)>,
     /// Reads that wait until fewer than [`MAX_CONCURRENT_READS`] are in flight.
     pub(super) waiting_reads: VecDeque<(Call, CallPurpose)>,
-    /// How many calls in flight count towards [`MAX_CONCURRENT_READS`].
     pub(super) reads_in_flight: usize,
 }
 
@@ -80,7 +82,7 @@ impl<S: Rules> NodeMachine<S> {
                 false => self.call(now, call, purpose),
             }
         }
-        // Reads from before this node is registered prove nothing.
+        // Wait for the first attempt to register, because earlier reads cannot give this node a lease.
         while self.calls.reads_in_flight < MAX_CONCURRENT_READS
             && self.registration.has_tried
             && let Some((call, purpose)) = take_first(&mut self.calls.waiting_reads)
@@ -105,7 +107,8 @@ impl<S: Rules> NodeMachine<S> {
         match (purpose, answer) {
             (CallPurpose::Heads, answer) => {
                 if matches!(answer, Some(Answer::Heads(None))) {
-                    // A Redis that rejects this node may well have revocations.
+                    // Redis is up but rejects this node, so it may have revocations that the node must not start
+                    // without.
                     self.expect_revocations();
                 }
                 self.on_heads_call_ended(now, answer.is_some());
@@ -163,7 +166,7 @@ impl<S: Rules> NodeMachine<S> {
                 self.on_members(now, sent_at, members);
             }
             (CallPurpose::RemoveOldRun(origin), answer) => self.on_run_removed(now, origin, answer.is_some()),
-            // Gossip drops a member when its registration is gone.
+            // Read the registrations again, so that gossip sees the removal and drops the member.
             (CallPurpose::Forget, Some(_)) => self.request_members(None),
             (CallPurpose::Search(_) | CallPurpose::Forget, _) => {}
         }

@@ -21,10 +21,10 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Hashes all state that affects behavior from `now` on. `reads` are the L2 reads in flight. `may_recur` says
-    /// whether an entry before the watermark may be reported again. Call it once [`NodeMachine::poll`] is empty.
+    /// whether an applied log entry may be delivered again. Call it once [`NodeMachine::poll`] is empty.
     ///
     /// The hash omits state that is constant in the checked scenarios. They begin after the node has joined, have
-    /// intact tables and no receipts, and end before revocations expire.
+    /// intact tables and no waiting callers, and end before revocations expire.
     #[doc(hidden)]
     pub fn canonical(
         &self,
@@ -79,7 +79,7 @@ impl<S: Rules> NodeMachine<S> {
 }
 
 impl Calls {
-    /// The reads whose responses are compared with later statements, each with its channel (`None`: all channels).
+    /// The reads whose responses are compared with the applied log, each with its channel (`None`: all channels).
     fn reads(&self) -> impl Iterator<Item = (Option<ChannelId>, Moment)> {
         self.pending.values().filter_map(|(purpose, sent_at)| match purpose {
             CallPurpose::Heads => Some((None, *sent_at)),

@@ -1,4 +1,5 @@
-//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again.
+//! Decides how long revocations (*marks*) live and when they have expired. Expired ones are removed, and never applied
+//! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time.
 
 use core::time::Duration;
 
@@ -15,11 +16,11 @@ use crate::time::{Moment, Now, Unix};
 const GUARANTEE_CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// How long members take to write their revocations into an empty Redis.
 const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// If a log has been idle for this long and there is no guarantee, a build without guarantees wrote the log.
+/// If a log has been idle for this long and no guarantee exists, a version without guarantees wrote that log.
 const MAX_FOUNDING_SECS: u64 = 600;
-/// Earlier stream IDs are not wall-clock times, but counters that begin at 0.
+/// Redis Stream IDs below this Unix time are not wall-clock times, but counters that begin at 0.
 const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
-/// How many seconds the clock of Redis may extend a revocation. Members reject one that lives longer than 8 days.
+/// The most seconds that a fast Redis clock may add to an expiry. Members reject revocations that live over 8 days.
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
 
 /// How often expired revocations are removed: from one channel at a time, so that no request waits long for the table.
@@ -47,7 +48,7 @@ struct Readings {
 }
 
 impl ConfirmedTime {
-    /// Records the earlier time of the two clocks.
+    /// Records a reading. `wall_time` is the earlier of the two clocks.
     fn read(&mut self, now: Moment, wall_time: Unix) {
         let offset = signed(wall_time).saturating_sub(seconds(now));
         let readings = self.readings.get_or_insert(Readings {
@@ -89,7 +90,6 @@ fn seconds(at: Moment) -> i64 {
 }
 
 impl<S: Rules> NodeMachine<S> {
-    /// Compares this node's clock with that of Redis.
     pub(super) fn read_clocks(&mut self, now: Now, shared: &impl SharedState) {
         self.read_clock(now, shared.other_clock(now));
     }
@@ -108,12 +108,12 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Revocations that expire by then have expired by two clocks. 0: not known.
+    /// The time that two clocks confirm: a revocation with an earlier expiry has certainly expired. 0: not known.
     pub(super) fn expired_by(&self, now: Now) -> Unix {
         self.confirmed_time.at(now.boot)
     }
 
-    /// Revocations that expired before this second are never applied. It includes an hour for clocks that differ.
+    /// The expiry cutoff: revocations that expired before it are never applied. It lags an hour, for clock skew.
     #[must_use]
     pub fn past_before(&self, now: Now) -> Unix {
         self.expired_by(now).saturating_sub(GRACE.as_secs())
@@ -126,7 +126,6 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Whether a statement is an expired revocation.
     pub(super) fn is_expired(&mut self, now: Now, statement: &Statement) -> bool {
         self.note_unchecked_marks();
         matches!(&statement.body, Body::Mark(mark) if mark.expires < self.past_before(now))
@@ -160,7 +159,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 }
 
-// The lifetime of revocations. A guarantee is a node's promise that revocations live for at least a given time.
+// The lifetime of revocations, and the guarantees about it.
 impl<S: Rules> NodeMachine<S> {
     /// The longest token lifetime that this node accepts, encoded by [`announced::lifetime`].
     #[must_use]
@@ -169,8 +168,8 @@ impl<S: Rules> NodeMachine<S> {
         lifetime.map(announced::lifetime)
     }
 
-    /// Whether all registrations have been read, and every live member's registration announces `number`,
-    /// which is a statement kind or a setting that is encoded as one.
+    /// Whether all registrations have been read, and every live member's registration announces `number`: a kind of
+    /// message that the member supports, or a setting that is encoded as such a kind.
     #[must_use]
     pub fn all_announce(&self, now: Now, number: u16) -> bool {
         self.registration.all_know_kind(now, number)
@@ -227,15 +226,15 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Announces this node's guarantee if it is due.
     ///
-    /// **After an upgrade from a version without guarantees**, a node finds members that announce no limit, or finds
-    /// revocations or logs but no guarantee. No node then knows the earlier limits, because services can have different
-    /// limits and start one after another. For one day, every limit is therefore treated as an earlier limit, so that
-    /// tokens accepted before the upgrade still are. Raising a limit during that day goes unnoticed.
+    /// **After an upgrade from a version without guarantees**, a node finds members that announce no token lifetime, or
+    /// finds revocations or logs but no guarantee. The lifetimes from before the upgrade are then unknown. So the node
+    /// also publishes a guarantee of the longest possible lifetime, valid for one day, and tokens that were accepted
+    /// before the upgrade stay accepted. A lifetime that is raised during that day is not detected as raised.
     pub(super) fn renew_guarantee(&mut self, now: Now, shared: &impl SharedState) {
         let Some(own_hours) = self.config.max_token_lifetime.map(lifetimes::to_hours) else {
             return;
         };
-        // A guarantee is sent as a statement of the JWKS kind.
+        // A guarantee is sent in the same kind of message as a JWKS announcement.
         if now.boot < self.next_guarantee || !self.has_loaded() || !self.may_send(now, KIND_KEY_SET) {
             return;
         }
@@ -276,8 +275,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Whether the guarantees' channel was just written. In an emptied Redis, guarantees return one by one. A node that
-    /// published its own before all have returned would give it too late a start.
+    /// Whether the guarantees' channel was just written. Members write guarantees back into an emptied Redis one by
+    /// one. A node that did not wait for them would publish a new guarantee with too late a start.
     fn is_being_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
         let watermark = self.follower.watermark(scope.slot().channel);

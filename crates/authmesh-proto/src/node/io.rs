@@ -1,6 +1,7 @@
 //! The inputs and actions of a node's machine. A *statement* carries one revocation or invalidation. In Redis, each
 //! channel has a *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a
-//! log invalidates the whole channel.
+//! log invalidates the whole channel. An *origin* identifies one run of a node, and a *member* is a node of the
+//! cluster.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -64,14 +65,14 @@ pub enum Call {
     Heads,
     /// Read a log from a position on. Response: [`Answer::Log`].
     Log(ChannelId, Position),
-    /// Read the head and the revocation table at the same time, without the buckets that have these digests. Response:
-    /// [`Answer::Table`].
+    /// Read the head and the revocation table at the same time, without the buckets (parts of the table) that have
+    /// these digests. Response: [`Answer::Table`].
     Table(ChannelId, Option<Box<Digests>>),
     /// Commit a statement. Response: [`Answer::Committed`] or [`Answer::LogOnly`].
     Commit {
         /// What to commit.
         statement: Statement,
-        /// The statement is already in the log, so no second entry is written while its slot migrates.
+        /// The log already has the statement. While the Redis Cluster slot migrates, it is then not appended again.
         announced: bool,
     },
     /// Remove table elements that were not written by a node with the key ring. Response: [`Answer::Done`].
@@ -83,12 +84,12 @@ pub enum Call {
     Register {
         /// Grows with each registration.
         sequence: u64,
-        /// The members in this node's view.
+        /// The members that this node knows by gossip.
         view: Vec<Origin>,
     },
     /// Read all registrations, from a primary. Response: [`Answer::Members`].
     Members,
-    /// Remove the registration of a member that has ended. Response: [`Answer::Done`].
+    /// Remove the registration of a member that has stopped or was removed. Response: [`Answer::Done`].
     Forget(Origin),
 }
 
@@ -103,7 +104,7 @@ pub enum Answer {
     Table(Table),
     /// The statement was committed.
     Committed {
-        /// Its log entry, which replaces the notification.
+        /// Its log entry, so that this node need not wait for the pub/sub notification.
         entry: OpenedEntry,
         /// How many replicas have confirmed it.
         replicas: u32,
@@ -132,7 +133,7 @@ pub struct Heads {
 /// The registrations, from one read.
 #[derive(Debug, Clone, Default)]
 pub struct Members {
-    /// The records that this node could decrypt.
+    /// The registration records that this node could decrypt.
     pub records: Vec<(Origin, MemberRecord)>,
     /// Members whose records this node cannot decrypt, for instance because it lacks the key. Each with the last bytes
     /// of its envelope, which change whenever the record is written again.
@@ -165,7 +166,7 @@ pub struct Table {
     pub garbage: Vec<StoredMark>,
     /// Whether the table matches the digest in the head. If not, revocations are missing.
     pub whole: bool,
-    /// Whether the table came from a server that accepts commits. If not, its revocations are valid but prove nothing.
+    /// Whether the Redis server accepts commits. If not, the revocations are valid, but the newest may be missing.
     pub proves: bool,
 }
 
@@ -217,7 +218,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Whether a second copy is known to exist.
+    /// Whether the statement is known to be on another member or on a Redis replica.
     #[must_use]
     pub fn has_copy(&self) -> bool {
         self.confirmed || self.logged.is_some_and(|replicas| replicas > 0)

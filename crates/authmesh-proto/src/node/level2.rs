@@ -1,6 +1,6 @@
 //! Decides which L2 values are valid. A value is read together with the *head* (the last entry) of its channel's log.
 //! An invalidation has a *position* once this node has read it from that log, and a channel is *settled* while it needs
-//! no repair.
+//! no repair. A *statement* is the message that carries an invalidation, and a *tag* invalidates a group of entries.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -49,21 +49,21 @@ impl<S: Rules> NodeMachine<S> {
         (!is_blocked).then_some(L2Read { name, asked })
     }
 
-    /// Whether this node has applied everything up to the head that was read with a value. The log must not have gone
-    /// back, the channel must be settled, and no invalidation of the entry may await its position. The head alone does
-    /// not show invalidations without a statement.
+    /// Whether this node has applied everything up to the head that was read with a value. The log must not have lost
+    /// writes, and no invalidation of the entry may await its position. The channel must also be settled, because the
+    /// head does not show a pending invalidation of the whole channel.
     fn proves_entry(&self, read: &L2Read, head: &Head) -> bool {
         let channel = read.name.slot().channel;
         let is_proven = self.follower.settled(channel).is_some() && self.follower.proves(channel, head, read.asked);
         (is_proven || !self.rules.on(Rule::HeadBesideValue)) && !self.awaits_position(Voids::Entry(read.name))
     }
 
-    /// Whether no tag of a record was invalidated since its filler read the source. `None`: this node cannot tell.
+    /// Whether no tag of a record was invalidated since the node that wrote the record read the source. `None`: this
+    /// node cannot tell.
     ///
-    /// If this node knows a statement about a tag, it must have applied the filler's position itself: after a failover,
-    /// positions of the lost branch look like those of the surviving one. The channel of the tag must also be settled,
-    /// since a load may have brought a statement of the other branch while this node still has the positions of its
-    /// own.
+    /// If a tag was ever invalidated, this node must itself have applied the log position that the record names: after
+    /// a failover, positions of the lost log look like those of the surviving one. The tag's channel must also be
+    /// settled, because a table from the new primary may have been merged while this node still has the old positions.
     fn tags_allow(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
         if tags.iter().any(|tag| self.awaits_position(Voids::Tag(tag.tag))) {
             return None;
@@ -95,8 +95,9 @@ impl<S: Rules> NodeMachine<S> {
 
 /// Judges the value that a read has found.
 ///
-/// `machine` locks the machine, and is not called while `open` runs. `open` decrypts the value for an epoch, a
-/// generation and an expiry, and its error becomes the result. `namespace_tag` is on every entry of the namespace.
+/// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given the log's
+/// epoch, the L2 generation and the expiry; its error becomes the result. `namespace_tag` is on every entry of the
+/// namespace.
 pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     machine: impl Fn() -> M,
     now: Now,
@@ -107,9 +108,9 @@ pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     shared: &impl SharedState,
 ) -> Judgement {
     let (expires, sealed) = match Stored::decode(value) {
-        // L2 itself distinguishes outdated values from live ones.
+        // A value from another epoch or generation is outdated. Redis sees that too, and lets a fill replace it.
         Ok(stored) if (stored.incarnation, stored.generation) != head.place() => return Judgement::Nothing,
-        // A hold needs no proof, since it only delays caching.
+        // A hold (a writer is changing the source) needs no check against the log, since it only delays caching.
         Ok(stored) if matches!(stored.content, Content::Hold(_)) => return Judgement::OnHold,
         _ if !machine().proves_entry(read, head) => return Judgement::Nothing,
         Ok(Stored {

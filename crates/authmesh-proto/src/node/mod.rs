@@ -4,7 +4,9 @@
 //! drive the same one, so they test what ships.
 //!
 //! A *statement* carries one revocation or invalidation, and is appended to the Redis log of one of the 64 *channels*.
-//! A *run* lasts from a node's start until it stops, and its ID is its *origin*.
+//! A *run* lasts from a node's start until it stops, and its ID is its *origin*. The *follower* applies the logs, and a
+//! *proof* is a read that shows that it has missed nothing. A *mark* is a stored revocation, and a new *epoch* of a log
+//! invalidates its channel.
 //!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
@@ -68,7 +70,7 @@ use tables::Tables;
 /// How long an earlier run must be silent in gossip before it is removed.
 const OLD_RUN_SILENCE: Duration = Duration::from_secs(5);
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long deferred invalidations wait for the members. Less than a lease, so that the node stays coherent.
+/// How long members get to show that a log's loss of writes needs no invalidation. Less than a lease.
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Periods and limits of a node.
@@ -85,8 +87,8 @@ pub struct NodeConfig {
     pub outbox: usize,
     /// How often the node writes its registration. Default: 10 s.
     pub register_period: Duration,
-    /// The longest lifetime of tokens that the node accepts. `None`: it neither gives nor uses guarantees about
-    /// lifetimes.
+    /// The longest lifetime of tokens that the node accepts. `None`: it publishes no lifetime, and its revocations live
+    /// as long as the longest possible token.
     pub max_token_lifetime: Option<Duration>,
     /// The node's name, if no other node of the cluster has the same one. Default: none.
     pub unique_name: Option<String>,
@@ -109,7 +111,6 @@ impl Default for NodeConfig {
 /// An input that one part of the machine has queued for another.
 #[derive(Debug, Clone)]
 enum Work {
-    /// `None`: ticks the follower without an input.
     Follow(Option<follower::Input>),
     Commit(commit::Input),
     Gossip(gossip::Input),
@@ -137,14 +138,13 @@ pub struct NodeMachine<S = AllOn> {
     calls: Calls,
     outage: Outage,
     standing: Standing,
-    /// Whether the node has applied revocations from its snapshot on disk.
     has_snapshot: bool,
     /// Whether the node must get the revocations from Redis or a member, and may not bootstrap without them.
     awaits_cluster: bool,
-    /// What was last forwarded to gossip: the dirty channels, and the newest Redis proof.
+    /// What was last forwarded to gossip: the channels that wait for a new epoch, and the newest Redis proof.
     sent_to_gossip: (Vec<ChannelId>, Option<Moment>),
     confirmed_time: ConfirmedTime,
-    /// When to check whether this node must announce how long its revocations live (see `expiry`).
+    /// When to check whether this node must publish a *guarantee* of how long revocations live (see `expiry`).
     next_guarantee: Moment,
     /// Since when the node has been waiting for a missing lifetime guarantee.
     unguaranteed_since: Option<Moment>,
@@ -321,8 +321,8 @@ impl<S: Rules> NodeMachine<S> {
             Input::Answer(id, answer) => {
                 self.on_answer(now, id, answer, shared);
                 self.drain_work(now, shared);
-                // Committed statements that the follower has not read by now will not come: a load has skipped them, or
-                // the log has lost them.
+                // If a channel is up to date and the follower has not read a committed statement, it never will: a load
+                // of the table has skipped that log entry, or the log has lost it.
                 let unpassed = self.commits.unpassed();
                 let channels = unpassed.filter(|channel| self.follower.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
@@ -375,7 +375,7 @@ impl<S: Rules> NodeMachine<S> {
             .extend([Work::Follow(None), Work::Gossip(gossip::Input::Voided(channel, reason))]);
     }
 
-    /// Whether the log covers all other nodes: either they share the log, or there is no gossip and so no other node.
+    /// Whether a commit to the log reaches all other nodes: they share the log, or there are none.
     const fn log_covers_all(&self) -> bool {
         self.config.shares_log || self.gossip.is_none()
     }
@@ -439,7 +439,7 @@ impl<S: Rules> NodeMachine<S> {
         self.forward_proof();
     }
 
-    /// If the follower adopted another log or skipped a gap, members that poll this node must invalidate too.
+    /// Reports an event. If the follower switched epochs or skipped entries, members must invalidate the channel too.
     fn on_follower_event(&mut self, event: follower::Event) {
         let head = |channel| self.follower.watermark(channel);
         let log_switch = match event {
@@ -563,7 +563,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Executes gossip's actions before its next input, because the evidence that it grants relies on them.
+    /// Gives gossip an input, or with `None` runs its timers. Executes its actions at once, since leases rely on them.
     fn gossip_step(&mut self, now: Now, input: Option<gossip::Input>, shared: &impl SharedState) {
         let Some(gossip) = &mut self.gossip else { return };
         match input {
@@ -690,7 +690,7 @@ fn commit_wait(random: [u8; 16]) -> Duration {
     Duration::from_millis(2000 + random * 4000 / 65_536)
 }
 
-/// Invalidations that take effect unless the members show that no statement is missing.
+/// Invalidations after a log lost writes. They are cancelled if the members show that this node lacks no statement.
 #[derive(Debug, Clone)]
 struct DeferredInvalidations {
     invalidations: Vec<Invalidation>,
@@ -706,7 +706,7 @@ struct DeferredInvalidations {
 //
 // The other members cannot tell whether an earlier run has died or is cut off, and would wait for it. This run has
 // replaced it. If the earlier run is still alive, it must lose both leases. It loses the Redis lease with its
-// registration, which is removed first. It loses the gossip lease because members stop giving it evidence
+// registration, which is removed first. It loses the gossip lease because members stop confirming that it is up to date
 // (`gossip::removed`).
 impl<S: Rules> NodeMachine<S> {
     /// How long an earlier run's registration must be unchanged. A live node would have rewritten it by then.
@@ -767,7 +767,7 @@ impl<S: Rules> NodeMachine<S> {
             .map(|(origin, unchanged_for)| (origin, unchanged_for > max_age));
         let stale = opened.chain(sealed).filter(|(origin, has_lapsed)| {
             let is_removed = gossip.is_some_and(|gossip| gossip.has_removed(origin));
-            // Keeps a live member that cannot write to Redis. Otherwise all members would have to confirm it again.
+            // Keeps a live member that cannot write to Redis. If removed, it would have to rejoin through all members.
             let is_heard = gossip.is_some_and(|gossip| gossip.hears(origin));
             *origin != self.origin && (*has_lapsed && !is_heard || is_removed)
         });

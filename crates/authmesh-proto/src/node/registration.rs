@@ -1,8 +1,9 @@
-//! This node's registration in Redis, and those of the other members.
+//! This node's *registration* (its record in Redis, which it rewrites periodically), and those of the other members. An
+//! *origin* identifies one run of a node, and a *statement* carries one revocation or invalidation.
 //!
-//! Only registered nodes can hold a Redis lease. A node that lists the members after a commit therefore knows every
-//! node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the node assumes
-//! for one lease that unlisted nodes may be coherent.
+//! Only registered nodes can get a lease from reading Redis. A node that lists the members after a commit therefore
+//! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
+//! node assumes for one lease that unlisted nodes may be coherent.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -19,14 +20,14 @@ use crate::member::{MAX_VIEW, MemberRecord};
 use crate::notice::Notice;
 use crate::time::{Moment, Now};
 
-/// The shortest time between two registrations, however often the view changes, and the pause after a failed one.
+/// The shortest time between two registrations, however often members change, and the pause after a failed one.
 const MIN_REGISTER_INTERVAL: Duration = Duration::from_secs(1);
 /// A member whose record has not changed for longer is considered gone until it changes again.
 pub const STALE_AFTER: Duration = Duration::from_secs(35);
 /// How many registration periods a registration stays valid. Less than [`STALE_AFTER`], so a stale member has no lease.
 const VALID_PERIODS: u32 = 3;
 
-/// The last known state of a member's registration (its *record*).
+/// The last known state of a member's record. Its `sequence` grows with each write.
 #[derive(Debug, Clone)]
 struct RecordState {
     sequence: u64,
@@ -43,7 +44,7 @@ struct RecordState {
 /// The last known state of a record that this node cannot decrypt.
 #[derive(Debug, Clone, Copy)]
 struct UnreadableRecord {
-    /// The end of the encrypted record, which changes with every write.
+    /// The last bytes of the ciphertext, which change with every write.
     last_bytes: [u8; 8],
     changed_at: Moment,
 }
@@ -61,9 +62,8 @@ struct OwnRecord {
 pub(super) struct Registration {
     sequence: u64,
     states: BTreeMap<Origin, RecordState>,
-    /// The time before the last read of all registrations, while this node is registered.
+    /// When the last read of all registrations was sent. `None`: no read yet, or it did not list this node.
     listed_at: Option<Moment>,
-    /// Whether this node's registration is being written.
     in_flight: bool,
     next_write: Moment,
     last_attempt: Moment,
@@ -76,7 +76,7 @@ pub(super) struct Registration {
     /// Members that have announced that they leave, and when their leases end.
     left: BTreeMap<Origin, Moment>,
     sealed: BTreeMap<Origin, UnreadableRecord>,
-    /// Until when unknown nodes may be coherent.
+    /// After a loss of registrations: until when nodes without a record may be coherent.
     unlisted_until: Moment,
     /// See [`Members::server`].
     server_id: Vec<u8>,
@@ -213,7 +213,7 @@ impl Registration {
 impl<S: Rules> NodeMachine<S> {
     /// Writes the registration if it is due. `at`: the time by [`SharedState::elapsed`](super::SharedState::elapsed).
     pub(super) fn register(&mut self, now: Now, at: Moment) {
-        // The machine was suspended, so other members may have removed the record.
+        // The write is overdue, as after a suspend of the host, so other members may have removed the record.
         let has_lapsed = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
         if !self.registration.in_flight && self.registration.own_record.as_ref().is_some_and(has_lapsed) {
             self.registration.register_soon();
@@ -256,8 +256,8 @@ impl<S: Rules> NodeMachine<S> {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
-                    // Gossip gets the time before the write, and gets it before the members are read. If two nodes
-                    // register at the same time, one of them therefore sees the other.
+                    // Gossip must learn of this write before the members are read. Then, if two nodes register at the
+                    // same time, one of them sees the other.
                     self.work.push_back(Work::Gossip(gossip::Input::Announced(sent_at)));
                 }
             }
@@ -273,12 +273,12 @@ impl<S: Rules> NodeMachine<S> {
         });
         self.suspect_lost_records(now);
         if self.follower.loaded() {
-            // Proofs from before the registration are invalid. This input makes the follower read the heads again.
+            // Reads from before the registration give no lease. This input makes the follower check the logs again.
             self.tell_follower(follower::Input::Disconnected);
         }
     }
 
-    /// This node's record was looked up together with the heads.
+    /// Handles the check of whether this node's record exists, which is part of each read of the logs' newest entries.
     pub(super) fn on_looked_up(&mut self, now: Now, sent_at: Moment, exists: bool) {
         match &mut self.registration.own_record {
             Some(record) if exists => record.found_at = record.found_at.max(sent_at),
@@ -306,8 +306,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The end of the Redis lease.
     ///
-    /// Other members rely on a commit as soon as every registered member has applied it. This node's reads are
-    /// therefore a proof only if it was registered before them, and only while no member can have removed its record.
+    /// Other members rely on a commit as soon as every registered member has applied it. This node's reads of the logs
+    /// therefore count only if it was registered before them, and only while no member can have removed its record.
     pub(super) fn redis_lease_end(&self) -> Moment {
         let until = self.follower.coherent_until();
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
@@ -365,7 +365,7 @@ impl<S: Rules> NodeMachine<S> {
             self.work
                 .push_back(Work::Gossip(gossip::Input::Registered(sent_at, registered)));
         }
-        // An earlier run that registers again must find this run's registration.
+        // `remove_old_runs` waits for this: an earlier run that registers again must find this run's record.
         self.registration.listed_at = is_listed.then_some(sent_at);
         self.require_confirmations(now, &names);
     }
@@ -379,8 +379,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Records registrations that were read after `sent_at`. Returns how long each has been unchanged, and whether its
-    /// view contains this node.
+    /// Records registrations that were read after `sent_at`. Returns how long each has been unchanged, and whether it
+    /// lists this node as a known member.
     pub fn see_members(&mut self, now: Now, sent_at: Moment, members: Members) -> Vec<Registered> {
         let registration = &mut self.registration;
         let lease_end = now.boot.plus(self.config.follower.lease);
@@ -424,7 +424,6 @@ impl<S: Rules> NodeMachine<S> {
         self.registration.sealed(now.boot)
     }
 
-    /// A member leaves, and does not renew its lease.
     pub(super) fn on_left(&mut self, now: Now, origin: Origin) {
         if self.registration.members().any(|member| member == origin) {
             let until = now.boot.plus(self.config.follower.lease);

@@ -1,5 +1,6 @@
 //! Switches for the node's safety rules. The simulator turns one off to show that its checks detect the resulting bug.
-//! A *statement* carries one revocation or invalidation, and a *head* is the last entry of a log in Redis.
+//! A *statement* carries one revocation or invalidation, and a *head* is the last entry of a log in Redis. A *proof* is
+//! a read that shows that the node has missed no log entry. Each *member* (node) keeps a *registration* in Redis.
 
 /// A safety rule. A statement's *position* is its place in the log, known once this node has read it there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,11 +9,11 @@ pub enum Rule {
     PositionBeforeRead,
     /// [`Rule::PositionBeforeRead`] is checked before the read is sent, not only after its response.
     PositionBeforeRequest,
-    /// An L2 value is only valid with a head that this node has applied.
+    /// An L2 value is only valid if this node has applied its log up to the head that was read with the value.
     HeadBesideValue,
-    /// An L2 value is only valid if the channels of its tags are settled.
+    /// An L2 value is only valid if the channels of its tags need no repair.
     SettledTags,
-    /// A tagged L2 value is only valid if this node has applied the same log entries as its filler.
+    /// A tagged L2 value is only valid if this node has applied the same log entries as the node that wrote it.
     KnownTags,
     /// A failed commit is retried until the log has the statement.
     RetryCommits,
@@ -20,21 +21,22 @@ pub enum Rule {
     ApplyAgainFromLog,
     /// Statements from gossip are kept and committed until the log has them.
     HoldUnpositioned,
-    /// Gossip gets the statements of the log before the proof that the log was read.
+    /// The gossip state machine is told of the log's statements before it is told of the proof that covers them.
     ChangesBeforeProof,
     /// Redis proofs are valid only while this node is registered, and only if they are newer than its registration.
     ProofsOfMembers,
-    /// A node whose registration was removed has no Redis lease until every member has confirmed it again.
+    /// A node whose registration was removed has no Redis lease until every member has confirmed that it knows the
+    /// node.
     RemovedNodesAsk,
     /// [`Rule::RemovedNodesAsk`] does not apply if the registration still existed when it was written again.
     RegisteredNodesGoOn,
-    /// A revocation is on every node only after every member has confirmed it.
+    /// A revocation is reported as being on every node only after every member has confirmed it.
     AwaitMembers,
-    /// The members that must confirm a revocation are those that were registered after its commit.
+    /// The list of members that must confirm a revocation is read from Redis after the revocation's commit.
     MembersAfterCommit,
     /// After registrations were lost, one lease must pass before a revocation counts as being on every node.
     DoubtLostRegistry,
-    /// After the log has lost statements, cached entries stay only if every member has answered since.
+    /// After the log has lost statements, cached entries stay only if every member has since answered a gossip poll.
     AnswersAfterLoss,
     /// A revocation that has expired by both this node's clock and a second clock is neither repaired nor applied.
     ExpiredIsPast,

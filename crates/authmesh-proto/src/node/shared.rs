@@ -1,4 +1,5 @@
-//! The state that a node's machine shares with the threads that serve requests.
+//! The state that a node's machine shares with the threads that serve requests. A *statement* carries one revocation
+//! (*mark*) or cache invalidation. A *scope* is what a revocation covers, such as a user or a cache tag.
 
 use alloc::vec::Vec;
 
@@ -20,7 +21,7 @@ pub trait SharedState {
     fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T;
     /// Changes the revocations under their write lock.
     fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T;
-    /// Raises invalidation versions.
+    /// Invalidates L1 entries, by incrementing the versions that lookups compare them with.
     fn invalidate(&self, invalidation: Invalidation);
     /// Tokens in these scopes may be revoked, so cached verdicts must be checked again.
     fn revoked(&self, scopes: &[ScopeId]);
@@ -28,8 +29,8 @@ pub trait SharedState {
     fn publish(&self, standing: Standing);
     /// A hook that is called before a statement takes effect on this node, or is applied again because the log has it.
     fn applies(&self, statement: &Statement, from: Source);
-    /// These revocations of tokens were added or extended. Called after the change, and before a standing that relies
-    /// on it is published.
+    /// These revocations of tokens were added or extended. Called after the change, and before `publish` announces a
+    /// lease that relies on it.
     fn extended(&self, _revocations: &[MarkKey]) {}
     /// A hook that is called for each revocation (*mark*) that this node applies, even if the node already had it.
     fn enforced(&self, _mark: &Mark) {}
@@ -41,7 +42,7 @@ pub trait SharedState {
     fn other_clock(&self, _now: Now) -> Option<Unix> {
         None
     }
-    /// Derives the names of scopes, and digests.
+    /// The keyed hash that derives scope IDs and digests.
     fn namer(&self) -> &Namer;
     /// Random bytes.
     fn random(&self) -> [u8; 16];
@@ -59,7 +60,7 @@ pub enum Invalidation {
     /// Like `Channel`, but only because an invalidation may have been lost. Provider responses about tokens stay cached
     /// until their normal expiry, except on sensitive routes.
     LostChannel(ChannelId),
-    /// Like `LostChannel`, for all entries with a tag whose invalidation Redis has lost and regained.
+    /// Like `LostChannel`, for all entries with a tag whose known invalidation was read from Redis again.
     LostTag(ScopeId),
 }
 
@@ -85,12 +86,12 @@ pub struct Standing {
     pub loaded: bool,
     /// The node could not load the revocations, and neither Redis nor a member responds: an outage.
     pub cut_off: bool,
-    /// The other members consider this run gone. The node stays blind until it is restarted.
+    /// The other members consider this node gone. The node stays blind until it is restarted.
     pub forgotten: bool,
 }
 
-/// Applies a statement: changes the revocations, then invalidates. `is_restated`: the log lost the revocation and has
-/// it again. Returns an invalidation that is needed only if this node has missed a statement.
+/// Applies a statement: changes the revocations, then invalidates. `is_restated`: the statement repeats an earlier
+/// revocation that Redis lacked. Returns an invalidation that is needed only if this node has missed a statement.
 #[must_use]
 pub(super) fn apply(
     now: Now,

@@ -5,8 +5,8 @@ use crate::gossip::Gossip;
 use crate::time::Now;
 
 impl<S: Rules> NodeMachine<S> {
-    /// For a node that lacks revocations that are known to exist. The node creates no log, bootstraps no cluster and
-    /// serves no request until the log or a coherent member supplies them. Call it before the first
+    /// Sets whether this node is known to lack revocations. If so, it creates no log in Redis, bootstraps no cluster
+    /// and serves no request until the log or a coherent member supplies them. Call it before the first
     /// [`NodeMachine::tick`].
     pub const fn await_cluster(&mut self, should_wait: bool) {
         self.awaits_cluster = should_wait;
@@ -39,17 +39,18 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Whether the node has the revocations of its cluster. The private log of a single node cannot supply any.
+    /// Whether the node has the revocations of its cluster. A log in this node's own memory counts only if the node is
+    /// alone and expects no revocations.
     pub(super) fn has_revocations(&self) -> bool {
         let log_is_source = self.config.shares_log || self.gossip.is_none() && !self.awaits_cluster;
         let has_read_log = self.follower.loaded() || self.has_snapshot && self.follower.has_read_all();
         log_is_source && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
-    /// `has_answered`: Redis responded to the read of the heads, even if with an error.
+    /// Detects an outage at startup, after each check of the logs. `has_answered`: Redis responded, even with an error.
     pub(super) fn on_heads_call_ended(&mut self, now: Now, has_answered: bool) {
         if !self.standing.loaded {
-            // A private log shows nothing about other nodes.
+            // A log in this node's own memory shows nothing about other nodes.
             let by_log = self.config.shares_log && has_answered;
             let by_gossip = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.is_held_back();
             let has_response = by_log || self.gossip.as_ref().is_some_and(by_gossip);

@@ -1,4 +1,5 @@
-//! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations.
+//! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations. A
+//! statement's *origin* is the run of the node that made it. *Notices* are direct messages between nodes through Redis.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -30,11 +31,10 @@ pub enum Rejected {
     UnknownKind(u16),
 }
 
-/// A statement of this node that is not done yet.
+/// The progress of a statement of this node, kept until it is in the log and no caller needs it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Receipt {
     pub(super) progress: Progress,
-    /// Whether a caller still waits for the statement's progress.
     is_awaited: bool,
     revokes_tokens: bool,
     /// The statement is in the log, so it does not count towards the outbox limit.
@@ -54,7 +54,7 @@ pub(super) struct Statements {
     receipts: BTreeMap<StatementName, Receipt>,
     /// How many statements are not in the log yet.
     waiting: usize,
-    /// Statements that were logged while a member may have considered this node gone.
+    /// Logged statements that do not count as committed yet, because a member may consider this node gone.
     unvouched: BTreeSet<StatementName>,
     /// For each committed statement, the time by which every coherent node has it.
     deadlines: VecDeque<(Moment, StatementName)>,
@@ -178,8 +178,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Whether the outbox has room for `count` more statements. Batches may use only half of it, so that single
-    /// statements still fit.
+    /// Whether `count` more statements may wait for their commit. Batches may use only half of the limit, so that
+    /// single statements still fit.
     #[must_use]
     pub const fn has_room(&self, count: usize) -> bool {
         let capacity = match count {
@@ -214,7 +214,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// The log has a statement, and this node has read it there.
+    /// Records that this node has read a committed statement in the log.
     pub(super) fn on_logged(&mut self, now: Now, name: StatementName, replicas: u32) {
         let log_covers_all = self.log_covers_all();
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
@@ -230,7 +230,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Members have confirmed a statement of this node. `is_everywhere`: all nodes that can be coherent have it.
     pub(super) fn on_confirmed(&mut self, now: Now, name: StatementName, is_everywhere: bool) {
-        // Without a log, a single node has no member to ask.
+        // A node without gossip members also gets here, and then no other node has confirmed anything.
         let has_members = self.has_gossip_members();
         if let Some(receipt) = self.statements.receipts.get_mut(&name) {
             receipt.progress.confirmed |= has_members;
@@ -242,8 +242,8 @@ impl<S: Rules> NodeMachine<S> {
     /// Decides whether a statement is committed, and reports its progress.
     ///
     /// A log entry is enough only if no member can consider this node gone. Otherwise this node may have written to a
-    /// log that no other node follows. Without a log entry, every member of the view must confirm the statement,
-    /// because a member that lacks it may have a Redis lease.
+    /// log that no other node follows. Without a log entry, every known member must confirm the statement, because a
+    /// member that lacks it may have a Redis lease.
     fn settle(&mut self, now: Now, name: StatementName) {
         let is_vouched = self.is_vouched(now);
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
@@ -280,8 +280,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Removes a statement that is done, or that no caller waits for. `has_ended`: [`Action::Ended`] was already
-    /// reported.
+    /// Removes the receipt of a statement that is done, or that no caller waits for. `has_ended`: [`Action::Ended`] was
+    /// already reported.
     fn remove_receipt(&mut self, name: StatementName, has_ended: bool) {
         self.statements.receipts.remove(&name);
         self.statements.unvouched.remove(&name);
@@ -314,6 +314,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
+    /// Whether this node is registered and known to every member. Always true without gossip.
     fn is_vouched(&self, now: Now) -> bool {
         self.gossip.as_ref().is_none_or(|gossip| gossip.vouched(now.boot))
     }
@@ -329,7 +330,6 @@ impl<S: Rules> NodeMachine<S> {
 pub(super) struct PendingNotices {
     /// For each member, its revocations (channel, counter) that this node has to confirm.
     queued: BTreeMap<Origin, Vec<(u8, u64)>>,
-    /// The earliest time for the next notices.
     next: Moment,
 }
 
@@ -402,7 +402,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Sets the members that must confirm these statements. No other node can be coherent without them.
+    /// Sets the members that must confirm these statements. No node outside `members` can be coherent without the
+    /// statements.
     pub(super) fn set_confirmers(&mut self, now: Now, names: &[StatementName], members: Arc<[Origin]>) {
         for name in names {
             if let Some(receipt) = self.statements.get_mut(name) {

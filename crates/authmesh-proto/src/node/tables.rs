@@ -1,5 +1,6 @@
 //! Loads, audits and repairs the revocation tables in Redis. Each channel has one table, which is split into *buckets*
-//! with a digest each. A revocation is called a *mark* here.
+//! with a digest each. A revocation is called a *mark* here. The *follower* applies each channel's log, whose last
+//! entry is the *head*. A channel is *settled* while the follower has nothing to repair in it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,7 +19,7 @@ use crate::marks::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
 use crate::statement::{Body, Mark, Statement};
 use crate::time::{Moment, Now};
 
-/// An audit compares a larger table by its bucket digests, and reads only one bucket in full.
+/// An audit of a table with more marks compares the bucket digests, and reads only one bucket in full.
 const MAX_FULL_AUDIT_MARKS: usize = 2000;
 
 #[derive(Debug, Clone, Default)]
@@ -27,7 +28,7 @@ pub(super) struct Tables {
     repairs: BTreeMap<ChannelId, Repair>,
     /// Channels whose tables are damaged, so that their bucket digests cannot be trusted.
     damaged: BTreeSet<ChannelId>,
-    /// Channels in which a commit failed that the follower does not wait for, so that only an audit repeats it.
+    /// Channels in which a repair failed that the follower does not wait for. Only an audit retries it.
     unrepaired: BTreeSet<ChannelId>,
     merges: VecDeque<Merge>,
     audit_count: usize,
@@ -104,7 +105,7 @@ struct Merge {
 }
 
 impl Merge {
-    /// Tag invalidations in the table have no positions, so they get that of the head, which is at least as new.
+    /// The table stores no log positions, so its tag invalidations get the head's position, which is at least as new.
     fn position(&self) -> Option<(Epoch, Position)> {
         let head = self.head.filter(|_| self.is_proof)?;
         Some((head.incarnation, head.position))
@@ -170,7 +171,7 @@ impl<S: Rules> NodeMachine<S> {
             return;
         };
         if !table.whole && skips_buckets {
-            // The digests of the buckets may contradict the root, so read the whole table.
+            // The table does not match the head's digest, so its bucket digests may be wrong too. Read all of it.
             let purpose = CallPurpose::Table {
                 channel,
                 read_purpose,
@@ -201,7 +202,7 @@ impl<S: Rules> NodeMachine<S> {
         let mut marks = table.marks;
         marks.retain(|(mark, _)| mark.expires >= expiry_cutoff);
         if read_purpose == ReadPurpose::Audit {
-            // A known tag keeps its position.
+            // Skip known marks, so that a known tag invalidation keeps its log position.
             shared.read(|local_table| marks.retain(|(mark, _)| !local_table.covers(mark)));
         }
         self.tables.merges.push_back(Merge {
@@ -281,7 +282,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Applies a revocation without a statement name, and commits it.
+    /// Applies a mark that no caller waits for, and commits it as a *restatement*: a log entry without its own ID.
     pub(super) fn restate(&mut self, now: Now, mark: Mark, shared: &impl SharedState) {
         let (channel, bucket) = (mark.key.scope.slot().channel, bucket_of(mark.expires));
         let _ = shared::apply(now, &Body::Mark(mark.clone()), None, false, shared);
@@ -305,8 +306,7 @@ impl<S: Rules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
-    /// The next step of a repair. It first removes garbage, then commits one revocation after the other as a
-    /// restatement of this node.
+    /// The next step of a repair: first removes the garbage, then commits the missing revocations one at a time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
         let call = if !repair.garbage.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))

@@ -1,4 +1,6 @@
-//! Rounds of polls: which members a node polls, and which statements it sends along.
+//! Rounds of polls: which members a node polls, and which *statements* (revocations and invalidations) it sends along.
+//! A completed poll gives *evidence* that the node has everything that the member had applied. A node is *calm*, and
+//! polls rarely, while Redis renews its lease. Members are identified by their *origins*.
 
 mod pace;
 mod push;
@@ -17,7 +19,6 @@ pub(super) use push::{DeferredBroadcast, PushBudget};
 
 /// The size of a request or item without its statements.
 const FRAME_BYTES: usize = 32;
-/// The size of a statement's length prefix.
 pub(super) const LENGTH_BYTES: usize = 3;
 /// The size of an element of [`Ask::confirm`].
 const MAX_CONFIRMATION_BYTES: usize = 10;
@@ -93,7 +94,7 @@ impl Gossip {
         targets
     }
 
-    /// Whether a member has not confirmed this node, has never responded, or may be unaware of a removal.
+    /// Whether a member may not know this node, has never responded, or may not know that another member was removed.
     fn is_unsettled(&self, origin: &Origin, member: &Member) -> bool {
         let is_unknown = match self.view.joined {
             true => member.speaks.versions.is_empty(),
@@ -111,7 +112,7 @@ impl Gossip {
     }
 
     /// Members of which this node has no evidence from the last half lease. Calm members have little evidence to relay,
-    /// so a node that loses Redis on its own fetches the evidence at its source.
+    /// so a node that loses Redis on its own polls each member directly.
     fn choose_stale(&mut self, now: Moment) -> Vec<Origin> {
         let is_stale = |member: &Member| member.evidence.is_none_or(|at| now.since(at) > self.config.lease / 2);
         let stale = self.view.iter().filter(|(_, member)| member.is_up && is_stale(member));
@@ -179,7 +180,7 @@ impl Gossip {
             false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
         };
         let pushed = self.pushable(&names);
-        // A member learns of these things only by its own polls, and a request for evidence speeds those up.
+        // A member learns such news only by its own polls. Setting `evidence` makes it poll at full speed.
         let has_news = pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
         let to_confirm: Vec<StatementName> = pushed.iter().map(|(name, _)| *name).collect();
         let request = Request::Ask(Ask {

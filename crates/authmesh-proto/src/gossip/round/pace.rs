@@ -1,18 +1,20 @@
-//! How often a node polls.
+//! How often a node *polls* other members for what they have applied. A completed poll gives *evidence* that the node
+//! has everything that the member had. A *Redis proof* is a read that shows the same for the logs in Redis.
 //!
-//! Evidence from polls renews a lease only when Redis does not. So while Redis proofs arrive on time and the view is
-//! settled, a node is *calm*: it polls one member with each proof. Otherwise it polls at *full speed*, several members
-//! in every period. The pace never affects safety, because a lease rests only on the evidence that a node really has.
+//! Evidence from polls renews a lease only when Redis does not. So while Redis proofs arrive on time and the membership
+//! is stable, a node is *calm*: it polls one member with each proof. Otherwise it polls at *full speed*, several
+//! members in every period. The pace never affects safety, because a lease rests only on the evidence that a node
+//! really has.
 
 use core::time::Duration;
 
 use crate::gossip::Gossip;
 use crate::time::Moment;
 
-/// A pseudo wire version, which a member announces if it fetches missing evidence itself when it loses Redis. An older
-/// member relies on the evidence that all others collect at full speed. No message has this version.
+/// A feature flag, announced among the wire versions: the member fetches missing evidence itself when it loses Redis. A
+/// member of an older release lacks the flag, and needs all others to collect evidence at full speed.
 pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
-/// A lease of fewer periods leaves too few rounds to collect evidence after a missed proof.
+/// With fewer poll periods in a lease, a node is never calm: it could not collect evidence after a missed proof.
 const MIN_PERIODS_PER_LEASE: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -34,7 +36,7 @@ impl Gossip {
         matches!(self.pace, Pace::Calm { .. })
     }
 
-    /// Polls at full speed for the next lease. A calm node starts at once.
+    /// Polls at full speed for the duration of one lease. A calm node starts at once.
     pub(crate) fn speed_up(&mut self, now: Moment) {
         let was_calm = match self.pace {
             Pace::Calm { .. } => {
@@ -79,7 +81,7 @@ impl Gossip {
         }
     }
 
-    /// Whether neither this node nor an older member waits for the result of this node's polls.
+    /// Whether the node may be calm: neither it nor a member of an older release depends on its polls.
     fn is_settled(&self, now: Moment) -> bool {
         let needs_polls = self.view.iter().any(|(origin, member)| {
             let versions = &member.speaks.versions;

@@ -1,8 +1,9 @@
 //! Sends this node's new statements (revocations and invalidations) to the members.
 //!
-//! A *push* is a poll that carries statements, which the member confirms in its response. It costs two datagrams for
-//! each member. A broadcast costs about sixteen, because every member relays it, but it also gets around lost datagrams
-//! and broken links. So a calm node (see `pace`) pushes first, and broadcasts only if a member does not respond.
+//! A *push* is a direct request (a *poll*) that carries statements, which the member confirms in its response. It costs
+//! two datagrams for each member. A broadcast costs about sixteen, because every member relays it, but it also gets
+//! around lost datagrams and broken links. So while Redis works, the node (then called *calm*) pushes first, and
+//! broadcasts only if a member does not respond.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -19,7 +20,7 @@ const BROADCAST_DELAY: Duration = Duration::from_millis(50);
 /// The budget for pushes to all members in one period, as a multiple of `push_to`: 1,024 datagrams by default.
 const PUSH_BUDGET_FACTOR: usize = 64;
 
-/// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their origin.
+/// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::gossip) struct PushBudget {
     spent: usize,
@@ -39,12 +40,11 @@ pub(in crate::gossip) struct DeferredBroadcast {
 }
 
 impl Gossip {
-    /// Sends the unsent statements.
     pub(in crate::gossip) fn flush(&mut self, now: Moment) {
         self.flush_at = Moment::NEVER;
         self.last_flush = now;
         let names = core::mem::take(&mut self.unsent);
-        // In a large cluster, SWIM takes a while to find members that are known from their registrations.
+        // A calm node also pushes to members that it knows only from Redis, since SWIM may take a while to find them.
         let members = self.view.iter().filter(|(_, member)| member.is_up || self.is_calm());
         let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
         let reaches_all = self.spend_push_budget(now, targets.len());
@@ -58,7 +58,7 @@ impl Gossip {
         let mut unanswered = BTreeSet::new();
         for origin in targets {
             let exchange = self.poll_member(now, origin, &names);
-            // A broadcast does not reach a member that is down either.
+            // Do not wait for a member that is down, because a broadcast would not reach it either.
             unanswered.extend(exchange.filter(|_| self.hears(&origin)));
         }
         if defers && !unanswered.is_empty() {
