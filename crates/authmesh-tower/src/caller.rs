@@ -1,4 +1,4 @@
-//! The caller of a request, for extractors of any framework.
+//! The authenticated caller of a request (the token's user or client), for extractors of any framework.
 
 use std::fmt;
 use std::ops::Deref;
@@ -90,8 +90,8 @@ impl<C> Auth<C>
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
-    /// The caller of a request that a guard has admitted; `None` if it has no token. With `max_age`, the last
-    /// verification must not be older than this, and the node must be able to prove that it has every revocation.
+    /// The caller of a request that a guard (an authmesh layer) has admitted; `None` if the request has no token. With
+    /// `max_age`, the last verification must be at most that old, and the node must prove that it has every revocation.
     ///
     /// Cancel safety: dropping the future loses nothing.
     ///
@@ -105,7 +105,7 @@ where
         }
     }
 
-    /// Returns the caller that is cached in the request's scope, checked again now. Reads no headers. On `None`, call
+    /// Returns the caller from the request's earlier verification, checked again now. Reads no headers. On `None`, call
     /// [`Auth::find`].
     pub fn known(scope: &RequestScope) -> Option<Result<Self, Rejection>> {
         let answer = scope.answer()?;

@@ -21,7 +21,7 @@ const BLIND_FOR: HeaderName = HeaderName::from_static("x-authmesh-blind-for");
 /// | `X-Authmesh-Level` | where the result came from: `l1`, `l2` or `source` ([`Level`](authmesh::Level)) |
 /// | `X-Authmesh-Age` | seconds since the token was verified, by its signature or by the provider, rounded down |
 /// | `X-Authmesh-Issuer` | `iss` |
-/// | `X-Authmesh-Key-Generation` | the generation of the issuer's JWKS; absent if the provider verified the token |
+/// | `X-Authmesh-Key-Generation` | the version of the issuer's JWKS that had the signing key; absent if the provider verified the token |
 /// | `X-Authmesh-Blind-For` | seconds since the node became blind, rounded down; absent if it is not |
 ///
 /// Values that are invalid in a header (RFC 9110 section 5.5) are omitted.
@@ -40,7 +40,7 @@ pub fn explain_headers(answer: &Answer, headers: &mut HeaderMap) {
     for (name, value) in rows {
         match value {
             Some(value) => headers.insert(name, value),
-            // An existing header would look like part of this answer.
+            // Otherwise a header that was already there would seem to describe this verification.
             None => headers.remove(name),
         };
     }

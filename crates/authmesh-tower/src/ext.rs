@@ -1,4 +1,4 @@
-//! Reads the caller from a request's extensions, for tonic and other frameworks without extractors.
+//! Reads the authenticated caller from a request's extensions, for tonic and other frameworks without extractors.
 
 use authmesh::Answer;
 use http::{Extensions, Request};
@@ -8,7 +8,7 @@ use crate::scope::RequestScope;
 
 /// Reads the layer's verification result. Also works with `tonic::Request::extensions`, which is an [`Extensions`].
 pub trait AuthExt {
-    /// The answer that admitted the request, checked again now.
+    /// The verification result that admitted the request, checked again now for expiry and revocation.
     ///
     /// # Errors
     /// If the token is no longer valid, if the request has none, or if the service has no layer

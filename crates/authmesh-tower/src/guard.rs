@@ -100,7 +100,7 @@ impl Guard {
     /// Sets what a request needs, and replaces an earlier policy. Default: [`RoutePolicy::authenticated`].
     ///
     /// # Errors
-    /// If the policy contradicts itself, or requires something of an [optional](Self::optional) token.
+    /// If the policy contradicts itself, or has requirements although the token is [optional](Self::optional).
     pub fn policy(self, policy: RoutePolicy) -> Result<Self, PolicyError> {
         let demands = policy.build()?;
         if self.0.is_token_optional && demands.of_the_token() {
@@ -122,7 +122,7 @@ impl Guard {
     /// Also admits requests without a token. An invalid token is still rejected.
     ///
     /// # Errors
-    /// If the [policy](Self::policy) requires something of the token.
+    /// If the [policy](Self::policy) requires more than a valid token, such as a scope.
     pub fn optional(self) -> Result<Self, PolicyError> {
         if self.0.demands.of_the_token() {
             return Err(PolicyError::OptionalWithDemands);
@@ -136,7 +136,7 @@ impl Guard {
         self.with(|settings| settings.source = source)
     }
 
-    /// Builds the responses for rejections by this guard and the extractors behind it. Default: [`Standard`].
+    /// Sets how rejections by this guard and the extractors behind it become responses. Default: [`Standard`].
     #[must_use]
     pub fn map_rejection(self, map: impl MapRejection) -> Self {
         self.with(|settings| settings.map_rejection = Arc::new(map))
@@ -157,7 +157,7 @@ impl Guard {
     /// none.
     ///
     /// # Errors
-    /// If a URL is not an origin, or there is none.
+    /// If `urls` is empty, or if a URL is not `http` or `https` or has a user, a query or a fragment.
     pub fn origins<S: AsRef<str>>(self, urls: impl IntoIterator<Item = S>) -> Result<Self, PolicyError> {
         let mut possession = self.0.possession.clone();
         possession.set_origins(urls)?;
@@ -179,8 +179,8 @@ impl Guard {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Uses the cache for this share of the requests only, and verifies the tokens of the others directly. Use it to
-    /// introduce the cache step by step. Default: 1, all requests.
+    /// Uses the cache for only this fraction of the requests. The other requests use *direct verification*, which
+    /// bypasses the cache. Use it to introduce the cache step by step. Default: 1, all requests.
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
@@ -242,7 +242,7 @@ impl Guard {
         let pending = match self.find_credentials(head) {
             Ok(Some(credentials)) if RequestScope::of(head).is_none() => return self.try_admit_first(&credentials),
             Ok(credentials) => self.begin_admission(head, credentials),
-            // One of several tokens may be valid.
+            // One of several tokens may be valid, and only `admit` can wait to verify them all.
             Err(CredentialError::TwoCookies | CredentialError::TwoPlaces) => return None,
             Err(error) => Err(error.into()),
         };
@@ -257,8 +257,8 @@ impl Guard {
         Some(self.check_demands(head, pending, answer))
     }
 
-    /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. Its scope is not
-    /// shared yet, so it is built complete, without locks.
+    /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. Nothing else can
+    /// see the request's scope yet, so the scope is created with the result already in it, and no lock is taken.
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
         let used_proof = RequestProof::new();
         let kept = match self.try_keep(self.policy_verifier(), credentials, &used_proof)? {
@@ -280,7 +280,7 @@ impl Guard {
 
     /// Decides, and waits if the token must be verified.
     ///
-    /// Cancel safety: dropping the future loses nothing. A key fetch that it started continues for other requests.
+    /// Cancel safety: dropping the future loses nothing. A JWKS fetch that it started continues for other requests.
     ///
     /// # Errors
     /// If the request is rejected.
@@ -299,7 +299,7 @@ impl Guard {
             Some(credentials) => {
                 let verification = pending.scope.verify(self, self.policy_verifier(), credentials);
                 let answer = with_caller_trace(head.headers, verification).await;
-                // The miss report lists user agents. If the request has a scope, an outer guard has recorded this one.
+                // Record the user agent for the statistics of cache misses, unless an outer guard has seen the request.
                 if let (Ok(answer), None) = (&answer, RequestScope::of(head)) {
                     let agent = head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
                     self.policy_verifier().came_from(answer, agent);
@@ -324,7 +324,7 @@ impl Guard {
     /// Marks the headers that may contain a token as sensitive, so that `Debug` hides them and HTTP/2 compression does
     /// not index them (RFC 7541 section 7.1.3).
     pub fn hide(&self, headers: &mut HeaderMap) {
-        // Comparing the few names of a request is faster than hashing ours.
+        // A request has few headers, so scanning them is faster than a hash lookup for each credential header.
         for (name, value) in headers.iter_mut() {
             if self.0.credential_headers.contains(name) {
                 value.set_sensitive(true);
@@ -332,9 +332,8 @@ impl Guard {
         }
     }
 
-    /// The headers that affect the decision or its reports. A framework with its own header types needs to convert only these.
+    /// The request headers that this guard reads. A framework with its own header types needs to convert only these.
     pub fn looks_at(&self) -> impl Iterator<Item = HeaderName> + '_ {
-        // The trace of the caller (W3C Trace Context).
         let trace = ["traceparent", "tracestate"].map(HeaderName::from_static);
         self.0
             .credential_headers
@@ -408,7 +407,7 @@ impl Guard {
         }
     }
 
-    /// Answers from the L1 cache, without waiting.
+    /// Returns the answer from the L1 cache, without waiting. `None` on a miss.
     pub(crate) fn try_answer(
         &self,
         verifier: &Verifier,
@@ -422,7 +421,7 @@ impl Guard {
         }
     }
 
-    /// Like `try_answer`, but returns an answer that can be rechecked later.
+    /// Like `try_answer`, but the result (a `Kept`) can be checked again later in the request.
     #[inline]
     pub(crate) fn try_keep(
         &self,
@@ -436,7 +435,7 @@ impl Guard {
         }
     }
 
-    /// Answers from the L1 cache, or verifies the token.
+    /// Returns the answer from the L1 cache, or else verifies the token.
     pub(crate) async fn answer(
         &self,
         verifier: &Verifier,
@@ -496,7 +495,7 @@ pub struct ResponseChanges {
 }
 
 impl ResponseChanges {
-    /// Adds the changes that depend on where the request had its token.
+    /// Adds the changes that depend on where the token was found.
     #[inline]
     fn with_credentials(mut self, credentials: Option<&RequestCredentials<'_>>) -> Self {
         match credentials.map(|credentials| (credentials.place, credentials.token())) {

@@ -1,14 +1,14 @@
-//! The parts of a request that a decision may depend on.
+//! The parts of a request that authmesh reads to admit or reject it.
 
 use http::request::Parts;
 use http::{Extensions, HeaderMap, Method, Request, Uri};
 
-/// A request without its body, borrowed. A framework with its own types converts its headers.
+/// A borrowed request without its body. A framework with its own HTTP types must convert them to those of `http`.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestHead<'a> {
     /// The method.
     pub method: &'a Method,
-    /// The target, unchanged.
+    /// The request's URI, neither decoded nor normalized.
     pub uri: &'a Uri,
     /// The headers.
     pub headers: &'a HeaderMap,

@@ -20,19 +20,19 @@
 //! | --- | --- |
 //! | [`layer`] | the layer: all requests to the service behind it need a valid token (feature `layer`, on by default) |
 //! | `axum` | extractors: `Auth`, `OptionalAuth`, `RequireScope`, `Fresh`, `Guarded` (feature `axum`) |
-//! | [`ext`] | the caller, for tonic and other frameworks without extractors |
+//! | [`ext`] | reads the authenticated caller, for tonic and other frameworks without extractors |
 //! | [`policy`] | what a route requires: scopes, roles, freshness |
 //! | [`possession`] | DPoP proofs and client certificates, for tokens that are bound to a key |
 //! | [`bearer`] | finds the token of a request |
 //! | [`scope`](mod@scope) | shares one verification within a request |
-//! | [`guard`] | decides about requests, for any framework |
-//! | [`proxied`] | decides about requests that clients have sent to a proxy |
+//! | [`guard`] | admits or rejects requests, for any framework |
+//! | [`proxied`] | forward auth: admits or rejects requests on behalf of a proxy |
 //! | [`rejection`] | rejections (RFC 6750, RFC 9457) |
 //! | [`respond`] | turns rejections into HTTP and gRPC responses; replaceable |
 //! | [`rollout`] | introduces the cache gradually |
 //! | [`identity`] | headers that describe the caller to a service behind a proxy |
-//! | [`explain`] | headers that show how an answer was reached |
-//! | [`scopes`] | scopes as types |
+//! | [`explain`] | diagnostic headers that show how a token was verified |
+//! | [`scopes`] | OAuth scopes as types |
 //! | [`trace`] | continues the caller's trace |
 //!
 //! All HTTP interfaces of authmesh use this crate, so they behave alike. With `default-features = false`, it depends on

@@ -2,8 +2,8 @@
 //!
 //! A client sends a token that is bound to a DPoP key with the scheme `DPoP`, and a proof in the header `DPoP`. The
 //! proof names the URI that the client requested. authmesh cannot find out this URI: a proxy may change it, and the
-//! sender can forge the `Host` header. So configure the service's [origins](crate::Guard::origins); without them, all
-//! such tokens are rejected.
+//! sender can forge the `Host` header. So configure the service's public URLs, its [origins](crate::Guard::origins).
+//! Without them, all such tokens are rejected.
 //!
 //! ```no_run
 //! use authmesh_tower::Protect as _;
@@ -39,7 +39,7 @@ pub const DPOP_NONCE: HeaderName = HeaderName::from_static("dpop-nonce");
 pub struct CertificateThumbprint(pub [u8; 32]);
 
 impl CertificateThumbprint {
-    /// The thumbprint of a certificate in DER. Use the first one that the client sent.
+    /// The thumbprint of a DER-encoded certificate. Pass the leaf certificate, the first one in the client's chain.
     #[must_use]
     pub fn of_der(der: &[u8]) -> Self {
         Self(certificate_sha256(der))
@@ -94,7 +94,7 @@ impl PossessionSettings {
         Ok(())
     }
 
-    /// The request's token, with everything that can prove its possession. `client` is the original request, if `head`
+    /// Collects the token, DPoP proof, method, URI and client certificate. `client` is the original request, if `head`
     /// comes from a proxy. `used_proof` remembers the request's DPoP proof, so that a second check is not a replay.
     pub(crate) fn presentation<'a>(
         &'a self,
@@ -106,7 +106,7 @@ impl PossessionSettings {
     ) -> Presentation<'a> {
         let scheme = match place {
             Place::Dpop => Scheme::Dpop,
-            // RFC 6750 defines the header and the query as Bearer, and the WebSocket protocol is marked `bearer`.
+            // RFC 6750 defines the header and the query as Bearer. A WebSocket token follows the protocol `bearer`.
             Place::Header | Place::WebSocket | Place::Query => Scheme::Bearer,
             Place::Cookie | Place::OtherHeader => Scheme::Unnamed,
         };

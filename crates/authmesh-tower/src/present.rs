@@ -17,7 +17,7 @@ use crate::trace::with_caller_trace;
 #[derive(Clone, Copy)]
 pub(crate) struct RequestCredentials<'a> {
     token: Token<'a>,
-    /// Where the request has the token.
+    /// Where the token was found: in a header, a cookie or the query.
     pub(crate) place: Place,
     head: RequestHead<'a>,
     /// The client's original request, if this is a forward-auth request from a proxy.
@@ -66,7 +66,7 @@ impl<'a> RequestCredentials<'a> {
         self.token.as_bytes()
     }
 
-    /// The token with everything that can prove its possession.
+    /// The token with the request's DPoP proof, method, URI and client certificate, as the verifier needs them.
     pub(crate) fn presentation(
         &self,
         settings: &'a PossessionSettings,

@@ -1,7 +1,7 @@
 //! Forward auth: admits or rejects a client's request on behalf of a proxy.
 //!
-//! The head of the proxy's request has the client's credentials. The [`ClientRequest`] supplies the rest of what a
-//! proof of possession depends on. If several guards could apply, the request must pass all of them.
+//! The headers of the proxy's request carry the client's credentials. The [`ClientRequest`] adds the client's method,
+//! URI and certificate. A *guard* enforces one route's policy; if several could apply, the request must pass them all.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub trait ClientRequest: Sync {
 /// The decision to admit a client's request.
 #[derive(Debug)]
 pub struct Admitted {
-    /// The last guard's answer.
+    /// The result of verifying the token, from the last guard.
     pub answer: Answer,
     /// The headers to add to the client's response.
     pub finish: ResponseChanges,
@@ -51,7 +51,7 @@ pub fn try_admit<'g>(
     let credentials = match RequestCredentials::find(head, guards.peek()?.source()) {
         Ok(Some(credentials)) => credentials.with_client(client),
         Ok(None) => return Some(Err(Rejection::no_credential())),
-        // One of several tokens may be valid.
+        // One of several tokens may be valid, and only `admit` can wait to verify them all.
         Err(CredentialError::TwoCookies | CredentialError::TwoPlaces) => return None,
         Err(error) => return Some(Err(error.into())),
     };
@@ -117,7 +117,7 @@ pub async fn admit<'g>(
 struct GuardResults<'g> {
     /// The last guard that admitted the request, and its result.
     last: Option<(&'g Guard, Answer)>,
-    /// The claims of the last verdict, which most guards share.
+    /// The claims that were read from the last verdict. Guards usually get the same verdict, and can reuse them.
     claims: ClaimCache<'g>,
 }
 

@@ -7,7 +7,7 @@ use crate::bearer::{self, TokenSource};
 use crate::head::RequestHead;
 use crate::rejection::Rejection;
 
-/// Logs why a request was rejected. The node itself logs outages, so they are skipped here.
+/// Logs why a request was rejected with a 4xx status. Skips 5xx, because the node already logs outages.
 pub(crate) fn log(verifier: &Verifier, source: &TokenSource, head: &RequestHead<'_>, rejection: &Rejection) {
     if !rejection.status().is_client_error() {
         return;

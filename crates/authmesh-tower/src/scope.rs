@@ -2,6 +2,7 @@
 //!
 //! The verification's result (its *answer*) lives as long as the request, and is **checked again at each use**: the
 //! token may have been revoked or have expired, or the node may have become blind (it may be missing revocations).
+//! A *guard* is the part of a layer that admits or rejects requests. The *caller* is the token's user or client.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -44,7 +45,7 @@ struct Inner {
 
 #[derive(Default)]
 struct ScopeState {
-    /// The first guard that admitted the request. It is apart from the later ones, so that it needs no allocation.
+    /// The first guard that admitted the request. Later guards are in `inner`, so a single guard needs no allocation.
     outermost: Option<Guard>,
     inner: Vec<Guard>,
     /// The answer that was used last.
@@ -129,7 +130,7 @@ impl RequestScope {
         Err(Rejection::not_protected())
     }
 
-    /// The counts so far.
+    /// How often this request has needed its caller so far, and how often that took a verification.
     #[must_use]
     pub fn stats(&self) -> RequestStats {
         RequestStats {
@@ -150,9 +151,9 @@ impl RequestScope {
     }
 
     /// The caller, for an extractor. Uses an earlier answer if possible, else verifies the token. `None` if the request
-    /// has none.
+    /// has no token.
     ///
-    /// With `max_age`, the node must be coherent, and the last verification must not be older than this.
+    /// With `max_age`, the node must not be blind, and the last verification must not be older than `max_age`.
     ///
     /// Cancel safety: dropping the future loses nothing.
     ///
@@ -204,7 +205,7 @@ impl RequestScope {
         Ok(Some(answer))
     }
 
-    /// Answers without waiting, from this scope or from the L1 cache.
+    /// Returns the answer from this scope or from the L1 cache, without waiting. `None` if neither has it.
     pub(crate) fn try_verify(
         &self,
         guard: &Guard,
@@ -227,7 +228,7 @@ impl RequestScope {
         Some(answer)
     }
 
-    /// Answers from this scope, else verifies the token.
+    /// Returns the answer that this scope remembers, or else verifies the token.
     ///
     /// Cancel safety: dropping the future loses nothing.
     pub(crate) async fn verify(
@@ -289,7 +290,7 @@ impl RequestScope {
         if let Some(Ok(claims)) = cached_claims.map(Arc::downcast) {
             return Ok(claims);
         }
-        // Without the lock, because this runs code of the type `C`.
+        // Parse without holding the lock, because this runs the application's `Deserialize` code.
         let claims: Arc<C> = Arc::new(answer.verdict.claims().map_err(|error| {
             let type_name = std::any::type_name::<C>();
             let missing = answer.verdict.missing_claim::<C>();
@@ -307,7 +308,7 @@ impl RequestScope {
         Ok(claims)
     }
 
-    /// The answer of an outer guard with the same policy, for a guard that finds no token in its own places.
+    /// The answer of an outer guard with the same policy, for a guard whose own token source finds no token.
     pub(crate) fn recall_without_token(&self, guard: &Guard) -> Option<Result<Answer, VerifyError>> {
         let answer = guard
             .policy_verifier()

@@ -1,4 +1,4 @@
-//! The extractors that give a handler its caller. A node is *blind* while it may be missing revocations.
+//! Extractors that give a handler its authenticated caller. A node is *blind* while it may be missing revocations.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -11,7 +11,6 @@ use super::{AuthRejection, NoClaims};
 pub use crate::caller::Auth;
 use crate::head::RequestHead;
 
-/// Returns the caller, and rejects a request without a token.
 pub(super) async fn require_auth<C>(parts: &Parts, max_age: Option<Duration>) -> Result<Auth<C>, AuthRejection>
 where
     C: DeserializeOwned + Send + Sync + 'static,

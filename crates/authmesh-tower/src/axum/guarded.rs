@@ -9,7 +9,7 @@ use crate::head::RequestHead;
 use crate::layer::AuthLayer;
 use crate::scope::RequestScope;
 
-/// Extracts `E` behind the layer in the router's state, so that the handler cannot be unprotected.
+/// Applies the layer in the router's state, then runs the extractor `E`, so that the handler cannot be unprotected.
 ///
 /// The state must be an [`AuthLayer`], or provide one with `FromRef`. If another layer has already admitted the
 /// request, the layer in the state is not used. Otherwise the state's layer applies its policy, but cannot change the

@@ -68,8 +68,8 @@ use crate::rejection::Rejection;
 use crate::respond::{self, Standard};
 use crate::scope::RequestScope;
 
-/// The rejection of an extractor, with the response that the layer's [`MapRejection`](crate::respond::MapRejection)
-/// built.
+/// The rejection of an extractor. It includes the response, as built by the layer's
+/// [`MapRejection`](crate::respond::MapRejection).
 #[derive(Debug, thiserror::Error)]
 #[error("{rejection}")]
 pub struct AuthRejection {

@@ -49,7 +49,7 @@ use crate::head::RequestHead;
 pub struct TokenSource {
     /// The name of the cookie.
     cookie: Option<String>,
-    /// Whether a token elsewhere makes the cookie irrelevant.
+    /// Whether to ignore the cookie if the request has a token anywhere else.
     header_first: bool,
     websocket: bool,
     /// The name of the query parameter.
@@ -198,7 +198,7 @@ pub enum CredentialError {
     /// Several cookies with different tokens.
     #[error("the request has several token cookies with different values; send only one")]
     TwoCookies,
-    /// The header's value is not ASCII.
+    /// The `Authorization` header is not ASCII.
     #[error("the Authorization header contains characters that are not ASCII")]
     NotAscii,
     /// `Bearer` or `DPoP` without a valid token (`b64token`, RFC 6750 section 2.1).
@@ -223,7 +223,7 @@ pub enum CredentialError {
     /// The header of [`TokenSource::or_header`] occurs more than once.
     #[error("the request has the token header more than once; send it once")]
     TwoOtherHeaders,
-    /// The value of that header is not a valid token.
+    /// The additional token header (`or_header`) does not contain a valid token.
     #[error("the token header does not contain a valid token")]
     OtherHeaderNotAToken,
 }
@@ -256,7 +256,7 @@ fn find<'a>(
     source: &TokenSource,
 ) -> Result<Option<(Token<'a>, Place)>, CredentialError> {
     let mut credential = find_outside_cookies(headers, query, source)?;
-    // Last, because the cookie may repeat a token from another place.
+    // The cookie is checked last, because it may repeat a token from another place.
     if let Some(name) = source
         .cookie
         .as_ref()
@@ -316,7 +316,7 @@ fn from_header(headers: &HeaderMap) -> Result<Option<(Token<'_>, Place)>, Creden
         return Err(CredentialError::TwoHeaders);
     }
     let result = parse_authorization(value.as_bytes());
-    // A value with a valid token is ASCII, so only the others need another pass over their bytes.
+    // A header with a valid token is known to be ASCII, so it is not scanned again.
     match matches!(result, Ok(Some(_))) || value.as_bytes().is_ascii() {
         true => result,
         false => Err(CredentialError::NotAscii),

@@ -31,7 +31,7 @@ pub(super) fn from_other_header<'a>(
         .map(Some)
 }
 
-/// The token in the cookies of this name. A browser may send one for the host and one for its domain.
+/// The token in the cookies of this name. A browser may send several (for host and domain); their tokens must match.
 pub(super) fn from_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<Token<'a>>, CredentialError> {
     let mut cookie_token = None;
     for token in cookies(headers, name) {
@@ -67,7 +67,7 @@ const fn strip_quotes(value: &[u8]) -> &[u8] {
     }
 }
 
-/// The element after `bearer`. Several headers form one list (RFC 9110 section 5.3).
+/// The token after `bearer` in `Sec-WebSocket-Protocol`. Repeated headers form one list (RFC 9110 section 5.3).
 pub(super) fn from_protocols(headers: &HeaderMap) -> Result<Option<Token<'_>>, CredentialError> {
     let lines = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
     let mut elements = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii));
@@ -82,7 +82,7 @@ pub(super) fn from_protocols(headers: &HeaderMap) -> Result<Option<Token<'_>>, C
     parse_token(value).ok_or(CredentialError::ProtocolNotAToken).map(Some)
 }
 
-/// Does not decode the query, because servers decode it differently.
+/// The token in the query parameter `name`. It is not percent-decoded, because servers decode queries differently.
 pub(super) fn from_query<'a>(query: Option<&'a str>, name: &str) -> Result<Option<Token<'a>>, CredentialError> {
     let mut parameter = None;
     for pair in query.unwrap_or_default().split('&') {
@@ -93,7 +93,7 @@ pub(super) fn from_query<'a>(query: Option<&'a str>, name: &str) -> Result<Optio
     }
     match parameter {
         None => Ok(None),
-        // Forms decode `+` as a space, others do not.
+        // `+` is ambiguous: form decoders read it as a space, and other decoders keep it.
         Some(value) if value.contains('+') => Err(CredentialError::ParameterNotAToken),
         Some(value) => parse_token(value.as_bytes())
             .ok_or(CredentialError::ParameterNotAToken)

@@ -9,7 +9,7 @@ use super::places::cookies;
 use super::{CredentialError, Place, Token, TokenSource, find_outside_cookies};
 use crate::head::RequestHead;
 
-/// A request with more tokens is rejected without verifying any.
+/// A request with more tokens than this is rejected without verifying any.
 const MAX_TOKENS: usize = 4;
 
 /// The conflicting tokens of a request for which [`find_presented`](super::find_presented) returned an error. Verify
@@ -26,7 +26,7 @@ impl<'a> Rivals<'a> {
     /// The tokens that caused a conflict.
     ///
     /// # Errors
-    /// The conflict, if it does not come from a cookie, or if there are more than 4 tokens.
+    /// Returns `conflict` itself if no cookie is involved, or if there are more than 4 tokens.
     pub fn of(
         head: &RequestHead<'a>,
         source: &TokenSource,
@@ -58,7 +58,7 @@ impl<'a> Rivals<'a> {
     /// Chooses the token to use. `answers` has the verification results of [`Rivals::tokens`], in the same order.
     ///
     /// - If only one token is valid, it is chosen. Among valid cookies of the same user, the last to expire is chosen.
-    /// - If no token is valid, or one could not be verified, a token whose error explains why is chosen.
+    /// - If no token is valid, or one could not be verified, a failed token is chosen, so that its error is reported.
     /// - A token outside the cookies takes precedence, unless a cookie has a valid token of another user.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ impl ClaimHeaders {
 
     /// Writes all headers, empty if the token does not have the claim. Replaces existing ones.
     ///
-    /// Does not remove similar names: on a request, call [`ClaimHeaders::strip`] first.
+    /// Does not remove look-alike headers: on a request, call [`ClaimHeaders::strip`] first.
     ///
     /// # Errors
     /// 403 `claims-too-long` if the values have more than [`ClaimHeaders::MAX_BYTES`]. Then all headers are empty.
@@ -56,14 +56,14 @@ impl ClaimHeaders {
         Ok(())
     }
 
-    /// Writes all headers with empty values, so that clients cannot send their own to a public route.
+    /// Sets all claim headers to empty values, so that a client cannot forge them on a public route.
     pub fn write_empty(&self, headers: &mut HeaderMap) {
         for (_, name) in &self.0 {
             headers.insert(name.clone(), HeaderValue::from_static(""));
         }
     }
 
-    /// Removes these headers from a client's request, and all that a server could confuse with them.
+    /// Removes these headers from a client's request, and look-alikes such as `x_roles` for `x-roles`.
     pub fn strip(&self, headers: &mut HeaderMap) {
         strip(headers, || self.0.iter().map(|(_, name)| name));
     }

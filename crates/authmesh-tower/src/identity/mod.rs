@@ -63,7 +63,7 @@ impl Default for IdentityHeaders {
 impl IdentityHeaders {
     /// Writes all headers, empty if the token does not have the claim. Replaces existing ones.
     ///
-    /// Does not remove similar names: on a request, call [`IdentityHeaders::strip`] first.
+    /// Does not remove look-alike headers: on a request, call [`IdentityHeaders::strip`] first.
     pub fn write(&self, verdict: &Verdict, headers: &mut HeaderMap) {
         headers.reserve(self.names().count());
         set(headers, &self.subject, || encoded_header_value(verdict.subject()));
@@ -75,14 +75,14 @@ impl IdentityHeaders {
         set(headers, &self.expires, || HeaderValue::from(verdict.expires_at()));
     }
 
-    /// Writes all headers with empty values, so that clients cannot send their own to a public route.
+    /// Sets all identity headers to empty values, so that a client cannot forge them on a public route.
     pub fn write_empty(&self, headers: &mut HeaderMap) {
         for name in self.names() {
             headers.insert(name.clone(), HeaderValue::from_static(""));
         }
     }
 
-    /// Removes these headers from a client's request, and all that a server could confuse with them.
+    /// Removes these headers from a client's request, and look-alike headers that a server could confuse with them.
     ///
     /// CGI and its successors replace `-` with `_`, and some replace everything except letters and digits (RFC 3875
     /// section 4.1.18 allows it). So `x_auth_subject` and `x.auth.subject` are removed as well.
@@ -134,7 +134,6 @@ fn normalized_bytes(name: &HeaderName) -> impl Iterator<Item = u8> {
     name.as_str().bytes().map(fold)
 }
 
-/// Sets a header, unless it is disabled.
 fn set(headers: &mut HeaderMap, name: &Option<HeaderName>, value: impl FnOnce() -> HeaderValue) {
     if let Some(name) = name {
         let mut value = value();
@@ -143,7 +142,7 @@ fn set(headers: &mut HeaderMap, name: &Option<HeaderName>, value: impl FnOnce() 
     }
 }
 
-/// Most values need no encoding, so this avoids a copy for them.
+/// Encodes a claim as a header value. Most claims need no encoding, and skip the intermediate string.
 fn encoded_header_value(text: Option<&str>) -> HeaderValue {
     let text = text.unwrap_or_default();
     match is_plain(text) && !text.starts_with(' ') && !text.ends_with(' ') {
@@ -157,7 +156,7 @@ fn header_value(encoded: String) -> HeaderValue {
     HeaderValue::try_from(encoded).unwrap_or(HeaderValue::from_static(""))
 }
 
-/// Whether the text has only visible ASCII without `%`, and spaces.
+/// Whether the text has only spaces and visible ASCII characters other than `%`.
 fn is_plain(text: &str) -> bool {
     // Without an early exit, the compiler vectorizes the loop.
     let is_kept = |byte: u8| (byte == b' ') | byte.is_ascii_graphic() & (byte != b'%');
@@ -186,7 +185,7 @@ fn encode_scopes<'a>(scopes: impl Iterator<Item = &'a str>) -> String {
     list
 }
 
-/// Percent-encodes `%` and all bytes except visible ASCII, and each space for whose byte index `keeps_space` is false.
+/// Percent-encodes `%` and all bytes except visible ASCII. A space stays if `keeps_space` is true for its byte index.
 pub(crate) fn percent_encode(value: &str, keeps_space: impl Fn(usize) -> bool) -> String {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let digit = |nibble: u8| char::from(DIGITS[usize::from(nibble & 15)]);

@@ -1,4 +1,4 @@
-//! The future of a request behind the layer.
+//! The layer's response future: it waits for the token's verification, then calls the inner service or rejects.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,8 +20,8 @@ type Decision = (Parts, Result<Admission, Response<Bytes>>);
 pin_project! {
     /// The response of a service behind an [`AuthLayer`](super::AuthLayer).
     ///
-    /// Cancel safety: dropping it also drops the inner service's future. A key fetch that it started continues for
-    /// other requests.
+    /// Cancel safety: dropping it also drops the inner service's future. A JWKS fetch that the verification started
+    /// continues for other requests.
     pub struct AuthFuture<S, B>
     where
         S: Service<Request<B>>,
@@ -136,7 +136,7 @@ where
                     return Poll::Ready(Ok(response));
                 }
                 FutureStateProj::Rejected { response } => {
-                    // A completed future must not be polled again.
+                    // `response` is `None` only if the future is polled again after it has completed.
                     return response.take().map_or(Poll::Pending, |response| {
                         Poll::Ready(Ok(response.map(AuthBody::rejection)))
                     });

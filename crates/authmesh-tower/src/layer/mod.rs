@@ -66,7 +66,7 @@ impl AuthLayer {
         Guard::new(verifier).into()
     }
 
-    /// The guard that decides.
+    /// The guard, which holds this layer's settings and admits or rejects its requests.
     #[must_use]
     pub fn guard(&self) -> &Guard {
         &self.guard
@@ -83,7 +83,7 @@ impl AuthLayer {
     /// Also admits requests without a token; see [`Guard::optional`].
     ///
     /// # Errors
-    /// If the policy requires something of the token.
+    /// If the policy requires more than a valid token, such as a scope.
     pub fn optional(self) -> Result<Self, PolicyError> {
         self.guard.optional().map(Self::from)
     }
@@ -98,7 +98,7 @@ impl AuthLayer {
         self.guard.map_rejection(map).into()
     }
 
-    /// Uses the cache for this share of the requests only; see [`Guard::share`].
+    /// Uses the cache for only this fraction of the requests; see [`Guard::share`].
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
@@ -106,7 +106,7 @@ impl AuthLayer {
         self.guard.share(share).map(Self::from)
     }
 
-    /// Compares the cache with direct verification; see [`Guard::shadow`].
+    /// Verifies tokens without the cache, and compares the results with the cached ones; see [`Guard::shadow`].
     pub fn shadow(self) -> Self {
         self.guard.shadow().into()
     }
@@ -114,7 +114,7 @@ impl AuthLayer {
     /// Sets the service's public URLs, which DPoP proofs must match; see [`Guard::origins`].
     ///
     /// # Errors
-    /// If a URL is not an origin, or there is none.
+    /// If `urls` is empty, or if a URL is not `http` or `https` or has a user, a query or a fragment.
     pub fn origins<S: AsRef<str>>(self, urls: impl IntoIterator<Item = S>) -> Result<Self, PolicyError> {
         self.guard.origins(urls).map(Self::from)
     }

@@ -1,4 +1,5 @@
-//! Route policies: what a route requires of a request.
+//! Route policies: what a route requires of a request. A *named claim* is an alias, such as `tenant`, that an issuer's
+//! rules define for a claim.
 //!
 //! ```
 //! use std::time::Duration;
@@ -37,7 +38,7 @@ pub struct RoutePolicy {
     deferred_error: Option<PolicyError>,
 }
 
-/// A list of names, of which the token must have all or at least one.
+/// A list of scopes, roles or claim values (`names`), of which the token must have all or at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Requirement {
     kind: RequirementKind,
@@ -58,13 +59,13 @@ enum RequirementKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PolicyError {
-    /// A public route that requires something of the token.
+    /// A public route has requirements for the token, such as scopes.
     #[error(
         "the route is public, but has requirements for the token; make the route authenticated, or remove the \
          requirements"
     )]
     PublicWithDemands,
-    /// A route with an optional token that requires something of it.
+    /// A route with an optional token has requirements for the token, such as scopes.
     #[error(
         "the token is optional, but the policy has requirements that a request could bypass by omitting the token; \
          remove the requirements, or make the token mandatory"
@@ -90,7 +91,7 @@ pub enum PolicyError {
         "no issuer has a named claim {0:?}: define it in the issuer's rules, as in Rules::named_claim({0:?}, \"/org_id\")"
     )]
     UnknownClaim(String),
-    /// Not an origin: a scheme, `http` or `https`, and a host.
+    /// The service's public URL is missing, is not `http` or `https`, or has a user, a query or a fragment.
     #[error("{0:?} is not an origin: use a URL without user, query and fragment, such as https://api.example.com")]
     NotAnOrigin(String),
     /// Not a JSON pointer (RFC 6901).
@@ -99,7 +100,7 @@ pub enum PolicyError {
     /// [`RoutePolicy::roles_at_claim`] is not followed by a role requirement.
     #[error("roles_at_claim({0:?}) applies to no roles: call it before roles_any and roles_all")]
     NoRolesFollow(String),
-    /// A share that is not between 0 and 1.
+    /// The fraction of requests that should use the cache is not between 0 and 1.
     #[error("the share of the traffic must be between 0 and 1, not {0}")]
     NotAShare(String),
 }
@@ -173,7 +174,7 @@ impl RoutePolicy {
         self
     }
 
-    /// The claim with the roles, for the requirements that follow, as a JSON pointer (RFC 6901): `/realm_access/roles`
+    /// Sets the claim that later role requirements read, as a JSON pointer (RFC 6901): `/realm_access/roles`
     /// for Keycloak. The claim must be a list of roles, an object with roles as keys, or a single role.
     /// Default: the claim that the issuer's rules name `roles` ([`Rules::named_claim`](authmesh::Rules::named_claim)),
     /// else `/roles`.
@@ -231,7 +232,7 @@ impl RoutePolicy {
         self
     }
 
-    /// Like `error`, but also reports an unused [`RoutePolicy::roles_at_claim`], which only a complete policy can show.
+    /// Like `error`, for a finished policy: also reports a [`RoutePolicy::roles_at_claim`] that no requirement uses.
     fn final_error(&self) -> Option<PolicyError> {
         self.error().or_else(|| {
             let pointer = self.roles_at.as_ref()?;
@@ -314,7 +315,7 @@ impl Requirement {
     }
 }
 
-/// What a route requires: a validated [`RoutePolicy`], whose methods describe the fields.
+/// What a route requires: a validated [`RoutePolicy`]. Each field is explained at the builder method that sets it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demands {
     public: bool,

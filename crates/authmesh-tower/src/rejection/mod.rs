@@ -79,7 +79,7 @@ enum Challenge {
     Forbidden(OperatorNote),
 }
 
-/// What the route requires, for the log. May be empty. Clients never see it, so it does not make rejections unequal.
+/// What the route requires, for the log. May be empty. Clients never see it, so `PartialEq` ignores it.
 #[derive(Debug, Clone, Default, Eq)]
 struct OperatorNote(Box<str>);
 
@@ -165,7 +165,7 @@ impl Rejection {
         )
     }
 
-    /// The token is valid, but its named claims are too long for headers: 403. No claims are sent, because a subset
+    /// The token is valid, but the claims to forward are too long for headers: 403. None are sent, because a subset
     /// would misrepresent the caller.
     #[must_use]
     pub fn claims_too_long() -> Self {
@@ -186,7 +186,7 @@ impl Rejection {
         )
     }
 
-    /// A handler requested the caller, but no guard has seen the request: 500, because the service is misconfigured.
+    /// A handler needs the authenticated caller, but the route has no authmesh layer: 500, a misconfiguration.
     #[must_use]
     pub fn not_protected() -> Self {
         Self::new(
@@ -255,7 +255,7 @@ impl Rejection {
         self
     }
 
-    /// Sets the algorithms that a DPoP proof may use, if the rejection is about one. Default: all supported ones.
+    /// Sets the algorithms that a DPoP challenge lists. Other rejections are unchanged. Default: all supported ones.
     #[must_use]
     pub fn with_dpop_algorithms(mut self, algorithms: AlgorithmSet) -> Self {
         self.dpop_algs = self.dpop_algs.map(|_| algorithms);
@@ -335,7 +335,7 @@ impl Rejection {
             let names: Vec<_> = algorithms.iter().map(Algorithm::name).chain(alias).collect();
             text.push_str(&format!(", algs=\"{}\"", names.join(" ")));
         }
-        // `scope` must name at least one (RFC 6749 section 3.3).
+        // The `scope` attribute must not be empty (RFC 6749 section 3.3).
         if !scopes.is_empty() {
             text.push_str(&format!(", scope=\"{scopes}\""));
         }
@@ -399,7 +399,7 @@ impl From<VerifyError> for Rejection {
             Fault::Token => {
                 let (code, is_dpop) = match &error {
                     VerifyError::UseDpopNonce { .. } => ("use_dpop_nonce", true),
-                    // RFC 9449 section 7.1 uses this code for a proof with another key.
+                    // RFC 9449 section 7.1 uses this code if the proof's key is not the one the token is bound to.
                     VerifyError::InvalidDpopProof(ProofError::WrongKey) => ("invalid_token", true),
                     VerifyError::InvalidDpopProof(_) => ("invalid_dpop_proof", true),
                     VerifyError::Bound | VerifyError::NotBound => ("invalid_token", true),

@@ -107,7 +107,7 @@ impl MapRejection for Grpc {
 
 impl Rejection {
     /// The gRPC status code, see [`Grpc`]. Within a tonic service, `Status::new(code.into(), rejection.detail())` gives
-    /// the same response.
+    /// the same status and message as the layer.
     #[must_use]
     pub fn grpc_code(&self) -> i32 {
         match self.status() {

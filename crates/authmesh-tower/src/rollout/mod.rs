@@ -1,5 +1,5 @@
-//! Introduces the cache gradually: it answers only a share of the requests, or its results are only compared with
-//! *direct verification*, which bypasses the cache.
+//! Introduces the cache gradually. Either only a fraction (a *share*) of the requests use the cache, or, in *shadow
+//! mode*, cached results are only compared with *direct verification*, which bypasses the cache.
 //!
 //! [`Guard::share`](crate::Guard::share) and [`Guard::shadow`](crate::Guard::shadow) use it.
 
@@ -24,7 +24,7 @@ impl Share {
         if !(0.0..=1.0).contains(&share) {
             return Err(PolicyError::NotAShare(share.to_string()));
         }
-        // Between 0 and 2^32, so only a fraction is lost.
+        // The product is between 0 and 2^32, so the cast only drops the decimals.
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
         Ok(Self((share * 4_294_967_296.0) as u64))
     }
@@ -36,7 +36,7 @@ impl Share {
     }
 }
 
-/// The counts of a gradual rollout, in verifications.
+/// The counters of a gradual rollout. They count verifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RolloutStats {

@@ -1,4 +1,4 @@
-//! Continues the caller's trace (W3C Trace Context) in the work that a request causes.
+//! Continues the HTTP client's trace (W3C Trace Context) in the work that a request causes.
 //!
 //! Needs the feature `opentelemetry`, which is on by default; without it, the functions here only run what they are given.
 //! The application must set a propagator (`opentelemetry::global::set_text_map_propagator`), which reads the headers.

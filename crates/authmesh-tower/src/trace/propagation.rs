@@ -16,12 +16,11 @@ pub fn continued<T>(headers: &HeaderMap, make: impl FnOnce() -> T) -> T {
     make()
 }
 
-/// Continues the caller's trace in `work`, or the current one.
+/// Runs `work` in the current trace, or, if there is none, in the trace that the request's headers name.
 pub(crate) fn with_caller_trace<F: Future>(headers: &HeaderMap, work: F) -> WithContext<F> {
     work.with_context(request_context(headers))
 }
 
-/// The context for the work of a request: the current one if it has a trace, else the caller's.
 fn request_context(headers: &HeaderMap) -> Context {
     let current = Context::current();
     if current.span().span_context().is_valid() {
