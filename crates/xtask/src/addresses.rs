@@ -21,7 +21,7 @@ const RESERVED_SUFFIXES: [&str; 10] = [
     "test",
 ];
 
-/// Suffixes that make a word a domain. Others count as file extensions, as in `authmesh.toml`.
+/// A word counts as a domain only with one of these suffixes. Any other is a file extension, as in `authmesh.toml`.
 const TOP_LEVEL_DOMAINS: [&str; 7] = ["app", "cloud", "com", "dev", "io", "net", "org"];
 
 /// URLs that are only compared and never fetched: problem types, and a Kubernetes label.

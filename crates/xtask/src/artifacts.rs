@@ -1,4 +1,4 @@
-//! Builds programs and tests with one cargo call, and finds them in cargo's messages.
+//! Builds binaries and tests with one cargo call, and reads their paths from cargo's JSON messages.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};

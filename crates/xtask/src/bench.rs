@@ -1,4 +1,4 @@
-//! Builds, runs and merges the benchmarks.
+//! Builds and runs the benchmarks, and merges their measured values (*figures*) into one report.
 
 use std::env;
 use std::fs::{self, File};
@@ -17,9 +17,9 @@ use crate::workspace::{Bench, Workspace};
 use crate::{Error, Exit, Result};
 
 const MAX_REPORT_BYTES: u64 = 4 * 1024 * 1024;
-/// The benchmark `fleet` compares the server with that of this commit. Its goals are ratios to that server.
+/// The commit of the *reference server*. The benchmark `fleet` states its goals as ratios to that server's results.
 const FLEET_REFERENCE_COMMIT: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
-/// Names the reference server. If the caller sets it, no reference server is built.
+/// The environment variable with the reference server's path. If the user sets it, no reference server is built.
 const REFERENCE_VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";
 
 /// Arguments of `cargo xtask bench`.
@@ -125,11 +125,10 @@ fn filter_benches<'a>(available: &'a [Bench], filter: Option<&str>) -> Vec<&'a B
         .collect()
 }
 
-/// The external programs that a benchmark runs.
 fn required_programs(bench: &str) -> &'static [&'static str] {
     match bench {
         "fleet" | "keys" | "redis" => &["setpriv", "redis-server", "redis-cli"],
-        // Python installs Envoy.
+        // Python and pip are needed to install Envoy.
         "peers" => &["setpriv", "redis-server", "redis-cli", "nginx", "python3", "pip3"],
         "tokens" => &["setpriv", "postgres"],
         _ => &[],

@@ -38,7 +38,7 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     if runs_scenarios && tools.lacks(Need::Soak) {
         return Ok(Exit::Unusable);
     }
-    // The server is tested as it is shipped. The suite only sends requests and counts, so a debug build is enough.
+    // The server is tested as it is shipped: in a release build. For the suite itself, a debug build is enough.
     if runs_scenarios {
         let build_server = ["build", "--release", "--package", "authmesh-server"];
         shell::run(tools.cargo(workspace).args(build_server))?;

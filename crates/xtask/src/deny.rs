@@ -70,7 +70,7 @@ impl Deny {
         command
     }
 
-    /// Checks import rules, licences and sources, which needs no network.
+    /// Checks banned dependencies, licences and sources by the rules in deny.toml. This needs no network.
     pub(crate) fn check_rules(&self, workspace: &Workspace, tools: &Tools) -> Outcome {
         run(self
             .command(workspace, tools)

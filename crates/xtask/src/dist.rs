@@ -16,8 +16,8 @@ pub(crate) struct DistOptions {
     arguments: Vec<String>,
 }
 
-/// Builds authmesh-dist in release mode, because it does a lot of compression, and runs it in the current directory, so
-/// that the user's relative paths work.
+/// Builds and runs authmesh-dist. The build is optimized, because the program does a lot of compression. It runs in the
+/// current directory, so that the user's relative paths work.
 pub(crate) fn run(workspace: &Workspace, options: &DistOptions) -> Result<Exit> {
     let mut dist = shell::cargo();
     dist.args(["run", "--release", "--quiet", "--package", "authmesh-dist"])
@@ -35,7 +35,7 @@ pub(crate) fn run(workspace: &Workspace, options: &DistOptions) -> Result<Exit> 
     })
 }
 
-/// Makes a release here and in a fresh clone, and checks that both have the same bytes.
+/// Builds the release packages in this checkout and in a fresh clone, and checks that their checksums are equal.
 pub(crate) fn check_reproducible(workspace: &Workspace, tools: &Tools) -> Result<()> {
     call(tools.cargo(workspace).args(["xtask", "dist"]))?;
     let clone = workspace.target().join("dist-clone");

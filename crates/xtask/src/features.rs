@@ -9,7 +9,7 @@ use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};
 
-/// The package that enables the tests' features in all builds. It has no code, so its own features do not matter.
+/// The package that turns on the tests' features in every build. It has no code, so it is left out of the comparison.
 const FEATURES_PACKAGE: &str = "authmesh-test-features ";
 
 pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
@@ -33,7 +33,7 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
     }
 }
 
-/// Describes each package of `programs` that `tests` has only with other features. Both are lists from `cargo tree`.
+/// Describes each package whose features differ between `programs` and `tests`. Both are outputs of `cargo tree`.
 fn find_differences(programs: &str, tests: &str) -> Vec<String> {
     fn packages_with_features(list: &str) -> BTreeSet<(&str, &str)> {
         let lines = list.lines().filter(|line| !line.starts_with(FEATURES_PACKAGE));

@@ -1,7 +1,7 @@
-//! Counts the instructions of a cache hit with callgrind, a figure that other load on the machine cannot change.
+//! Counts the CPU instructions of a cache hit with callgrind. Unlike a timing, the count does not depend on other load.
 //!
-//! The program `hit-probe` makes hits in the L1 cache, and `door-probe` makes them through each endpoint of the server.
-//! Neither figure includes the start-up.
+//! The program `hit-probe` causes hits in the L1 cache, and `door-probe` causes them through each endpoint ("door") of
+//! the server. Neither count includes the start-up.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ const COUNTED_FUNCTION: &str = "hit_probe::counted_hits";
 /// Instructions per hit, by the name of the measurement.
 type InstructionCounts = Vec<(String, u64)>;
 
-/// Compares the instructions per hit with the limits. The programs were built together with the tests.
+/// Compares the instructions per hit with the limits. `bins` must contain both probes and the server.
 pub(crate) fn run(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Outcome {
     if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
         return Outcome::Skipped("the limits apply to Linux on x86-64 only".into());

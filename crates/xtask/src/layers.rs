@@ -1,4 +1,4 @@
-//! Checks that a module imports only from the modules below it, which also rules out import cycles.
+//! Checks that a module imports only from modules that come later in its crate's list of layers. This rules out cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,13 +7,13 @@ use crate::rules::{self, Finding};
 use crate::steps::Outcome;
 use crate::workspace::Workspace;
 
-/// The roots: the files that declare layers, each layer as a `mod NAME { ... }` block.
+/// The *roots*: the files that declare layers. A layer is a group of modules, written as a `mod NAME { ... }` block.
 const ROOT_FILES: [&str; 3] = [
     "crates/authmesh-core/src/lib.rs",
     "crates/authmesh-server/src/serve/mod.rs",
     "crates/authmesh-server/src/config/mod.rs",
 ];
-/// Starts a root's comment that lists its modules in order. The next lines look like `LAYER: MODULE, MODULE`.
+/// Starts the comment in a root that lists its modules in order. The next lines look like `LAYER: MODULE, MODULE`.
 const LIST_HEADING: &str = "// The layers, from the top";
 const LIST_INDENT: &str = "//   ";
 
@@ -85,7 +85,7 @@ impl<'a> Layers<'a> {
         Ok(layers)
     }
 
-    /// Returns the imports of a file that point upwards, with their line numbers.
+    /// Returns a message and a line number for each import of a module that comes earlier in the list.
     fn check(&self, file: &str, text: &str) -> Vec<(usize, String)> {
         let file_module = module_path(file);
         // The root and the tests may import anything.

@@ -80,7 +80,7 @@ impl Counts {
     }
 }
 
-/// The lines about single tests, without their first word.
+/// The lines that start with `test `, without that prefix.
 fn test_lines(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| line.strip_prefix("test "))
 }
@@ -94,7 +94,6 @@ fn started_test(line: &str) -> Option<(&str, bool)> {
     ))
 }
 
-/// How far a test program has got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) finished: usize,

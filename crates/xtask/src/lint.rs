@@ -114,7 +114,7 @@ fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
 fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let file = "docs/snippets/middleware.go";
     let mut vet = tools.program(workspace, "go");
-    // The tests build the middleware with the same cache.
+    // Uses the same Go build cache as the tests of the middleware.
     call(
         vet.args(["vet", file])
             .env("GOCACHE", workspace.tools().join("go-cache")),

@@ -25,7 +25,6 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Describes this machine. Details that cannot be determined are `unknown`.
     pub(crate) fn detect(root: &Path) -> Self {
         let git = |args: &[&str]| stdout_if_ok(program("git").current_dir(root).args(args));
         Self {

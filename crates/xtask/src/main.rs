@@ -7,16 +7,16 @@
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
-//! | [`deny`], [`probe`], [`rules`] | dependencies; `authmesh-proto` without std; rules for the repository's files |
-//! | [`features`], [`layers`] | the tests reuse the build of `cargo run`; modules import only from lower layers |
-//! | [`addresses`] | no file names an address that another project owns |
+//! | [`deny`], [`probe`], [`rules`] | check the dependencies; check that `authmesh-proto` needs no std; check the repository's files |
+//! | [`features`], [`layers`] | check that the tests reuse the build of `cargo run`; check that modules import only from lower layers |
+//! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
 //! | [`soak`] | checks that take hours or need an idle machine |
-//! | [`previous`] | the last release: its binary and its API |
-//! | [`mod@chaos`], [`mod@simulate`] | faults in real processes; seeds of the virtual-time cluster |
+//! | [`previous`] | builds the server of the last release, and compares its API with the current one |
+//! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
 //! | [`providers`], [`python`] | scenarios with real identity providers; running and linting suites in Python |
 //! | [`dist`] | makes the packages of a release |
-//! | [`kubernetes`] | the chart's life cycle on a real control plane |
-//! | [`manual`], [`pages`] | the manual as a site; links between pages |
+//! | [`kubernetes`] | installs, upgrades and rolls back the Helm chart on a real control plane |
+//! | [`manual`], [`pages`] | build the manual as a site; check the links between pages |
 //! | [`mod@bench`], [`report`], [`plot`], [`machine`] | run the benchmarks, merge, print and draw their figures |
 //! | [`tools`] | finds and installs the programs that tests call |
 //! | [`steps`], [`table`], [`shell`], [`workspace`] | shared helpers |

@@ -1,6 +1,6 @@
 //! `cargo xtask docs`: builds the Markdown pages of this repository into a searchable site that needs no web server.
 //!
-//! mdBook builds the site. It keeps the folder layout of the repository, so relative links work in both.
+//! mdBook builds the site. The site keeps the repository's folder layout, so the same relative links work in both.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -137,7 +137,7 @@ fn decision_pages(root: &Path) -> Result<Vec<String>> {
     Ok(paths)
 }
 
-/// Replaces the paths of links for which `new_path` returns another one.
+/// Replaces each link's path with the result of `new_path`. On `None`, the link stays unchanged.
 fn rewrite_links(text: &str, new_path: impl Fn(&str) -> Option<String>) -> String {
     let mut rewritten = text.to_owned();
     for link in links(text).iter().rev().filter(|link| !link.path.is_empty()) {

@@ -86,7 +86,7 @@ pub(crate) fn resolve(from: &str, path: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// Checks that each link leads to a file, and to a heading of it.
+/// Checks that each link's file exists, and also its heading if the link has a `#` part.
 pub(crate) fn run(workspace: &Workspace) -> Outcome {
     rules::check_files(workspace, |path, text| check(workspace.root(), path, text))
 }

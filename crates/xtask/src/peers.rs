@@ -1,4 +1,5 @@
-//! `cargo xtask peers`: runs the tests that need external programs such as nginx, and counts a hit's instructions.
+//! `cargo xtask peers`: runs the tests that need external programs (*peers*) such as nginx, and counts the CPU
+//! instructions of a cache hit.
 
 use crate::artifacts::BuildArtifacts;
 use crate::suite::{self, RunOptions, TestSelection};

@@ -1,4 +1,4 @@
-//! Draws a report's figures as SVG bar charts that are readable on light and dark pages.
+//! Draws benchmark results (*figures*) as SVG bar charts that are readable on light and dark pages.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -30,14 +30,14 @@ const LABEL_WIDTH: f64 = 300.0;
 const VALUE_WIDTH: f64 = 110.0;
 const TOP_MARGIN: f64 = 62.0;
 const BAR_HEIGHT: f64 = 15.0;
-/// Between the bars of two labels.
+/// The vertical space between the bars of two labels.
 const GAP: f64 = 9.0;
 const BOTTOM_MARGIN: f64 = 28.0;
 
 /// If the values differ by a larger factor than this, a logarithmic scale keeps short bars visible.
 const MAX_LINEAR_RATIO: f64 = 30.0;
 
-/// Colours for light and for dark pages. The background is transparent. The classes `o0` and `o1` are for our own
+/// Colours for light and for dark pages. The background is transparent. The classes `o0` and `o1` are for authmesh's
 /// bars in even and odd series, and `b0` and `b1` for all other bars.
 const STYLE: &str = "\
 text{font-family:system-ui,-apple-system,'Segoe UI',sans-serif;font-size:12.5px;fill:#1f2937}\
@@ -258,7 +258,6 @@ fn find_or_push<T>(items: &mut Vec<T>, predicate: impl Fn(&T) -> bool, make: imp
     })
 }
 
-/// The title as a file name.
 fn slug(title: &str) -> String {
     let words = title
         .split(|c: char| !c.is_ascii_alphanumeric())

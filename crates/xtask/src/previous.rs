@@ -11,18 +11,18 @@ use crate::{Error, Result};
 /// What counts as the last release until the first tag exists.
 const FALLBACK_COMMIT: &str = "075099e8d02f79bfcc808064e1890243db9ad02e";
 
-/// Compares the APIs. Its version must support the rustdoc output of current compilers.
+/// The tool that compares the APIs. Its version must support the rustdoc output of current compilers.
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 
-/// The newest tag `v...` before this commit.
+/// The git revision of the last release: the newest tag `v...` that is reachable from `HEAD`.
 fn commit(workspace: &Workspace, tools: &Tools) -> Result<String> {
     let mut git = tools.program(workspace, "git");
     let tag = capture(git.args(["describe", "--tags", "--match", "v*", "--abbrev=0", "HEAD"]))?;
     Ok(if tag.ok { tag.stdout.trim() } else { FALLBACK_COMMIT }.to_owned())
 }
 
-/// Clones a commit into a folder that is deleted first.
+/// Checks out a commit into `previous/sources` in the target directory, replacing what is there. Returns that folder.
 fn sources(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
     let sources = workspace.target().join("previous/sources");
     let _ = std::fs::remove_dir_all(&sources);
@@ -32,7 +32,7 @@ fn sources(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf
     Ok(sources)
 }
 
-/// Builds the program of the last release, and returns its path.
+/// Builds the server of the last release, and returns its path.
 pub(crate) fn program(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     build_server(workspace, tools, &commit(workspace, tools)?, Profile::Debug)
 }
@@ -70,7 +70,7 @@ pub(crate) fn build_server(workspace: &Workspace, tools: &Tools, commit: &str, p
     Ok(program)
 }
 
-/// Libraries that programs depend on. The protocol's own types may change: `authmesh` hides them.
+/// The crates with a stable API. `authmesh-proto` is not one of them, because `authmesh` hides its types.
 const PUBLIC_CRATES: [&str; 10] = [
     "authmesh",
     "authmesh-actix",
@@ -86,7 +86,7 @@ const PUBLIC_CRATES: [&str; 10] = [
 
 /// Checks that programs that compile with the last release also compile with the working tree.
 ///
-/// The tool can build both versions by itself, but then recompiles all dependencies for each library.
+/// Builds the rustdoc JSON here, because cargo-semver-checks would recompile all dependencies for each library.
 pub(crate) fn check_api(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let tool = install_tool(workspace, tools)?;
     let folder = workspace.target().join("previous");

@@ -30,7 +30,7 @@ enum Provider {
 }
 
 impl Provider {
-    /// The provider's folder in `tests/providers`. Go has none, because its tests are written in Rust.
+    /// The provider's folder in `tests/providers`. Go has none, because the Go middleware is tested from Rust.
     const fn folder(self) -> &'static str {
         match self {
             Self::Keycloak => "keycloak",
@@ -64,7 +64,7 @@ pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<E
     python::run_suite(workspace, &tools, &arguments)
 }
 
-/// These tests are part of the test program `peers`, but `cargo xtask peers` ignores them because they need Go.
+/// Runs the Go middleware's tests. They are in the test program `peers`, marked `#[ignore]` because they need Go.
 fn test_go_middleware(workspace: &Workspace, tools: &Tools) -> Result<()> {
     shell::run(tools.cargo(workspace).arg("build").args(peers::TARGETS))?;
     let mut test = tools.cargo(workspace);

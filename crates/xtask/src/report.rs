@@ -10,7 +10,7 @@ use crate::plot::{self, Plot};
 use crate::table::{Align, Table};
 use crate::{Error, Result};
 
-/// For one benchmark.
+/// The most figures that one benchmark may report.
 const MAX_FIGURES: usize = 1_000;
 
 /// The file that one benchmark writes.
@@ -28,7 +28,7 @@ pub(crate) struct Figure {
     /// In `unit`.
     pub(crate) value: f64,
     pub(crate) unit: String,
-    /// What the value is compared with.
+    /// The name of the baseline that the value is compared with.
     #[serde(default)]
     reference: Option<String>,
     /// In `unit`.
@@ -105,7 +105,7 @@ impl Report {
         serde_json::from_str(json).map_err(|e| Error(format!("not a report of `cargo xtask bench`: {e}")))
     }
 
-    /// Merges a later report. Its machine replaces ours, and so do its figures with the same names.
+    /// Merges a later report into this one. The later machine wins, and so do later figures with the same name.
     pub(crate) fn merge(&mut self, later: Self) {
         let is_replaced = |figure: &Figure| later.figures.iter().any(|other| other.name == figure.name);
         self.figures.retain(|figure| !is_replaced(figure));

@@ -14,7 +14,7 @@ const LINE_LIMIT: usize = 1000;
 
 const MAX_PRINTED_FINDINGS: usize = 50;
 
-/// Larger files were not written by hand and are not checked.
+/// Files above this size are assumed to be generated, and are not checked.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 // The strings are split, so that this file does not violate its own rules.
@@ -106,7 +106,7 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
     };
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_rust = name.ends_with(".rs");
-    // For a lock file: the text before the source of a package, and the only registry that is allowed there.
+    // For a lock file: the prefix of the lines with a package's source, and the only registry that is allowed there.
     let lock_format = match name {
         "Cargo.lock" => Some(("source = \"", CRATES_IO)),
         "package-lock.json" => Some(("\"resolved\": \"", NPM)),

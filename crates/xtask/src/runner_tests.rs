@@ -1,5 +1,5 @@
-//! Tests `.cargo/runner`, the script that makes `cargo test` report a test as skipped if it lacks a program. This test
-//! program starts itself through the script.
+//! Tests `.cargo/runner`, the script that makes `cargo test` report a test as skipped if a tool that it needs is
+//! missing. The test runs its own binary again through the script, with only the tests `first` and `second`.
 
 use std::env;
 use std::process::Command;

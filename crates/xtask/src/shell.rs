@@ -19,8 +19,8 @@ pub(crate) struct CommandOutput {
 /// The same cargo that runs this program.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `cargo run` sets variables that describe this package. Passed on, they would make build scripts that watch them
-    // run again.
+    // `cargo run` sets variables that describe the xtask package. If the child inherited them, build scripts that watch
+    // these variables would run again.
     for (name, _) in env::vars_os() {
         let is_package_var = name.to_str().is_some_and(|name| {
             name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "CARGO_BIN_NAME"

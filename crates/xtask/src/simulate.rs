@@ -41,7 +41,7 @@ pub(crate) struct SimulateOptions {
     rechecks: bool,
 }
 
-/// What is simulated, and for how long.
+/// What is simulated. `Minute`, `Day` and `Month` simulate a cluster under faults for about that long in virtual time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scenario {
     Minute,
@@ -51,7 +51,7 @@ pub(crate) enum Scenario {
     MonthOfKeys,
     /// A simulated month of API keys in a database.
     MonthOfRecords,
-    /// Some minutes of rechecks at a provider that fails.
+    /// Some minutes of rechecks (confirming JWTs with the provider in the background) while the provider fails.
     Rechecks,
 }
 
@@ -59,7 +59,7 @@ pub(crate) enum Scenario {
 pub(crate) fn run(workspace: &Workspace, options: &SimulateOptions) -> Result<Exit> {
     let mut command = shell::cargo();
     command.current_dir(workspace.root());
-    // These scenarios run whole nodes, so each is a test of the crate that has their code.
+    // These two scenarios need whole nodes, so they are tests in other crates instead of modes of `authmesh-sim`.
     let test = match options {
         SimulateOptions { records: true, .. } => Some(("authmesh-tokens", "tokens", "every_promise_about_records")),
         SimulateOptions { rechecks: true, .. } => Some(("authmesh-core", "sdk", "every_promise_about_rechecks")),

@@ -133,10 +133,10 @@ const EXCLUDE_UNPUBLISHED: [&str; 9] = [
     "--exclude=xtask",
 ];
 
-/// Builds the crates as programs outside of the workspace get them.
+/// Packages each published crate and builds it from that package, as a user outside the workspace would.
 fn build_packages(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    // Cargo keeps unpacked sources by their version and the directory that they came from. In the same directory, the
-    // second run would build the sources of the first one.
+    // Cargo caches unpacked packages by version and source directory. Each run needs a new directory, or else it would
+    // build the sources that an earlier run has cached.
     let target = workspace.target().join(format!("packages-{}", std::process::id()));
     let result = call(
         tools
@@ -160,7 +160,7 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
     }
 }
 
-/// Runs one program at a time, because each starts many processes.
+/// Runs the tests with several nodes. Runs one test program at a time, because each starts many processes.
 fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
     let targets = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
     let result = BuildArtifacts::build(workspace, tools, &targets, |_| {}).and_then(|artifacts| {

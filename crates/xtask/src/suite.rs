@@ -1,7 +1,7 @@
 //! Runs test programs in parallel, and reports their progress and results.
 //!
-//! `cargo test` runs one program at a time, after it has built all of them. Many of ours wait for servers and timers,
-//! so running them beside each other and beside the compiler uses the machine better.
+//! `cargo test` builds all test programs (test binaries) first, and then runs one at a time. Many of ours wait for
+//! servers and timers, so running them concurrently, while the others still compile, uses the machine better.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -47,7 +47,7 @@ pub(crate) struct RunOptions<'a> {
     pub(crate) seed: Option<u64>,
 }
 
-/// The value of [`RunOptions::hang_timeout`] for quick suites. Their slowest tests compile programs.
+/// The usual [`RunOptions::hang_timeout`]. It is long because some tests run the compiler.
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// How long the output may be silent before the progress of the running programs is printed.
@@ -60,7 +60,7 @@ pub(crate) fn run(
     run_options: RunOptions<'_>,
 ) -> Result<Counts> {
     let programs = Mutex::new(programs);
-    // The progress of each running program, by its path. A library and a program of one package share a name.
+    // The progress of each running program. The key is its path, because two test programs can have the same name.
     let running = Mutex::new(BTreeMap::new());
     let (sender, results) = mpsc::channel();
     let (mut totals, mut first_error) = (Counts::default(), None);
@@ -145,7 +145,7 @@ fn run_one(
     }
     if let Some(seed) = run_options.seed {
         test.env("PROPTEST_RNG_SEED", seed.to_string());
-        // A run with its own seed searches for new faults, so it also takes the time for more cases and larger sizes.
+        // A run with an explicit seed searches for new bugs, so it also uses more cases and larger inputs.
         test.env("PROPTEST_CASES", "2000").env("AUTHMESH_SIZE", "full");
     }
     let output = watchdog::capture(&mut test, run_options.hang_timeout, on_progress)?;
@@ -157,7 +157,7 @@ fn run_one(
     })
 }
 
-/// Prints the totals of a run, and returns its exit status. Unless `may_skip`, a missing program is a failure.
+/// Prints the totals of a run, and returns its exit status. Unless `may_skip`, a test that lacks a tool fails the run.
 pub(crate) fn conclude(command: &str, counts: &Counts, may_skip: bool) -> Exit {
     for skipped in &counts.skipped {
         println!("skipped {}: {}", skipped.test, skipped.text);

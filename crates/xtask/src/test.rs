@@ -72,7 +72,7 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
     let mut build_result = Ok(());
     let counts = thread::scope(|scope| {
         scope.spawn(|| {
-            // The sender moves into this closure, so the list of programs ends with the build.
+            // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.
             let start_test = move |program: &Program| drop(sender.send(program.clone()));
             build_result = BuildArtifacts::build(workspace, &tools, &TARGETS, start_test).map(drop);
         });

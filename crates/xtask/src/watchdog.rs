@@ -1,4 +1,4 @@
-//! Runs a test program, and kills it if its tests stop finishing.
+//! Runs a test program, and kills it if no test finishes for too long.
 
 use std::io::Read;
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ use crate::libtest::{self, Progress};
 use crate::shell::{CommandOutput, spawn_error};
 use crate::{Error, Result};
 
-/// How often to check whether the program has exited. A process that it left behind may keep its output open.
+/// How often to check whether the program has exited. EOF is not reliable: a leftover child may keep the pipes open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Captures the output of a test program. Fails, naming the unfinished tests, if none has finished for `timeout`.

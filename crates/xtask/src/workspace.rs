@@ -33,7 +33,6 @@ struct Target {
 pub(crate) struct Bench {
     pub(crate) package: String,
     pub(crate) name: String,
-    /// The benchmark's `required-features`.
     pub(crate) features: Vec<String>,
 }
 
