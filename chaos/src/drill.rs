@@ -1,4 +1,5 @@
-//! Runs one scenario (a "drill"): its processes, its load, its faults with proof that they happened, and measurements.
+//! Runs one scenario (a "drill"): starts its processes and load, injects faults, and takes measurements (*figures*).
+//! The *history* records requests and faults, and the checker then searches it for violated guarantees (*rules*).
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -15,15 +16,16 @@ use crate::history::{Event, EventKind, Recorder, Verdict};
 use crate::load::Load;
 use crate::world::{Shape, World};
 
-/// The coherence lease: how long a node stays coherent without a new proof.
+/// The coherence lease: how long a node stays coherent after it last proved that it has every revocation.
 pub const LEASE: Duration = Duration::from_secs(3);
-/// Load before the first fault, which fetches keys and fills the caches.
+/// How long the load runs before the first fault, so that nodes fetch the JWKS and fill their caches.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// The coherence lease (3 s), the longest failover of this Redis Cluster (2.6 s with a node timeout of 1 s), the period
-/// in which nodes compare log positions (1 s), and 0.5 s for the request itself on a busy machine.
+/// How long a node may accept a revoked token without reporting that it is blind. The sum of the lease (3 s), the
+/// longest Redis failover (2.6 s with a node timeout of 1 s), the interval at which nodes compare log positions (1 s),
+/// and 0.5 s for the request itself on a busy machine.
 pub const BLINDNESS: Duration = Duration::from_millis(7_100);
 
-/// The maximum number of runs of a scenario whose fault is "not staged", meaning that it did not happen.
+/// How often a scenario is tried while it is "not staged", meaning that its intended fault did not happen.
 pub const MAX_ATTEMPTS: usize = 3;
 
 /// A scenario of the suite.
@@ -177,11 +179,11 @@ pub struct Drill {
     pub world: World,
     /// The load.
     pub load: Load,
-    /// Random numbers from the seed.
+    /// The seeded random number generator.
     pub dice: Dice,
     /// The history.
     pub recorder: Recorder,
-    /// Duration of the random scenario, in minutes.
+    /// How long the scenario with random faults runs, in minutes. Other scenarios ignore it.
     pub minutes: f64,
     outcome: Outcome,
     bounds: Bounds,
@@ -190,7 +192,6 @@ pub struct Drill {
     initial_resources: Vec<Resources>,
 }
 
-/// Memory and open files of a process.
 #[derive(Clone, Copy, Debug)]
 struct Resources {
     process: u32,
@@ -211,7 +212,6 @@ pub struct Fault {
     began: Instant,
 }
 
-/// Runs a future. If it panics, returns the message.
 async fn catch_panic(work: impl Future<Output = ()>) -> Result<(), String> {
     let mut work = pin!(work);
     let guarded = poll_fn(|context| {
@@ -358,7 +358,7 @@ impl Drill {
         self.outcome.figures.push(figure);
     }
 
-    /// Allows missing verdicts on ordinary routes, because the fault removes something that a first verification needs.
+    /// Tolerates 503s and missing responses on non-sensitive routes, for faults that make verification impossible.
     pub fn excuse_errors(&mut self) {
         self.errors_excused = true;
     }
@@ -405,7 +405,7 @@ impl Drill {
         Duration::from_micros(checker::quantile(&latencies, fraction).unwrap_or(0))
     }
 
-    /// Time from an instant until the last 503 on a sensitive route. Zero if there was none.
+    /// Time from `since` until the last 503 on a sensitive route, which shows a blind node. Zero if there was none.
     pub fn blind_for(&self, since: Instant) -> Duration {
         let since = self.recorder.moment(since);
         let failed_at = |event: &Event| match event.what {
@@ -419,7 +419,7 @@ impl Drill {
         Duration::from_micros(self.recorder.events().iter().filter_map(failed_at).max().unwrap_or(0))
     }
 
-    /// How long after an instant a node still accepted tokens on sensitive routes.
+    /// Time from `since` until the node last accepted a token on a sensitive route, which only a coherent node does.
     pub fn coherent_for(&self, node: usize, since: Instant) -> Duration {
         let since = self.recorder.moment(since);
         let accepted_at = |event: &Event| match event.what {
@@ -433,12 +433,12 @@ impl Drill {
         Duration::from_micros(self.recorder.events().iter().filter_map(accepted_at).max().unwrap_or(0))
     }
 
-    /// Number of accepted tokens since an instant, blind or not.
+    /// Number of accepted tokens since an instant, including those that a blind node accepted.
     pub fn accepted_since(&self, since: Instant) -> u64 {
         self.accepted_between(since, Instant::now())
     }
 
-    /// Number of accepted tokens whose requests were sent between two instants, blind or not.
+    /// Number of accepted tokens whose requests were sent between two instants, including those at blind nodes.
     pub fn accepted_between(&self, since: Instant, until: Instant) -> u64 {
         let period = self.recorder.moment(since)..=self.recorder.moment(until);
         let is_accepted = |event: &&Event| {
@@ -475,7 +475,7 @@ impl Drill {
         members.map(parse_member).collect()
     }
 
-    /// The incarnation of a node. Empty if the node does not respond.
+    /// The ID of a node's current run, which changes at each restart. Empty if the node does not respond.
     pub async fn incarnation(&self, node: usize) -> String {
         let members = self.members(node).await;
         let this = members.into_iter().find(|member| member.this);
@@ -508,7 +508,7 @@ impl Drill {
         checker::check(&events, &self.bounds)
     }
 
-    /// Number of requests that reached the identity providers.
+    /// Number of JWKS and discovery requests that reached the identity providers.
     pub fn idp_calls(&self) -> u64 {
         self.world
             .idps

@@ -1,4 +1,5 @@
-//! The report as a Markdown table.
+//! The report as a Markdown table. A scenario *held* if it passed, *broke* if it violated a guarantee, and is *not
+//! staged* if its fault did not happen. A *proof* is the evidence that a fault happened.
 
 use std::fmt::Write as _;
 
@@ -65,7 +66,7 @@ fn revocations(row: &Row) -> String {
     format!("{}; {median}, {worst}", findings.revocations)
 }
 
-/// The scenario's own figures, and those common figures that missed their limit.
+/// Lists the scenario's measurements. Those that every scenario reports are listed only if they exceed their limit.
 fn figures(row: &Row) -> String {
     let is_shown = |figure: &&Figure| !figure.is_common() || !figure.met();
     let all: Vec<String> = row.outcome.figures.iter().filter(is_shown).map(figure).collect();

@@ -17,7 +17,7 @@ pub struct Report {
     pub machine: String,
     /// The seed of the run.
     pub seed: u64,
-    /// The scenarios.
+    /// One row for each scenario.
     pub rows: Vec<Row>,
 }
 
@@ -74,7 +74,7 @@ impl Report {
         self.rows.iter().filter(|row| row.outcome.status() == status).count()
     }
 
-    /// One line that says how many scenarios held, and what became of the others.
+    /// One line that counts the scenarios that passed ("held"), failed ("broke"), were not staged, or were skipped.
     pub fn totals(&self) -> String {
         let mut line = format!("{} of {} held", self.count(Status::Held), self.rows.len());
         for (status, label) in [
@@ -89,7 +89,7 @@ impl Report {
         line
     }
 
-    /// 1 if a rule was violated, else 3 if a fault could not be staged, else 0.
+    /// 1 if a guarantee was violated, else 3 if a scenario was "not staged" (its fault did not happen), else 0.
     pub fn exit_code(&self) -> u8 {
         match (self.count(Status::Broke), self.count(Status::NotStaged)) {
             (1.., _) => 1,
@@ -103,7 +103,7 @@ impl Report {
         Ok(serde_json::from_slice(&fs::read(file)?)?)
     }
 
-    /// Writes both files. For each failed scenario, also writes its history to `NAME.history.json`.
+    /// Writes `report.json` and `report.md`, and the recorded events of each failed scenario as `NAME.history.json`.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
         fs::create_dir_all(folder)?;
         fs::write(folder.join("report.json"), serde_json::to_vec_pretty(self)?)?;

@@ -1,4 +1,5 @@
-//! Redis loses nodes, writes, or all data.
+//! Scenarios in which Redis loses nodes, writes, or all data. A *space* is the network namespace of one process. A
+//! *proof* is evidence that a fault happened; without one, the scenario is *not staged* and tests nothing.
 
 use std::time::{Duration, Instant};
 
@@ -121,7 +122,7 @@ async fn control(drill: &mut Drill) {
     });
 }
 
-/// Waits until another node becomes the primary of a slot, and returns it. If none does, the scenario is not staged.
+/// Waits until another Redis node becomes the primary of a slot, and returns it. A timeout means "not staged".
 async fn await_failover(drill: &mut Drill, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
     while began.elapsed() < FAILOVER_TIMEOUT {
@@ -135,7 +136,6 @@ async fn await_failover(drill: &mut Drill, slot: u16, old_primary: usize) -> Opt
     None
 }
 
-/// How many bytes of the replication stream a Redis node has.
 async fn replication_offset(redis: &RedisCluster, node: usize) -> u64 {
     let info = redis.cli(node, &["INFO", "replication"]).await.unwrap();
     let offset = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
@@ -218,7 +218,7 @@ async fn move_slots(drill: &mut Drill) {
 }
 
 async fn freeze_primary(drill: &mut Drill) {
-    // Logged by a node when it loses its subscription.
+    // An authmesh node logs this when it loses its subscription.
     let log_line = "the pub/sub connection was lost";
     let lines_before = drill.logged(log_line);
     let fault = drill.begin_fault("a primary is frozen with open connections");
@@ -291,7 +291,7 @@ async fn wipe_redis(drill: &mut Drill) {
 async fn check_restored(drill: &mut Drill) {
     // Nodes commit lost revocations again after a random delay. Wait until a node confirms that Redis has all of them.
     let (began, mut difference) = (Instant::now(), String::new());
-    // `observe` skips channels that are being repaired, so all 64 must have been checked.
+    // `authmesh observe` compares a node with Redis. It skips channels under repair, so require that it checked all 64.
     let arguments = ["observe", "--channels", "64", "--sample", "1", "--json"];
     while began.elapsed() < Duration::from_secs(90) {
         let (code, out, error) = drill.world.fleet.node(1).command(&arguments);
