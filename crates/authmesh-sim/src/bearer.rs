@@ -1,4 +1,4 @@
-//! Simulated bearer tokens and their revocations.
+//! Simulated bearer tokens and their revocations (`Mark`). A *scope* is the hashed ID of what a revocation applies to.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ fn org(number: u64) -> ScopeId {
 }
 
 impl Bearer {
-    /// The client and the organization are derived from `iat`.
+    /// A token of the subject and the session with these numbers. Its client and organization are derived from `iat`.
     #[must_use]
     pub(crate) fn new(subject: usize, session: usize, iat: Unix) -> Self {
         let (subject_name, session_name) = (format!("u{subject}"), format!("u{subject}/{session}"));
@@ -73,8 +73,9 @@ impl Bearer {
     }
 }
 
-/// Builds a revocation of a subject (`target` 0), of a subject except one session (1), or of one session (2). `variant`
-/// modulo 8 may narrow it to a client (1) or an organization (5), or make it revoke a whole organization (3).
+/// Builds a revocation of a subject (`target` 0), of a subject except one session (1), or of one session (2).
+/// If `variant % 8` is 1 or 5, a revocation without an exception is narrowed to one client (1) or organization (5). If
+/// it is 3, a whole organization is revoked instead. `wall` is both the time of creation and `not_before`.
 pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u64, wall: Unix, expires: Unix) -> Mark {
     let (scope, condition, kind) = match (variant % 8, target) {
         (3, _) => (org(variant / 8), Condition::None, ScopeKind::Claim),

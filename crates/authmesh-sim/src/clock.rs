@@ -1,13 +1,11 @@
-//! True virtual time, and the clocks of the nodes.
+//! The clocks of the nodes, and *true time*: the exact virtual time of the simulation, which no node can read.
 
 use authmesh_proto::time::{Moment, Now};
 
 /// An instant or a duration in true (virtual) time, in nanoseconds. Instants count from the start of the simulation.
 pub type Nanos = u64;
 
-/// A millisecond of true time.
 pub const MS: Nanos = 1_000_000;
-/// A second of true time.
 pub const SECOND: Nanos = 1000 * MS;
 /// The Unix time at which each simulation begins.
 pub const START_TIME: u64 = 1_800_000_000;
@@ -23,7 +21,7 @@ pub struct Clock {
     drift: i64,
     /// In seconds.
     wall_offset: i64,
-    /// Time that the monotonic clock has missed. Zero unless a control stops the clock during a suspend.
+    /// Nanoseconds that the monotonic clock has missed. Zero unless an injected defect stops it during a suspend.
     missed_time: u64,
 }
 
@@ -39,7 +37,6 @@ impl Clock {
         }
     }
 
-    /// Makes the wall clock jump.
     pub const fn jump(&mut self, seconds: i64) {
         self.wall_offset += seconds;
     }
@@ -55,7 +52,7 @@ impl Clock {
         self.missed_time += nanos;
     }
 
-    /// Both clocks at a true time.
+    /// What the monotonic clock (`boot`) and the wall clock show at the true time `now`.
     #[must_use]
     pub const fn at(&self, now: Nanos) -> Now {
         let elapsed = (now as i128) * (1_000_000 + self.drift as i128) / 1_000_000;

@@ -1,4 +1,4 @@
-//! Runs seeds of the simulated cluster.
+//! The command line of the simulator. Each seed generates one scenario, which runs in virtual time.
 #![forbid(unsafe_code)]
 
 use std::fmt::Debug;
@@ -72,6 +72,7 @@ impl DisabledRule {
     }
 }
 
+/// The command-line options, which `HELP` describes.
 struct Options {
     seeds: u64,
     from: u64,
@@ -230,8 +231,8 @@ fn report<T>(outcome: &Outcome<T>) {
     eprintln!("  {} {}", Seconds(violation.at), violation.message);
 }
 
-/// Runs each seed with `run_one`, and sums the tallies with `add`. Prints the sum and its `excuses`. Returns whether
-/// all invariants held.
+/// Runs each seed with `run_one`, and sums the event counts with `add`. Prints the sum, and its `excuses`: the failed
+/// checks that a documented limitation explains. Returns whether all invariants held.
 fn run<T: Default + Debug + Send>(
     options: &Options,
     run_one: impl Fn(u64) -> Outcome<T> + Sync,
@@ -289,7 +290,7 @@ fn run<T: Default + Debug + Send>(
     failures == 0
 }
 
-/// Returns whether every cluster worked.
+/// Measures how gossip spreads in clusters of several sizes. Returns whether every cluster passed its checks.
 fn print_spread(nodes: Option<usize>) -> bool {
     println!("5 % of the datagrams are lost, and there are no broadcasts; traffic is per node and second");
     let mut has_passed = true;

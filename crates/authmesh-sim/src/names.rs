@@ -1,4 +1,5 @@
-//! The hashed names of subjects, keys and tags, which are the same in all simulations.
+//! The keyed hashes that identify subjects, sessions, cache keys and tags. They are the same in all simulations.
+//! A *scope* is the hash of what a revocation (`Mark`) applies to. Each hash selects one of the 64 channels.
 
 use std::sync::OnceLock;
 
@@ -24,7 +25,7 @@ pub(crate) fn mark_digest(mark: &Mark) -> Digest {
     element_digest(namer(), mark)
 }
 
-/// The scope of lifetime guarantees.
+/// The scope under which nodes publish how long all revocations live at least (*lifetime guarantees*).
 #[must_use]
 pub(crate) fn lifetimes_scope() -> ScopeId {
     static SCOPE: OnceLock<ScopeId> = OnceLock::new();
@@ -41,7 +42,7 @@ pub(crate) fn session_scope(subject: usize, number: usize) -> ScopeId {
     namer().scope(ScopeKind::Session, ISSUER, format!("u{subject}/{number}").as_bytes())
 }
 
-/// The name of a key in a channel. Two neighbouring keys share an invalidation version.
+/// The hash of a cache key. Keys 0 and 1, 2 and 3, and so on share a counter, so invalidating one evicts both from L1.
 #[must_use]
 pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     let mut name = [0xee; 32];
@@ -51,7 +52,7 @@ pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     EntryName(name)
 }
 
-/// The scope of a tag in a channel. Its invalidation version differs from those of all keys.
+/// The scope of a cache tag. It shares its invalidation counter with no key.
 #[must_use]
 pub(crate) fn tag(number: usize, channel: ChannelId) -> ScopeId {
     let mut scope = [0xdd; 16];

@@ -13,14 +13,12 @@ fn splitmix(state: &mut u64) -> u64 {
 }
 
 impl Rng {
-    /// Seeds a generator.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut state = seed;
         Self([0; 4].map(|_: u64| splitmix(&mut state)))
     }
 
-    /// The next number.
     pub const fn next(&mut self) -> u64 {
         let s = &mut self.0;
         let out = s[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
@@ -54,7 +52,6 @@ impl Rng {
         self.below(1000) < n
     }
 
-    /// Random bytes.
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut out = [0; N];
         for chunk in out.chunks_mut(8) {

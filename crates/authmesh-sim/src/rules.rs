@@ -1,19 +1,21 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
 //!
-//! docs/protocol/glossary.md defines the terms of the protocol that their descriptions use.
+//! A *statement* is the message that carries a revocation or an invalidation. A node knows its *position* once it has
+//! read it from the log in Redis. The *head* is the last entry of a log, and an *epoch* is an unbroken stretch of a
+//! log. A *view* is the members that a node knows. docs/protocol/glossary.md defines the other terms.
 
 use authmesh_proto::node::{self, Rule};
 
 /// A defect that a run injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Control {
-    /// A notification after a gap is applied as if nothing were missing.
+    /// A pub/sub notification of a log entry is applied even if earlier entries are missing.
     GapsApplied,
-    /// Invalidating a whole channel has no effect, whether at an adoption, at a reload or before a new epoch.
+    /// Invalidating all cached entries of a channel has no effect, for example after its log has lost writes.
     NoBump,
     /// Revocations that the log lacks are not committed again.
     NoRecommit,
-    /// L2 stores values without checking their leases.
+    /// L2 stores a value without checking that its writer still holds the single-flight lock.
     NoCompareAndSet,
     /// The coherence lease starts at the response to a read, instead of before the request.
     LeaseFromAnswer,
@@ -21,7 +23,7 @@ pub enum Control {
     HeadsNeverCompared,
     /// The monotonic clock stops while the node is suspended.
     ClockStopsInSuspend,
-    /// L1 entries are served without checking their stamps.
+    /// L1 entries are served without checking whether they were invalidated.
     StampsIgnored,
     /// Cached verdicts are served without checking the revocation counter.
     CounterIgnored,
@@ -31,10 +33,10 @@ pub enum Control {
     L2WithoutHead,
     /// An L2 record is used although an invalidation of the key had no position when the read was sent.
     L2OlderThanDrop,
-    /// An L2 record is used although the channel of one of its tags is not settled, or its filler followed another
-    /// branch of the log.
+    /// An L2 record is used although this node may have missed an invalidation of one of its tags, or the node that
+    /// wrote the record had applied other log entries.
     TagsUnsettled,
-    /// Nodes never leave deposed primaries.
+    /// Some nodes keep calling a former primary after a failover.
     DeposedFollowed,
     /// A commit is attempted only once.
     NoRetry,
@@ -42,15 +44,15 @@ pub enum Control {
     NoAntiEntropy,
     /// A statement received by gossip is not applied again when it is read from the log, and L2 is read meanwhile.
     DedupAcrossTransports,
-    /// Evidence of a majority grants a lease, even without a Redis proof.
+    /// Being up to date with a majority of the members grants a lease, even without a proof from Redis.
     PlainMajority,
     /// A majority of the view confirms a statement.
     MajorityConfirms,
     /// A new node uses its Redis proofs before the other nodes know it.
     JoinerAtOnce,
-    /// Statements without a position are dropped like all others, and only their origins commit them.
+    /// Statements that the log lacks are not kept until it has them, so only their senders commit them.
     UnpositionedForgotten,
-    /// Evidence counts even if a member has other members in its view.
+    /// Being up to date with a member counts towards a lease, even if that member has a different view.
     ViewsNotCompared,
     /// A Redis lease needs neither a registration nor a confirmation by the other members.
     RedisLeaseUnregistered,
@@ -58,13 +60,13 @@ pub enum Control {
     DroppedEarly,
     /// What a member relays about other members counts as fresh, however old it is.
     AgesLost,
-    /// A Redis proof is passed to gossip before the statements that it relies on.
+    /// Gossip learns that the logs were read to their ends before it gets the statements that were read.
     ProvenBeforeApplied,
     /// Every server that responds is treated as a primary.
     Unprobed,
-    /// The heads are read before the primary probe.
+    /// The heads are read before the check that the server is a primary, instead of after it.
     ProbeBehindHeads,
-    /// Without Redis, nodes bootstrap a cluster even if they have reached few of the seeds.
+    /// Without Redis, nodes form a new cluster even if they have reached few of their seed addresses.
     FoundedByFew,
     /// A node serves requests from its start, before it has loaded the revocations.
     BlindFromBirth,
@@ -91,7 +93,7 @@ pub enum Control {
     ClaimsUnread,
     /// Expired revocations count as missing, and are applied again.
     ExpiredReturn,
-    /// A revocation lives only as long as the tokens that its origin accepts.
+    /// A revocation lives only as long as the tokens that its own node accepts, although others accept longer ones.
     OwnLifetimes,
     /// A raised lifetime limit also applies to tokens that were issued earlier.
     FormerLimitsForgotten,
@@ -130,7 +132,6 @@ impl Control {
     /// Controls for servers that are demoted while connections to them stay open.
     pub const FOR_DEMOTION: [Self; 2] = [Self::Unprobed, Self::ProbeBehindHeads];
 
-    /// Controls for receipts.
     pub const FOR_RECEIPTS: [Self; 4] = [
         Self::NoOneAwaited,
         Self::MembersBeforeCommit,
@@ -144,7 +145,8 @@ impl Control {
     /// Controls that leave nodes blind after an outage.
     pub const FOR_OUTAGES: [Self; 1] = [Self::LapsedAsksAll];
 
-    /// Controls that need more seeds than a test can run: two primaries must respond in turn while a tag is lost.
+    /// Controls that need more seeds than a test can run: two primaries must alternate while a tag invalidation is
+    /// lost.
     pub const RARELY_SEEN: [Self; 1] = [Self::TagsUnsettled];
 
     /// Controls that random faults of a cluster without gossip reveal.
@@ -167,7 +169,7 @@ impl Control {
         Self::ClockUncorrected,
     ];
 
-    /// Controls for revocations by a claim or by two values.
+    /// Controls for revocations by a claim, or with a condition such as "only this client".
     pub const FOR_CLAIMS: [Self; 2] = [Self::ConditionsIgnored, Self::ClaimsUnread];
 
     /// Controls whose effects show only after hours or days.
@@ -179,10 +181,9 @@ impl Control {
         Self::EndedCompared,
     ];
 
-    /// Controls for what only months simulate: snapshots and `cluster.existing`.
+    /// Controls for what only 30-day runs simulate: snapshots and `cluster.existing`.
     pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
 
-    /// All controls.
     pub fn all() -> impl Iterator<Item = Self> {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
         log.chain(Self::FOR_CLAIMS)
@@ -207,15 +208,13 @@ impl Control {
     }
 }
 
-/// The rules of a run.
+/// The protocol rules that nodes follow: all of them, except the one that `defect` disables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rules {
-    /// The injected defect.
     pub defect: Option<Control>,
 }
 
 impl Rules {
-    /// Whether this defect is injected.
     #[must_use]
     pub fn has_defect(&self, control: Control) -> bool {
         self.defect == Some(control)

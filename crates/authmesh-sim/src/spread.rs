@@ -1,9 +1,9 @@
-//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a statement
-//! spreads, and how much traffic that takes.
+//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a *statement* (a
+//! revocation or an invalidation) spreads, and how much traffic that takes.
 //!
-//! Only the gossip state machines run. SWIM reports every member as up from the start, and Redis supplies proofs and
-//! registrations but no statements. There are no broadcasts, because only pushes and polls are guaranteed to spread a
-//! statement.
+//! Only the gossip state machines run. SWIM reports every member as up from the start. Redis lists the members and
+//! renews leases, but carries no statements. There are no best-effort broadcasts, because only direct messages and
+//! polls are guaranteed to spread a statement.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,12 +32,10 @@ const MAX_STREAM_BYTES: usize = 1 << 20;
 /// The nodes' monotonic clocks at the start.
 const BOOT_TIME: Nanos = 1000 * SECOND;
 
-/// The result for one cluster.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// The size of the cluster.
     pub nodes: usize,
-    /// How long it took until every node had all others in its view and was coherent. `None`: that never happened.
+    /// How long it took until every node knew all others and was coherent. `None`: that never happened.
     pub join_time: Option<Duration>,
     /// The size of the largest poll or response, before encryption.
     pub max_datagram_bytes: usize,
@@ -50,7 +48,7 @@ pub struct Report {
 /// Some idle seconds in one state of Redis, followed by one statement.
 #[derive(Debug, Clone)]
 pub struct Phase {
-    /// The state of Redis.
+    /// Says which nodes can reach Redis in this phase.
     pub name: &'static str,
     /// Polls and responses that an idle node sends per second.
     pub datagrams: f64,
@@ -111,7 +109,7 @@ struct Requester {
 
 enum Event {
     Request(Requester, Vec<u8>),
-    /// The ID of the exchange, and the response.
+    /// The ID that the requester gave its request (`exchange`), and the response.
     Response(u64, Vec<u8>),
     Timer,
     /// The node reads from Redis, as it does every second.
@@ -133,6 +131,7 @@ struct Node {
 struct Cluster {
     now: Nanos,
     nodes: Vec<Node>,
+    /// The revocation table of all nodes. It stays empty, because only invalidations are sent.
     marks: Revocations,
     /// Events by time and order of creation, each with its node.
     queue: BTreeMap<(Nanos, u64), (usize, Event)>,
@@ -258,6 +257,7 @@ impl Cluster {
             Event::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
+                    // The node renews its registration (`Announced`), and has read all logs to their ends (`Proven`).
                     self.nodes[node].redis_lease_end = now.plus(self.nodes[node].machine.config().lease);
                     self.input(node, Some(Input::Announced(now)));
                     self.input(node, Some(Input::Proven(now)));

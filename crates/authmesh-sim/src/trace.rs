@@ -12,13 +12,12 @@ use crate::clock::{Nanos, SECOND};
 pub enum Topic {
     /// A node, by its number.
     Node(usize),
-    /// A channel.
     Channel(ChannelId),
     /// A cache key or, in the JWKS simulation, an issuer, by its number.
     Key(usize),
     /// A subject, by its number.
     Subject(usize),
-    /// Losses and repairs in a channel.
+    /// Lost log entries in a channel, and the restarts of its log (new epochs) that repair them.
     Repair(ChannelId),
     /// Gossip and membership.
     Mesh,
@@ -33,7 +32,6 @@ struct Line {
     text: String,
 }
 
-/// The trace of a run.
 #[derive(Debug)]
 pub struct Trace {
     hash: u64,
@@ -41,13 +39,12 @@ pub struct Trace {
     lines: Option<Vec<Line>>,
 }
 
-/// Identifies the lines about cache responses.
+/// Text that occurs only in the lines that report the result of a cache lookup.
 const RESPONSE_MARKER: &str = " answers key ";
 const MAX_PRINTED_RESPONSES: usize = 20;
 const MAX_PRINTED_LINES: usize = 60;
 
 impl Trace {
-    /// A trace with or without text.
     #[must_use]
     pub const fn new(keep_text: bool) -> Self {
         Self {
@@ -98,7 +95,6 @@ impl Trace {
         self.hash
     }
 
-    /// How many events there were.
     #[must_use]
     pub const fn events(&self) -> u64 {
         self.events

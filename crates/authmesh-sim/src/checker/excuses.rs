@@ -16,27 +16,29 @@ pub enum Excuse {
     BlindNode,
     /// A node that started during an outage accepted a revoked token before it had loaded the revocations.
     StartInOutage,
-    /// A coherent node missed a confirmed statement, because Redis lost it or failed over, or all its holders died.
+    /// A coherent node missed a confirmed revocation or invalidation, because Redis lost it or failed over, or because
+    /// all nodes that had it died.
     LostCommit,
-    /// A revocation has the wrong cutoff, because the clock of its node was behind.
+    /// A revocation has the wrong cutoff (`not_before`), because the clock of its node was behind.
     ClockBehind,
     /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
     ClockAhead,
-    /// A node applied the former lifetime limit to a token, because a revocation by a fast clock covers that time.
+    /// A node applied the former lifetime limit to a token, because a short-lived revocation from a node whose clock
+    /// was ahead covers the token's time of issue.
     LimitAfterClockAhead,
     /// A node applied the former lifetime limit to a token that was issued before the limit was raised.
     RaisedLimit,
     /// A node kept, compared or recommitted an expired revocation, because a clock is wrong or was just corrected.
     ExpiryWithWrongClock,
-    /// A starting node recommitted an expired revocation before it had read a second clock.
+    /// A starting node recommitted an expired revocation before it had compared its clock with Redis or a member.
     NoSecondClock,
     /// A node recommitted a revocation that expired during a fast-forward, after the node had decided to recommit it.
     FastForward,
     /// A node of an older version kept or recommitted an expired revocation.
     OlderVersion,
-    /// An idle cluster committed a merged revocation, which Redis lacks once one of the two originals has expired.
+    /// An idle cluster committed the merger of two revocations of the same tokens, after one of them had expired.
     MergedRevocation,
-    /// An idle cluster renewed a lifetime guarantee.
+    /// An idle cluster renewed a *lifetime guarantee*, a node's promise of how long all revocations live at least.
     GuaranteeRenewal,
     /// A backup restored revocations under a former encryption key, which delayed a node or required a restart.
     KeyOfBackup,
@@ -52,7 +54,7 @@ pub enum Excuse {
     DeathBeforeJoin,
     /// Without Redis, fewer nodes were running than `gossip.expect` requires to bootstrap a cluster.
     TooFewNodes,
-    /// A running node stayed blind, because an operator or its successor had removed it.
+    /// A running node stayed blind, because it was removed by an operator or by a new node with the same name.
     RemovedNode,
     /// An issuer failed, so a node returned 503, kept a withdrawn key, or retried.
     IssuerOutage,
@@ -68,12 +70,12 @@ pub enum Excuse {
     KeysWithWrongClock,
 }
 
-/// What a run counts its excuses in.
+/// The unit of time in which a run counts its excuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Period {
     /// The seconds of a short run, which lasts about a minute.
     Second,
-    /// The windows of a month of a cluster, which has about 270.
+    /// The windows (groups of planned events) of a 30-day run of a cluster, which has about 270.
     Window,
     /// The 720 hours of a month of JWKS refreshes.
     Hour,
@@ -81,8 +83,9 @@ pub enum Period {
 
 /// For each excuse, in the order of the enum: in how many seconds, windows and hours one run may need it.
 ///
-/// Waits for members are checked once, at the end of a short run. A clock that is 11.6 days ahead can affect tokens for
-/// a week longer, which is most of a month. The other limits leave room for the worst of 10,000 seeds.
+/// Waits for members are checked once, at the end of a short run, so their limit is 1. A clock that is 11.6 days ahead
+/// affects tokens for that long plus a week, so its limits are high. The other limits leave room for the worst of
+/// 10,000 seeds.
 const LIMITS: [(Excuse, [u64; 3]); 27] = [
     (Excuse::BlindNode, [45, 30, 0]),
     (Excuse::StartInOutage, [40, 60, 0]),
@@ -114,7 +117,6 @@ const LIMITS: [(Excuse, [u64; 3]); 27] = [
 ];
 
 impl Excuse {
-    /// All excuses.
     pub fn all() -> impl Iterator<Item = Self> {
         LIMITS.into_iter().map(|(excuse, _)| excuse)
     }
@@ -166,7 +168,6 @@ impl ExcuseCounts {
         self.0[excuse as usize].periods
     }
 
-    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         for (sum, usage) in self.0.iter_mut().zip(&other.0) {
             sum.periods += usage.periods;

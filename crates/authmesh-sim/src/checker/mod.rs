@@ -1,11 +1,11 @@
 //! The true history, and the invariants that are checked after each step.
 //!
-//! The checker knows more than any node: when and where a statement was committed, and whether it still exists.
-//! A *statement* carries a revocation (a *mark*) or an invalidation of cached keys (a *drop*).
+//! The checker knows more than any node: when and where a statement was committed, and whether it still exists. A
+//! *statement* carries a revocation (a *mark*) or an invalidation of cached keys (a *drop*). A revocation covers the
+//! tokens that were issued up to its *cutoff* (`not_before`).
 //!
-//! With gossip, a revocation is binding once the log or every member of the view has confirmed it. One lease later, no
-//! coherent node may accept a token that it covers. If only Redis fails, all nodes must stay coherent. At the end, all
-//! views must be equal and free of dead members, and all nodes must have the same revocations.
+//! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
+//! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation.
 
 mod excuses;
 
@@ -31,10 +31,10 @@ const MAX_SKEW: Unix = 300;
 /// A node that corrects its slow clock errs on the late side, by up to the round trip to Redis. In seconds.
 const MAX_OVERCORRECTION: Unix = 5;
 
-/// Identifies one run of a node: the node's index and the run's number.
+/// Identifies one *run*, the life of a node from a start to its stop: the node's index and the run's number.
 pub type RunId = (usize, u32);
 
-/// The oldest versions of a key that a caller may get.
+/// The oldest versions of a key that a caller may get. Each write to the source increments the version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expectation {
     /// When the request arrived.
@@ -50,11 +50,9 @@ pub struct Expectation {
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant.
     pub invariant: &'static str,
     /// When the violation was detected.
     pub at: Nanos,
-    /// A description of the violation.
     pub message: String,
     /// Selects the trace lines to print.
     pub topics: Vec<Topic>,
@@ -63,7 +61,7 @@ pub struct Violation {
 /// Where the copies of a statement are.
 #[derive(Debug, Default)]
 struct Copies {
-    /// Entries in the current primary's log, each with the time from which every Redis proof must include it.
+    /// Entries in the current primary's log, each with the time from which every read of the log must see it.
     entries: BTreeMap<Nonce, (ChannelId, Nanos)>,
     /// The runs that have applied the statement.
     holders: BTreeSet<RunId>,
@@ -75,14 +73,14 @@ struct Copies {
     sender_joined_at: Nanos,
     /// Like `receipt_at`, but `None` after a failover has lost the statement, or its last copy is gone.
     all_confirmed_at: Option<Nanos>,
-    /// Since when every coherent node must have the statement, without the delay of a lease.
+    /// Since when a complete receipt obliges every coherent node to have the statement, with no lease of delay.
     required_since: Option<Nanos>,
     /// Since when all nodes have had the statement, so that they recommit it if Redis loses it.
     settled_at: Option<Nanos>,
 }
 
 impl Copies {
-    /// Since when coherent nodes must have the statement. With `needs_receipt`, only confirmed statements count.
+    /// Since when the statement is binding. With `needs_receipt`, a commit counts only once its sender knows of it.
     fn binding_since(&self, needs_receipt: bool) -> Option<Nanos> {
         let logged_at = self.entries.values().map(|(_, since)| *since).min();
         if !needs_receipt || self.settled_at.is_some() {
@@ -141,11 +139,10 @@ struct MarkRecord {
 pub struct Token {
     /// Its subject's number.
     pub subject: usize,
-    /// Its time of issue.
     pub iat: Unix,
     /// How long it lives, in hours.
     pub hours: u16,
-    /// Its scopes, by name.
+    /// The hashed IDs by which it can be revoked: its subject, session, client, organization and so on.
     pub scopes: Vec<ScopeId>,
 }
 
@@ -170,16 +167,15 @@ pub struct Checker {
     /// Maps the names of statements to the keys of `marks`.
     names: BTreeMap<StatementName, (MarkKey, Unix)>,
     key_count: usize,
-    /// Whether a statement binds only once its node has confirmed it, as in a cluster with gossip.
+    /// Whether a commit is binding only once its sender has the confirmation, as in a cluster with gossip.
     needs_receipt: bool,
-    /// Until when a deposed primary may have misled a node that the other nodes do not know.
+    /// Until when receipts may be wrong, because a former primary may keep a node coherent that no other node knows.
     misled_until: Nanos,
     /// The first violation.
     pub violation: Option<Violation>,
 }
 
 impl Checker {
-    /// An empty history.
     #[must_use]
     pub fn new(nodes: usize, keys: usize, needs_receipt: bool) -> Self {
         Self {
@@ -273,8 +269,8 @@ impl Checker {
         self.names.retain(|_, mark| self.marks.contains_key(mark));
     }
 
-    /// Records that the log, or with `by_all` every member, has confirmed a statement. Its node had joined at
-    /// `joined_at`.
+    /// Records that Redis, or with `by_all` every member, has confirmed a statement. `joined_at` is when the
+    /// statement's sender joined the cluster.
     pub fn on_confirm(&mut self, name: StatementName, now: Nanos, by_all: bool, joined_at: Nanos) {
         let copies = match self.names.get(&name) {
             Some(mark) => self.marks.get_mut(mark).map(|record| &mut record.copies),
@@ -329,7 +325,8 @@ impl Checker {
         };
         match &statement.body {
             Body::Mark(mark) if mark.kind.is_about_tokens() => {
-                // A log-only entry does not count, because nodes that load the table miss it.
+                // An entry that did not also update the table does not count, because nodes that load the table miss
+                // it.
                 let record = self.marks.get_mut(&(mark.key, mark.not_before)).filter(|_| *whole);
                 record.map(|record| &mut record.copies)
             }
@@ -347,8 +344,8 @@ impl Checker {
         }
     }
 
-    /// Records a new epoch. Nodes that adopt it invalidate the whole channel, so its log entry stands in for every
-    /// invalidation that the run `run` had applied in that channel.
+    /// Records that `run` has restarted a channel's log (a new *epoch*). That invalidates the whole channel on all
+    /// nodes, so `entry` stands in for every invalidation that `run` had applied in that channel.
     pub fn on_new_epoch(&mut self, run: RunId, entry: &Entry, since: Nanos) {
         let (channel, nonce) = (entry.channel, entry.head.position.nonce);
         for (name, record) in &mut self.drops {
@@ -415,7 +412,7 @@ impl Checker {
         }
     }
 
-    /// Checks the version that a node returned to a caller.
+    /// Checks the version that a node returned to a caller. `from` names the cache level or the source, for messages.
     #[must_use]
     pub fn check_read(
         &mut self,
@@ -510,7 +507,7 @@ impl Checker {
         self.binding_mark(token, promised_since).map(|_| Excuse::LostCommit)
     }
 
-    /// Checks by the true time that no revocation was meant for a token that it does not cover.
+    /// Checks that an accepted token did not escape a later revocation whose cutoff came from a slow clock.
     fn check_cutoffs(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
         let times = self.matching_marks(token).flat_map(|(_, record)| &record.times);
         let later_times = times.filter(|time| token.iat <= time.at);

@@ -1,4 +1,6 @@
 //! One node's JWKS cache for one issuer. It drives the state machine and its refreshes as the SDK does.
+//!
+//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +33,7 @@ pub(super) struct CacheId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ActionId {
     pub(super) id: CacheId,
-    /// The number of the node's run.
+    /// How often the node has started.
     pub(super) run: u64,
     /// The numbers of the refresh, and of the action within the refresh.
     refresh: u64,
@@ -40,9 +42,9 @@ pub(super) struct ActionId {
 
 #[derive(Debug, Clone)]
 pub(super) struct CachedJwks {
-    /// Its document lists the key IDs.
+    /// The JWKS. Its `document` is just a list of key IDs, two bytes each.
     pub(super) set: KeySet,
-    /// The true time of the request to the issuer, which no node knows.
+    /// When the request to the issuer was sent, by the simulation's exact clock. Only the checker reads it.
     pub(super) sent: Nanos,
 }
 
@@ -94,7 +96,6 @@ impl ActiveRefresh {
     }
 }
 
-/// A node's state for one issuer.
 #[derive(Debug)]
 pub(super) struct JwksCache {
     pub(super) machine: KeyMachine,
@@ -133,7 +134,6 @@ impl JwksCache {
         self.refreshes.get(&action_id.refresh).map(|active| active.request.why)
     }
 
-    /// The generation of the current JWKS, or 0 if there is none.
     fn generation(&self) -> u64 {
         self.jwks.as_ref().map_or(0, |jwks| jwks.set.generation)
     }
@@ -146,7 +146,8 @@ impl KeyWorld {
         if self.wall_time() < expires { generation } else { 0 }
     }
 
-    /// Describes another node's JWKS, if this node may use it. `is_proof`: it was fetched after this node asked for it.
+    /// Summarizes another node's JWKS, unless it is too old to use. `is_proof`: the JWKS was fetched after this node's
+    /// request, so a key that it lacks does not exist.
     fn describe(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedSet> {
         let cache = self.cache(id);
         let policy = cache.machine.policy();
@@ -197,7 +198,6 @@ impl KeyWorld {
         self.drive(id, active);
     }
 
-    /// Executes all pending actions of a refresh.
     fn drive(&mut self, id: CacheId, mut active: ActiveRefresh) {
         while let Some(action) = active.refresh.poll() {
             self.execute_action(id, &mut active, action);
@@ -212,6 +212,7 @@ impl KeyWorld {
         let now = self.local_time(id.node);
         let policy = *self.cache(id).machine.policy();
         let (nonce, lease) = (active.refresh.nonce(), RefreshConfig::of(&policy).lease);
+        // These three actions have no result, so the result of the previous action is still awaited.
         if !matches!(action, Action::Renew | Action::Take(_) | Action::End { .. }) {
             active.action += 1;
         }
@@ -275,7 +276,7 @@ impl KeyWorld {
         }
     }
 
-    /// Switches to a new JWKS. Removed keys count as unknown for a while.
+    /// Switches to a new JWKS, and adds the removed key IDs to the negative cache (`is_absent`).
     fn take(&mut self, id: CacheId, jwks: CachedJwks) {
         let now = self.local_time(id.node).boot;
         let cache = self.cache_mut(id);
@@ -414,6 +415,7 @@ impl KeyWorld {
             asked: local_start.boot,
             max_age,
             changed,
+            // A JWKS that lost keys or may be outdated is confirmed by a second fetch.
             removed: (lost_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }

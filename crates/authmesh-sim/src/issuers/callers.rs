@@ -14,12 +14,12 @@ use crate::clock::Nanos;
 /// How many refreshes a caller waits for before it is told that the issuer is unavailable.
 const MAX_ROUNDS: u8 = 2;
 
-/// A member's request to the owner of an issuer.
+/// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemberRequest {
     /// The JWKS must have been fetched after this time, unless a key or a generation is requested.
     pub(super) newer_than: Unix,
-    /// The lowest acceptable generation.
+    /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
     pub(super) generation: u64,
     pub(super) kid: Option<Kid>,
     /// Whether the JWKS must be fetched after this request arrives.
@@ -57,7 +57,7 @@ pub(super) enum Goal {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyOutcome {
-    /// The token is valid.
+    /// The token is valid. For the other goals: the caller gets the JWKS.
     Accepted,
     /// There is no such key: 401.
     UnknownKey,
@@ -72,7 +72,7 @@ pub(super) struct Caller {
     pub(super) since: Nanos,
     /// The awaited refresh, and whether its result can prove that a key does not exist.
     waits_for: (u64, bool),
-    /// A refresh that ended while the caller waited. All later refreshes began after the caller arrived.
+    /// The number of the last refresh that ended while the caller waited, or 0. Later ones began after it arrived.
     last_refresh: u64,
     /// How many refreshes it has waited for.
     rounds: u8,
@@ -135,7 +135,7 @@ impl KeyWorld {
             (None, Goal::Member(_, MemberRequest { force_fetch: false, .. })) => cache.machine.want_refresh(now),
             (None, _) => cache.machine.want_refresh_now(now),
         };
-        // Waiting for the first JWKS is not counted, so that the caller can still wait for a key.
+        // Waiting for the first JWKS does not count towards `MAX_ROUNDS`, which limits the waits for a key.
         caller.rounds += u8::from(!caller.is_cold);
         let asks_owners = !matches!(caller.goal, Goal::Member(..));
         match need {

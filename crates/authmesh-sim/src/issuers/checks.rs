@@ -1,4 +1,5 @@
 //! Checks every response to a user and every request to an issuer against the documented limits.
+//! An *excuse* is a documented limitation that explains a failed check, so that the run still passes.
 
 use std::collections::VecDeque;
 
@@ -22,7 +23,6 @@ const HOUR: Nanos = 3600 * SECOND;
 /// Event counts. Tests check them, because a run in which nothing happens proves nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct IssuerTally {
-    /// Tokens accepted.
     pub accepted: u64,
     /// Tokens rejected because their key is unknown.
     pub rejected: u64,
@@ -30,7 +30,6 @@ pub struct IssuerTally {
     pub unavailable: u64,
     /// Tokens accepted while the issuer had been failing for an hour or longer.
     pub in_outages: u64,
-    /// Requests to issuers.
     pub requests: u64,
     /// How often keys were published or withdrawn.
     pub changes: u64,
@@ -43,7 +42,6 @@ pub struct IssuerTally {
 }
 
 impl IssuerTally {
-    /// Adds the numbers of another run.
     pub fn add(&mut self, other: &Self) {
         self.accepted += other.accepted;
         self.rejected += other.rejected;
@@ -66,7 +64,7 @@ struct IssuerHistory {
     changed_at: Nanos,
     /// When an operator last ran `authmesh warm`.
     warmed_at: Nanos,
-    /// Times of the recent events that may cause an extra request: key changes, node starts and warm-ups.
+    /// Times of recent events that may cause an extra request: key changes, stale responses, starts and warm-ups.
     causes: VecDeque<Nanos>,
     /// Scheduled requests in the last hour.
     scheduled_requests: VecDeque<Nanos>,
@@ -309,7 +307,7 @@ impl KeyWorld {
                 &message,
             );
         }
-        // Every node had the key before the fault began, and trusts its JWKS for the rest of the day.
+        // A node must serve if it had the key before the fault began, and its JWKS is not yet too old.
         let (fault_start, _) = history.fault;
         let was_known = published + lifetime + RECOVERED_WITHIN < fault_start;
         let is_trusted = since + lifetime + RECOVERED_WITHIN < fault_start + nanos(POLICY.max_trust_age);
@@ -328,7 +326,6 @@ impl KeyWorld {
         self.excuse_or_fail(excuse, "known keys serve while the issuer is unavailable", id, &message);
     }
 
-    /// Records the result of `authmesh warm`.
     pub(super) fn on_warm(&mut self, id: CacheId, is_done: bool) {
         if is_done {
             self.checker.tally.warmed += 1;
@@ -340,12 +337,14 @@ impl KeyWorld {
         });
     }
 
-    /// Checks a request to an issuer against the rate limits.
+    /// Checks a request to an issuer against the rate limits. Without Redis or with wrong clocks, several nodes may
+    /// fetch.
     pub(super) fn check_request(&mut self, id: CacheId, why: Why) {
         let now = self.now;
         self.checker.tally.requests += 1;
         self.note(id, || format!("node {} asks: {why:?}", id.node));
         let recovered_at = self.checker.recovered_at(id.issuer);
+        // Nodes share one fetch through Redis (`is_shared`), a few through gossip, or none (`is_alone`).
         let is_shared = self.has_redis && now > self.checker.disruption_until + HOUR;
         let is_alone = !is_shared && !self.has_gossip;
         let has_wrong_clock = now < self.checker.clocks_wrong_until + HOUR;

@@ -9,7 +9,7 @@ use super::{BUSY_PERIOD, KeyEvent, KeyWorld};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::trace::Topic;
 
-/// How long a node needs to notice that Redis was emptied, and to start a new epoch.
+/// How long nodes need to notice that Redis was emptied, and to recreate its log.
 const NEW_EPOCH_DELAY: Nanos = 2 * SECOND;
 const RESTART_INTERVAL: Nanos = 20 * SECOND;
 const RESTART_DOWNTIME_SECS: u64 = 5;
@@ -101,7 +101,7 @@ impl KeyWorld {
         live_nodes.get(self.rng.index(live_nodes.len())).copied()
     }
 
-    /// Handles a data loss in Redis. Running nodes recommit the newest generations.
+    /// Handles a data loss in Redis. Running nodes write back the newest JWKS version (*generation*) that they know.
     fn lose_statements(&mut self) {
         self.checker.on_disruption(self.now + NEW_EPOCH_DELAY);
         for issuer in 0..self.issuers.len() {
@@ -123,7 +123,7 @@ impl KeyWorld {
         }
     }
 
-    /// Starts a node without any JWKS. The node learns the newest generations before it serves.
+    /// Starts a node without any JWKS. The node learns the newest JWKS versions before it serves.
     pub(super) fn start(&mut self, node: usize) {
         let now = self.local_time(node).boot;
         let state = &mut self.nodes[node];

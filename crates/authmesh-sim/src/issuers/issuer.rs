@@ -33,7 +33,6 @@ pub enum Behavior {
 }
 
 impl Behavior {
-    /// All faults.
     pub const FAULTS: [Self; 6] = [
         Self::Down,
         Self::ServerError,
@@ -76,7 +75,6 @@ pub(super) struct Issuer {
 }
 
 impl Issuer {
-    /// An issuer with one key, which signs.
     pub(super) fn new(max_age: Option<Duration>) -> Self {
         let first_key = SigningKey {
             kid: 0,

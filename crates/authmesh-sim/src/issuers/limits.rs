@@ -12,13 +12,13 @@ pub(super) const POLICY: KeyPolicy = KeyPolicy::DEFAULT;
 /// How far the clocks of nodes may differ. Source: `max_skew` of the SDK.
 pub(super) const MAX_SKEW: Duration = Duration::from_secs(30);
 
-/// The deadline of a refresh, plus 1.5 s in case another node died while it held the lease. Source:
+/// The deadline of a refresh, plus 1.5 s in case another node died with the fetch lock (the *lease*). Source:
 /// [`KeyPolicy::deadline`], and `LEASE_WAIT` in the SDK's issuer.
 pub(super) const MAX_CALLER_WAIT: Nanos = nanos(POLICY.deadline) + 3 * SECOND / 2;
 
 /// How long nodes may wait after a fault before they fetch again: the longest back-off, an eighth more for a node that
-/// read the ticket late, and one refresh. Source: [`KeyPolicy::backoff_ceiling`], and "the remaining back-off" in
-/// docs/protocol/keys.md.
+/// learned of the failure late, and one refresh. Source: [`KeyPolicy::backoff_ceiling`], and "the remaining back-off"
+/// in docs/protocol/keys.md.
 pub(super) const RECOVERED_WITHIN: Nanos = nanos(POLICY.backoff_ceiling) / 8 * 9 + MAX_CALLER_WAIT;
 
 /// How long a JWKS may be used after its fetch. Source: "24 h (`keys.max_trust_age`)" in docs/operations.md, and "Every
@@ -38,9 +38,9 @@ pub(super) fn withdrawn_within(max_age: Option<Duration>) -> Nanos {
     nanos(POLICY.lifetime(max_age) + MAX_SKEW) + MAX_CALLER_WAIT
 }
 
-/// The limit on the cluster's scheduled requests to an issuer in an hour without faults. Each of the `changes` allows
-/// two more: one normal request, and one that bypasses HTTP caches. Source: "about 6 times an hour" in
-/// docs/providers.md, and [`KeyPolicy::refresh_ahead_percent`].
+/// The limit on the cluster's scheduled requests to an issuer in an hour without faults. Each of the `changes` (key
+/// changes, node starts and the like) allows two more: one normal request, and one that bypasses HTTP caches. Source:
+/// "about 6 times an hour" in docs/providers.md, and [`KeyPolicy::refresh_ahead_percent`].
 pub(super) fn max_hourly_requests(max_age: Option<Duration>, changes: usize) -> usize {
     let min_interval = POLICY.lifetime(max_age) / 100 * u32::from(100 - POLICY.refresh_ahead_percent);
     3600_usize.div_ceil(min_interval.as_secs() as usize) + 1 + 2 * changes
@@ -63,8 +63,8 @@ pub(super) const UNKNOWN_KID_WINDOW: Nanos = nanos(POLICY.unknown_kid_period) * 
 /// Source: [`RefreshConfig::patience`](authmesh_proto::keys::RefreshConfig::patience).
 pub(super) const MAX_REFRESH_TIME: Nanos = 5 * MAX_CALLER_WAIT;
 
-/// How many nodes may fetch without Redis: the [owners](authmesh_proto::keys::RefreshConfig::owners), and one node that
-/// wrongly considers itself an owner.
+/// How many nodes may fetch without Redis: the two [owners](authmesh_proto::keys::RefreshConfig::owners) that fetch for
+/// all nodes, and one node that wrongly considers itself an owner.
 pub(super) const MAX_FETCHERS_WITHOUT_REDIS: usize = 3;
 
 pub(super) const fn nanos(duration: Duration) -> Nanos {

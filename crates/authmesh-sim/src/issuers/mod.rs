@@ -81,7 +81,7 @@ enum KeyEvent {
     Finished(ActionId, ActionResult),
     /// A request reaches a member.
     MemberRequest(usize, ActionId, MemberRequest),
-    /// A run of a node learns the newest generation, and when its announcement expires.
+    /// A node learns the newest generation. Holds its run's number, then the generation and the announcement's expiry.
     Announcement(CacheId, u64, (u64, Unix)),
     /// Nodes tell each other the newest generations again.
     Recommit,
@@ -92,7 +92,7 @@ enum KeyEvent {
 #[derive(Debug)]
 struct KeyNode {
     is_up: bool,
-    /// The number of the current run, which rises with each start.
+    /// How often the node has started. Events of an earlier *run* (start to stop) are dropped.
     run: u64,
     /// When the current run started.
     started: Nanos,
@@ -356,7 +356,7 @@ impl KeyWorld {
         jwks.max_by_key(|jwks| (jwks.set.generation, jwks.set.asked)).cloned()
     }
 
-    /// A node announces a generation: it knows it at once, and the others when the statement reaches them.
+    /// Announces a generation with its expiry. This node knows it at once, and the others after a delay.
     fn announce(&mut self, id: CacheId, announced: (u64, Unix)) {
         self.learn(id, announced);
         self.announce_to_all(id.issuer);

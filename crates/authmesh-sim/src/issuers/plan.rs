@@ -17,9 +17,9 @@ pub enum PlanEvent {
     Sign(usize),
     /// An issuer withdraws all keys except its signing key.
     Withdraw(usize),
-    /// An operator calls `authmesh warm` at some node.
+    /// An operator runs `authmesh warm` at some node, which fetches the JWKS at once.
     Warm(usize),
-    /// An issuer responds in this way for this long.
+    /// An issuer fails with this behavior for this long.
     Fault(usize, Behavior, u64),
     /// An issuer serves one stale JWKS, without the newest key.
     Lag(usize),
@@ -35,7 +35,6 @@ pub enum PlanEvent {
     RedisDown(u64),
     /// Redis loses everything.
     RedisEmptied,
-    /// Redis is backed up.
     Backup,
     /// Redis is restored from the backup.
     Restored,
@@ -48,20 +47,17 @@ pub enum PlanEvent {
 /// A cluster, its issuers, and what happens to them.
 #[derive(Debug, Clone)]
 pub struct KeyPlan {
-    /// How many nodes there are.
     pub nodes: usize,
     /// The `max-age` of each issuer's JWKS in seconds, if it sends one.
     pub issuers: Vec<Option<u64>>,
-    /// Whether nodes share a Redis.
     pub has_redis: bool,
-    /// Whether nodes use gossip.
     pub has_gossip: bool,
-    /// What happens, and when.
+    /// The events, each with its time in seconds since the start.
     pub events: Vec<(u64, PlanEvent)>,
 }
 
 impl KeyPlan {
-    /// The month of a seed.
+    /// Generates the plan for a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x0015_50e5);

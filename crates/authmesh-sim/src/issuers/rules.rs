@@ -3,20 +3,19 @@
 /// A defect that a run injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyControl {
-    /// Nodes fetch a JWKS without a lease, so each one calls the issuer.
+    /// Nodes fetch a JWKS without the single-flight lock, so each one calls the issuer.
     EveryNodeFetches,
-    /// A failed fetch leaves no ticket, so each node finds out by itself that the issuer is unavailable.
+    /// A failed fetch is not recorded in Redis, so each node finds out by itself that the issuer is unavailable.
     FailuresUnshared,
     /// A JWKS from another node is treated as freshly fetched.
     AgesForgotten,
-    /// One response is enough to remove a key.
+    /// A key is removed as soon as one response lacks it, without a second fetch to confirm that.
     OneAnswerRemoves,
     /// An empty JWKS is accepted.
     EmptySetsCount,
 }
 
 impl KeyControl {
-    /// All controls.
     pub const ALL: [Self; 5] = [
         Self::EveryNodeFetches,
         Self::FailuresUnshared,
@@ -25,17 +24,15 @@ impl KeyControl {
         Self::EmptySetsCount,
     ];
 
-    /// The control with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|control| format!("{control:?}") == name)
     }
 }
 
-/// The rules of a run.
+/// The protocol rules that nodes follow: all of them, except the one that `defect` disables.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KeyRules {
-    /// The injected defect.
     pub defect: Option<KeyControl>,
 }
 

@@ -1,6 +1,7 @@
 //! The Redis state for one issuer: the newest JWKS, a fetch lease or ticket, and the counters of the budget.
 //!
-//! A *ticket* tells other nodes how the last fetch ended. The *budget* limits the fetches for unknown key IDs.
+//! The *lease* is the lock that lets one node fetch, and its `Nonce` identifies the holder. A *ticket* replaces the
+//! lease, and tells other nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs.
 
 use core::time::Duration;
 
@@ -12,7 +13,7 @@ use super::cache::CachedJwks;
 use super::rules::{KeyControl, KeyRules};
 use crate::clock::Nanos;
 
-/// The value under the ticket's key.
+/// The lease and the ticket share one Redis key. This is its value.
 #[derive(Debug, Clone, Copy)]
 enum TicketSlot {
     /// A node is fetching.
@@ -45,13 +46,11 @@ pub(super) enum Reply {
     /// The JWKS with its version, and the ticket.
     Looked(Option<(CachedJwks, u64)>, TicketState),
     Leased(LeaseEnd),
-    /// How long to wait, if the budget is spent.
+    /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
     Drawn(Option<Duration>),
-    /// The awaited lease has ended.
     Gone,
     /// Whether the node still holds the lease that it renewed.
     Holds(bool),
-    /// Whether the JWKS was stored.
     Stored(bool),
 }
 
@@ -98,14 +97,14 @@ pub(super) struct L2State {
     last_version: u64,
     /// The lease or the ticket, and when it expires.
     slot: Option<(TicketSlot, Nanos)>,
-    /// Attempts in the current window, and in the current period.
+    /// Fetches for unknown key IDs: in the current burst window, and in the current period of the steady rate.
     budget: [Counter; 2],
-    /// Until when the log has no head after Redis was emptied. Without a head, nothing can be leased or stored.
+    /// Until when nothing can be leased or stored, because Redis was emptied and no node has recreated its log yet.
     headless_until: Nanos,
 }
 
 impl L2State {
-    /// Deletes all data. A node has started a new epoch by `headless_until`.
+    /// Deletes all data. Writes fail until `headless_until`.
     pub(super) fn empty(&mut self, headless_until: Nanos) {
         *self = Self {
             last_version: self.last_version,
@@ -118,7 +117,7 @@ impl L2State {
         let version = self.last_version + 1;
         *self = backup.clone();
         self.last_version = version;
-        // Tickets and leases of another epoch do not count.
+        // Tickets and leases from before the restore do not count.
         self.slot = None;
         self.set = self.set.take().map(|(set, _, until)| (set, version, until));
     }

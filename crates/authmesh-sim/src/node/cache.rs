@@ -1,6 +1,7 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
-//! A *stamp* is the value of an invalidation counter from before a fill. An entry with a stale one is invalid.
+//! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
+//! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* is an unbroken stretch of a log.
 
 use std::time::Duration;
 
@@ -25,14 +26,14 @@ pub(super) struct CachedEntry {
     expires: Moment,
 }
 
-/// A fill that callers wait for.
+/// A single-flight fill that callers wait for.
 pub(super) struct Flight {
     id: u64,
     key: usize,
     /// Callers may join the fill while these stamps are current.
     start_stamps: [Stamp; 2],
     pub(super) fill: Fill,
-    /// The node's invalidation versions, and its position in each log, from before the last L2 read.
+    /// The node's invalidation counters, and its position in each log, from before the last L2 read.
     versions: Captured,
     applied: Vec<Option<(Incarnation, Position)>>,
     /// The callers, each with whether it joined a fill that was already running.
@@ -46,7 +47,7 @@ pub(super) struct Flight {
 pub enum L2Lookup {
     /// A valid version.
     Valid(u64),
-    /// A record that is invalid for every node that has applied as much as this node.
+    /// An invalid record, for example one from before an invalidation. A fill may overwrite it.
     Invalid(Vec<u8>),
     /// No record, or a record that this node cannot validate.
     Miss,
@@ -57,7 +58,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 impl Node {
-    /// Handles a lookup of a key.
+    /// Handles a lookup of a key. `expected` is only passed through, for the checker.
     pub fn get(&mut self, now: Now, key: usize, expected: Expectation) {
         if let Some(version) = self.l1_version(now, key) {
             if self.is_coherent(now) {
@@ -84,7 +85,7 @@ impl Node {
         (now.boot < entry.expires && is_fresh).then_some(entry.version)
     }
 
-    /// Joins the flight of a key if the invalidation versions have not changed, or starts one.
+    /// Joins the running fill of a key unless the key was invalidated since it began, or else starts a new fill.
     fn join_or_start(&mut self, now: Now, key: usize, expected: Expectation) {
         let (name, tag) = (self.keys[key].name, self.keys[key].tags[0]);
         let start_stamps = [name.slot(), tag.slot()].map(|slot| self.shared.versions.capture(slot));
@@ -175,7 +176,7 @@ impl Node {
                     let ttl = nanos(FillConfig::default().lease);
                     self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
                 }
-                // No key is ever on hold in the simulation.
+                // Returns a value uncached while a writer blocks caching of the key, which no simulated writer does.
                 Action::Answer => {}
                 Action::Keep => {
                     if let Some(version) = flight.version {

@@ -1,4 +1,6 @@
 //! Executes the calls of a node's state machine against the model of Redis.
+//!
+//! A *head* is the last entry of a channel's log. A *control* is a defect that a test injects on purpose.
 
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Incarnation, Nonce, StatementName};
@@ -142,7 +144,7 @@ impl Node {
             }),
             redis::Answer::Table(table) => Answer::Table(self.read_table(now, table)?),
             redis::Answer::Committed(entry) => match &entry.payload {
-                // A key invalidation needs only the log entry.
+                // `whole`: the table was updated too. A key invalidation (`Drop`) needs only the log entry.
                 Payload::Statement { statement, whole } if *whole || matches!(statement.body, Body::Drop(_)) => {
                     Answer::Committed {
                         entry: self.open(&entry),
@@ -176,7 +178,7 @@ impl Node {
         })
     }
 
-    /// Stands in for the decryption of a log entry.
+    /// Stands in for the decryption of a log entry. The control `GapsApplied` also hides any gap before the entry.
     pub(super) fn open(&self, entry: &Entry) -> OpenedEntry {
         let payload = match &entry.payload {
             Payload::Statement { statement, whole } => match whole {

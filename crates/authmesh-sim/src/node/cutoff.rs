@@ -1,4 +1,4 @@
-//! Chooses the times of a new revocation from the clocks that a node can read.
+//! Chooses the expiry and the *cutoff* (`not_before`) of a new revocation, which covers tokens issued up to the cutoff.
 //!
 //! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in docs/protocol/formats.md.
 
@@ -15,8 +15,8 @@ const MAX_TIME_AHEAD: Unix = 300;
 const MAX_CLOCK_DIFFERENCE: Unix = 60;
 
 impl Node {
-    /// The node's time for a revocation, and the revocation's `not_before`. `issuer_time` is the issuer's clock, which
-    /// a node knows only if it has fetched the JWKS itself.
+    /// Returns `now`, corrected if Redis and the issuer agree that it is far behind, and the cutoff. `issuer_time` is
+    /// the issuer's clock, which a node knows only if it has fetched the JWKS itself.
     #[must_use]
     pub fn choose_cutoff(&self, now: Now, issuer_time: Option<Unix>) -> (Now, Unix) {
         if self.rules.has_defect(Control::ClockUncorrected) {
@@ -53,6 +53,7 @@ impl Node {
     /// The expiry of a revocation that is created now, and covers the tokens that were issued up to `not_before`.
     #[must_use]
     pub fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
+        // A node of an older version considers only its own clock and its own token lifetime.
         if self.machine.config().max_token_lifetime.is_none() {
             return lifetimes::expires(now.wall.max(not_before), self.limit);
         }

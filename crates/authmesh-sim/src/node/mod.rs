@@ -1,7 +1,9 @@
 //! A simulated node: the SDK's state machine, with a driver for the simulation.
 //!
 //! This module makes no decisions about coherence. Every call of the state machine becomes an [`Output::Send`] with a
-//! *job* number, which its response repeats. A *flight* is a single-flight fill of one cache key.
+//! *job* number, which its response repeats. A *flight* is a single-flight fill of one cache key. A *statement* carries
+//! a revocation or an invalidation, a *run* lasts from a node's start to its stop, and a *control* is an injected
+//! defect.
 
 mod cache;
 mod calls;
@@ -58,13 +60,11 @@ pub struct CacheKey {
 pub struct GossipSetup {
     /// Its periods and limits.
     pub config: GossipConfig,
-    /// Its address.
     pub address: String,
-    /// Its name.
     pub name: String,
     /// Whether only later runs of this node have the same name.
     pub is_unique: bool,
-    /// How often its registration is written.
+    /// How often it writes its registration, the record in Redis that shows that it is alive.
     pub register: Duration,
 }
 
@@ -75,7 +75,7 @@ pub struct Bounds {
     pub value_ttl: Duration,
     /// The maximum number of revocations.
     pub max_marks: usize,
-    /// How many gone runs the node remembers. `None` selects the default.
+    /// How many departed members the node remembers. `None` selects the default.
     pub max_gone_runs: Option<usize>,
 }
 
@@ -93,7 +93,6 @@ impl Default for Bounds {
 /// The configuration of one run of a node.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// Its rules.
     pub rules: Rules,
     /// Whether the node runs an older software version.
     pub is_older: bool,
@@ -101,7 +100,6 @@ pub struct Setup {
     pub limit: u16,
     /// The encryption keys. The first one encrypts.
     pub ring: Vec<SealingKey>,
-    /// Its limits.
     pub bounds: Bounds,
     /// Its gossip configuration, if it uses gossip.
     pub mesh: Option<GossipSetup>,
@@ -114,25 +112,23 @@ pub enum Output {
     Send {
         /// The job that the response belongs to.
         job: u64,
-        /// The call.
         op: Op,
         /// In nanoseconds.
         timeout: u64,
     },
     /// Read the source for a flight, and give the node the value later.
     Load {
-        /// The flight.
         flight: u64,
         /// The key.
         key: usize,
     },
-    /// Notify the node when this lease has ended.
+    /// Notify the node when another node's single-flight lock on a cache entry has ended.
     AwaitLeaseEnd {
         /// The flight that waits.
         flight: u64,
         /// The entry.
         name: EntryName,
-        /// The holder.
+        /// Identifies the holder of the lock.
         nonce: Nonce,
     },
     /// A statement was applied.
@@ -150,25 +146,25 @@ pub enum Output {
         /// Where the value came from, for the trace.
         from: &'static str,
     },
-    /// A lookup must be retried, because the invalidation versions have changed.
+    /// A lookup must be retried, because its key was invalidated while it waited for a fill.
     Retry {
         /// The key.
         key: usize,
         /// The oldest versions that the caller may get.
         expected: Expectation,
     },
-    /// Send something by gossip.
+    /// Send a message by gossip.
     Gossip(Message),
     /// Send a notice to a member through Redis.
     Notify(Origin, Notice),
-    /// A statement of this node is committed.
+    /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
         /// The statement.
         name: StatementName,
         /// Whether every coherent node has applied the statement. If not, only the log has confirmed it.
         whole: bool,
     },
-    /// What the follower reports.
+    /// What the follower, the state machine that reads the logs in Redis, reports.
     FollowerEvent(Event),
     /// What gossip reports.
     GossipEvent(gossip::Event),
@@ -179,7 +175,6 @@ pub enum Output {
 pub enum TokenResult {
     /// The token is valid.
     Accepted,
-    /// The token is revoked.
     Revoked,
     /// The node is not coherent, so it may not decide.
     Blind,
@@ -190,7 +185,6 @@ pub enum TokenResult {
 /// What a blind node did with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlindResult {
-    /// Whether it accepted the token.
     pub accepted: bool,
     /// Whether it had loaded the revocations.
     pub loaded: bool,
@@ -244,7 +238,7 @@ pub struct Node {
     has_used_members_clocks: bool,
     /// Whether this node is recommitting its revocations to an empty Redis.
     is_recommitting: bool,
-    /// A node without gossip ignores a first lease that ends before this time.
+    /// While other nodes refill an empty Redis, a new node without gossip ignores leases that end before this time.
     min_lease_end: Moment,
     value_ttl: Duration,
     rules: Rules,
@@ -258,7 +252,6 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// A node that has just started.
     #[must_use]
     pub fn new(now: Now, shards: usize, keys: Rc<Vec<CacheKey>>, mut rng: Rng, setup: Setup) -> Self {
         let Setup {
@@ -335,12 +328,11 @@ impl Node {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Its revocations.
     pub fn revocations(&self) -> Ref<'_, Revocations> {
         self.shared.revocations.borrow()
     }
 
-    /// Whether an operator has removed it from the cluster.
+    /// Whether it was removed from the cluster, by an operator or by a new node with the same name.
     #[must_use]
     pub const fn is_forgotten(&self) -> bool {
         self.machine.standing().forgotten
@@ -376,7 +368,6 @@ impl Node {
         self.tick_flights(now);
     }
 
-    /// Gives an input to the machine.
     pub fn handle(&mut self, now: Now, input: Input) {
         self.has_used_members_clocks |= matches!(input, Input::Gossip(_)) && self.shared.redis_clock.get().is_none();
         self.machine.handle(now, input, &self.shared);
@@ -394,7 +385,6 @@ impl Node {
         self.has_used_members_clocks
     }
 
-    /// Whether it was ever coherent.
     #[must_use]
     pub const fn was_coherent(&self) -> bool {
         self.was_coherent
@@ -475,7 +465,8 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. A revocation is awaited until every member has it, an invalidation until its commit.
+    /// Reports confirmations. The node waits until all members have a revocation, but only until Redis has an
+    /// invalidation.
     fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
         let has_majority = self.rules.has_defect(Control::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {

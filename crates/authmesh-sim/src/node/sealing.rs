@@ -1,6 +1,7 @@
-//! Encryption keys: which table elements a node can decrypt, and which ones it re-encrypts.
+//! Encryption keys: which *elements* (revocations stored in Redis) a node can decrypt, and which it re-encrypts.
 //!
-//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. A simulated element only records its key's number.
+//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. To *seal* is to encrypt. A simulated element only
+//! records its key's number.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(super) struct KeyRingState {
     /// Channels whose tables have elements to re-encrypt.
     outdated: BTreeSet<ChannelId>,
     next_reseal_at: Moment,
-    /// Models a control or an older version: a missing key makes a table unreadable, and nothing is re-encrypted.
+    /// For an injected defect or an older version: any missing key makes a table unreadable, and nothing is resealed.
     needs_keys: bool,
 }
 
@@ -102,6 +103,7 @@ impl Node {
             } else if self.sealing.needs_keys {
                 return None;
             } else if element.mark.key.scope == names::lifetimes_scope() {
+                // This element only says how long revocations live. It revokes no token, so the table stays usable.
                 other_keys.insert(element.key);
             } else if element.mark.expires >= expiry_cutoff {
                 return None;

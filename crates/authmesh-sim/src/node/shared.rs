@@ -1,4 +1,4 @@
-//! The state that a simulated node shares with its callers.
+//! The state that a simulated node's state machine writes and its lookups read. A `Mark` is a revocation.
 
 use std::cell::{Cell, RefCell};
 
@@ -23,6 +23,7 @@ pub(super) struct ClockReading {
 }
 
 pub(super) struct NodeState {
+    /// Counters that rise when cached entries are invalidated.
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<Revocations>,
@@ -31,7 +32,7 @@ pub(super) struct NodeState {
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,
     pub(super) outputs: RefCell<Vec<Output>>,
-    /// For the control `NoBump`: invalidating a channel has no effect.
+    /// For the injected defect `NoBump`: invalidating all cached entries of a channel has no effect.
     pub(super) keeps_channels: bool,
 }
 
@@ -62,7 +63,7 @@ impl SharedState for NodeState {
     fn invalidate(&self, invalidation: Invalidation) {
         match invalidation {
             Invalidation::Entry(name) => self.versions.bump(name.slot()),
-            // All entries of the simulation come from sources that change.
+            // `Lost*` means that an invalidation may have been missed. The simulation treats that like a real one.
             Invalidation::Tag(tag) | Invalidation::LostTag(tag) => self.versions.bump(tag.slot()),
             Invalidation::Channel(_) | Invalidation::LostChannel(_) if self.keeps_channels => {}
             Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => self.versions.bump_channel(channel),

@@ -1,4 +1,4 @@
-//! The snapshot, which is a node's revocations on its disk, and the rule that decides what a starting node waits for.
+//! The snapshot, which is a node's revocations (`Mark`s) on its disk, and what a starting node waits for.
 //!
 //! The rules match the SDK's `cluster/snapshot` and `cluster/node/startup.rs`. A simulated snapshot is always readable.
 
@@ -12,7 +12,8 @@ use crate::names;
 use crate::rules::Control;
 
 impl Node {
-    /// Loads the snapshot, before the first tick. `is_existing` is the setting `cluster.existing`.
+    /// Loads the snapshot, before the first tick. With `is_existing` (the setting `cluster.existing`), the node assumes
+    /// that revocations exist, and does not serve without them.
     pub fn start(&mut self, now: Now, snapshot: &[Mark], is_existing: bool) {
         for mark in snapshot {
             let mut revocations = self.shared.revocations.borrow_mut();

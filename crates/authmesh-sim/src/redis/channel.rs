@@ -2,6 +2,10 @@
 //!
 //! A script is a pure function from a state to effects and a response. Redis replicates the effects, one whole script
 //! at a time.
+//!
+//! A *statement* carries a revocation (`Mark`) or a key invalidation (`Drop`). The *head* is the last entry of the log.
+//! L2 values count only if they have the head's *epoch* (`Incarnation`), which changes after lost writes, and its
+//! *generation*. A *log-only entry* was appended during a slot migration, without updating the table or L2.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -24,7 +28,7 @@ const MAX_LOG_ONLY_AGE: u64 = 9 * 24 * 3600 * 1000;
 /// How long before the last new epoch a log-only entry may have been appended to be returned, in milliseconds.
 const LOG_ONLY_BEFORE_EPOCH: u64 = 600 * 1000;
 
-/// The expiry hour and the field, which identify an element of the revocation table.
+/// Identifies an element of the revocation table: the hour of its expiry, and the bytes that say what it revokes.
 pub type MarkId = (u64, [u8; 33]);
 
 /// The number of an encryption key. Nothing is really encrypted, but a node can only read elements whose key it has.
@@ -35,7 +39,6 @@ pub type SealingKey = u8;
 pub struct Element {
     /// The revocation.
     pub mark: Rc<Mark>,
-    /// Its digest.
     pub digest: Digest,
     /// The key that encrypted it.
     pub key: SealingKey,
@@ -60,25 +63,20 @@ impl Element {
 /// The content of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
-    /// A statement.
     Statement {
-        /// The statement.
         statement: Statement,
         /// Whether the revocation table or L2 was updated too. `false` for a log-only entry.
         whole: bool,
     },
-    /// A new epoch.
     NewEpoch,
 }
 
 /// One entry of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The channel.
     pub channel: ChannelId,
     /// The head of the log after this entry.
     pub head: Head,
-    /// The content.
     pub payload: Payload,
 }
 
@@ -89,7 +87,6 @@ pub enum Effect {
     Append(Rc<Entry>),
     /// Wrote a value with its expiry.
     Put(EntryName, Vec<u8>, Nanos),
-    /// Deleted a value.
     Delete(EntryName),
     /// Wrote a member's record.
     Register(Origin, Rc<MemberRecord>),
@@ -147,7 +144,6 @@ impl State {
             .fold(Digest::EMPTY, |root, element| root.toggled(element.digest))
     }
 
-    /// Applies an effect of a script.
     pub fn apply(&mut self, effect: &Effect, cap: usize) {
         match effect {
             Effect::Append(entry) => {
@@ -189,19 +185,19 @@ impl State {
             .map(|(value, _)| value)
     }
 
+    /// The value under a name, if it has not expired and has the head's epoch and generation.
     fn current_value(&self, name: &EntryName, now: Nanos) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
         (stored.incarnation == head.incarnation && stored.generation == head.generation).then_some(stored)
     }
 
-    /// Whether `nonce` holds the fill lease of an entry.
+    /// Whether `nonce` holds the single-flight lock (the *fill lease*) of a cache entry.
     pub fn holds(&self, name: &EntryName, nonce: Nonce, now: Nanos) -> bool {
         self.current_value(name, now)
             .is_some_and(|stored| stored.content == Content::Lease(nonce))
     }
 
-    /// Deletes a member's record.
     pub fn remove_member(&mut self, origin: &Origin) {
         self.members.remove(origin);
     }
@@ -348,6 +344,7 @@ impl State {
         entries
     }
 
+    /// Models `commit.lua`. `announced`: an earlier attempt has already appended a log-only entry.
     fn commit(
         &self,
         statement: &Statement,
@@ -365,7 +362,7 @@ impl State {
             if is_repeated || !script.announces || previous.is_none() {
                 return Err(CallError);
             }
-            // The script has only one key, so it cannot change the table or L2. It invalidates the channel's L2.
+            // During a migration the script can write only the log. The new generation invalidates the channel's L2.
             generation += 1;
         } else {
             match &statement.body {
@@ -411,7 +408,7 @@ impl State {
         Ok((Answer::Committed(entry), effects))
     }
 
-    /// The expired elements in the same bucket as `new`.
+    /// The expired elements in the same bucket as `new`. A table has 32 buckets, chosen by the hour of expiry.
     fn expired(&self, new: (MarkId, Digest), wall: Unix) -> Vec<(MarkId, Digest)> {
         let (id, digest) = new;
         let cutoff = (wall / 3600).saturating_sub(1);
@@ -483,11 +480,11 @@ impl State {
 /// The conditions under which a script runs.
 #[derive(Debug, Clone, Copy)]
 pub struct Script {
-    /// True time.
+    /// The exact virtual time, without fast-forwarded time.
     pub now: Nanos,
-    /// True time including fast-forwarded time. Values expire by this clock.
+    /// The exact virtual time, including fast-forwarded time. Values expire by this clock.
     pub elapsed: Nanos,
-    /// The primary's clock.
+    /// The primary's clock in milliseconds, for stream IDs.
     pub millis: u64,
     /// The primary's wall clock. A commit uses the caller's wall clock if that is earlier.
     pub civil: Unix,
@@ -495,6 +492,6 @@ pub struct Script {
     pub moving: bool,
     /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected.
     pub announces: bool,
-    /// For the control `NoCompareAndSet`: values are stored without checking their lease.
+    /// For the injected defect `NoCompareAndSet`: values are stored without checking their lease.
     pub skips_lease_check: bool,
 }

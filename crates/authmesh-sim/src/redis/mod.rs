@@ -3,6 +3,9 @@
 //! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults of
 //! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
 //! migrating slots, and lost data.
+//!
+//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
+//! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry.
 
 mod channel;
 
@@ -22,7 +25,7 @@ use crate::clock::{MS, Nanos, START_TIME};
 
 /// How many log entries one read returns.
 pub const READ_LIMIT: usize = 512;
-/// How many scripts a replica may be behind.
+/// How many writes (runs of a Lua script) a replica may be behind.
 const MAX_REPLICA_LAG: usize = 64;
 
 /// A call to Redis.
@@ -34,15 +37,15 @@ pub enum Op {
     Read(ChannelId, Position),
     /// Read the head and the revocation table atomically.
     Load(ChannelId),
-    /// Commit a statement.
+    /// Append a statement to the log, and apply it to the revocation table or L2.
     Commit {
-        /// The statement.
         statement: Statement,
         /// The attempt's nonce.
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
         first_epoch: Incarnation,
-        /// Whether the log already has a log-only entry for the statement.
+        /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
+        /// table.
         announced: bool,
         /// The caller's wall clock.
         wall: Unix,
@@ -64,40 +67,38 @@ pub enum Op {
         channel: ChannelId,
         /// The epoch that the log must still have.
         expected: Option<Incarnation>,
-        /// The new epoch.
         epoch: Incarnation,
         /// The entry's nonce.
         nonce: Nonce,
     },
-    /// Read a head and a value.
+    /// Read an L2 value, and the head of its channel.
     Look(EntryName),
     /// Take a fill lease.
     Lease {
-        /// The entry.
+        /// The cache entry.
         name: EntryName,
-        /// The filler.
+        /// Identifies the holder of the lease.
         nonce: Nonce,
-        /// A value that the lease may replace.
+        /// An invalid L2 value that the lease may overwrite.
         over: Option<Vec<u8>>,
         /// In nanoseconds.
         ttl: u64,
     },
     /// Renew a fill lease.
     Renew {
-        /// The entry.
+        /// The cache entry.
         name: EntryName,
-        /// The filler.
+        /// Identifies the holder of the lease.
         nonce: Nonce,
         /// In nanoseconds.
         ttl: u64,
     },
     /// Replace a lease by a value.
     Store {
-        /// The entry.
+        /// The cache entry.
         name: EntryName,
-        /// The filler.
+        /// Identifies the holder of the lease.
         nonce: Nonce,
-        /// The bytes.
         value: Vec<u8>,
         /// In nanoseconds.
         ttl: u64,
@@ -110,11 +111,11 @@ pub enum Op {
     IsListed(Origin),
     /// Remove a member's record.
     Forget(Origin),
-    /// Release a lease.
+    /// Release a fill lease.
     Release {
-        /// The entry.
+        /// The cache entry.
         name: EntryName,
-        /// The filler.
+        /// Identifies the holder of the lease.
         nonce: Nonce,
     },
 }
@@ -140,7 +141,6 @@ impl Op {
     }
 }
 
-/// A part of a log.
 #[derive(Debug, Clone)]
 pub struct LogSlice {
     /// The last entry.
@@ -151,14 +151,12 @@ pub struct LogSlice {
     pub entries: Vec<Rc<Entry>>,
 }
 
-/// A revocation table.
 #[derive(Debug, Clone)]
 pub struct Table {
     /// The channel.
     pub channel: ChannelId,
-    /// The log's head.
     pub head: Option<Head>,
-    /// Whether the table has the root digest that the head names.
+    /// Whether the table's digest equals the one in the head. If not, revocations are missing.
     pub root_matches: bool,
     /// The revocations.
     pub marks: Vec<Element>,
@@ -171,9 +169,7 @@ pub struct Table {
 pub enum Answer {
     /// The head of each channel of the primary.
     Heads(Vec<(ChannelId, Option<Head>)>),
-    /// The requested part of the log.
     Slice(LogSlice),
-    /// The loaded table.
     Table(Table),
     /// The log entry that the commit appended.
     Committed(Rc<Entry>),
@@ -197,7 +193,7 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct DeposedPrimary {
     states: Vec<State>,
-    /// When it learns at the latest that it was deposed.
+    /// By when it should have learned that it was deposed. It may keep responding for longer.
     pub until: Nanos,
     /// When it stops responding.
     pub answers_until: Nanos,
@@ -270,7 +266,7 @@ impl Shard {
         ((START_TIME + skipped) as i64 * 1000 + (now / MS) as i64 + self.ahead) as u64
     }
 
-    /// Runs a call about one channel, at the primary or the deposed one. Returns the entries that were appended.
+    /// Runs a call about one channel, at the primary or the deposed one. Also returns the appended log entries.
     ///
     /// # Errors
     /// If no server responds, or the call was rejected. Nothing was changed.
@@ -379,8 +375,8 @@ impl Shard {
         lost
     }
 
-    /// The replica takes over with all data, in a planned failover. The former primary keeps its old data, as if it
-    /// could not connect to the new one, until it takes over again.
+    /// The replica takes over with all data, in a planned failover. The former primary becomes a replica that gets no
+    /// updates, so it serves its old data until the next swap.
     pub fn demote(&mut self, now: Nanos) {
         self.deposed = Some(DeposedPrimary {
             states: self.states.clone(),

@@ -6,7 +6,7 @@ use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, SECOND};
 use crate::rng::Rng;
 
-/// How many 5 s fast-forwards there are. In each one, a node audits one of the 64 tables.
+/// How many 5 s fast-forwards there are. In each, a node compares its revocations with one of the 64 tables in Redis.
 const AUDITS: u64 = 70;
 
 impl Scenario {
@@ -30,13 +30,13 @@ impl Scenario {
         let first_hours = rng.between(12, 22);
         let join_at = scenario.add_skip(FIRST_SKIP_AT, first_hours);
         scenario.faults.push((join_at - RECOVERY_TIME / 2, Fault::Join(nodes)));
-        // Revocations made 32 hours after the first ones share their buckets, and garbage-collect them.
+        // A table has 32 hourly buckets, so a commit 32 hours later deletes the first revocations, which have expired.
         let mut audit_at = scenario.add_skip(join_at, 32 - first_hours);
         for _ in 0..AUDITS {
             scenario.faults.push((audit_at, Fault::FastForward(5)));
             audit_at += 60 * MS;
         }
-        // A node that joins now does a full sync with a node that may still have expired revocations.
+        // A node that joins now copies all revocations from a node that may still have expired ones.
         scenario.faults.push((audit_at, Fault::Join(nodes + 1)));
         // Nodes of an older version recommit expired revocations for as long as they run.
         scenario.older_nodes = rng.index(nodes);

@@ -18,7 +18,7 @@ impl Scenario {
         while at < scenario.faults_end - 5 * SECOND {
             let shard = rng.index(scenario.shards);
             scenario.faults.push((at, Fault::Demote(shard)));
-            // A node submits a revocation, and reaches the new primary.
+            // Random nodes revoke. The former primary rejects the write, which makes them reconnect to the new one.
             for burst in 0..3 {
                 let burst_at = at + burst * 100 * MS + rng.below(100 * MS);
                 scenario.faults.push((burst_at, Fault::Burst(rng.index(nodes))));

@@ -1,4 +1,5 @@
-//! Nodes accept tokens of different lifetimes, some limits are raised, and nodes of an older version are upgraded.
+//! Scenarios in which nodes differ in their *limit*, the longest token lifetime that they accept, in hours. Some limits
+//! are raised, and nodes of an older version are upgraded.
 
 use super::mesh::GossipScenario;
 use super::{Fault, Scenario, Transports, pick};
@@ -6,7 +7,7 @@ use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
 pub(super) const HOUR: u64 = 3600;
-/// When the first fast-forward happens.
+/// When the first *skip* happens: a fast-forward of all clocks.
 pub(super) const FIRST_SKIP_AT: Nanos = 8 * SECOND;
 /// How long nodes need to become coherent again after a fast-forward or a restart.
 pub(super) const RECOVERY_TIME: Nanos = 3 * SECOND;
@@ -41,7 +42,7 @@ impl Scenario {
             scenario.older_nodes = rng.between(1, nodes as u64) as usize;
             scenario.upgraded_at = at;
             at = scenario.restart_all(&mut rng, nodes, at, transports, false);
-            // By then, all nodes have read the last registrations of the older runs.
+            // After 12 s, all nodes have read what the older nodes last wrote to Redis about themselves.
             at = scenario.add_skip(at + 12 * SECOND, UPGRADE_GRACE_HOURS);
         }
         if rng.per_mille(500) {

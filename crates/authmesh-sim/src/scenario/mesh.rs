@@ -1,4 +1,5 @@
-//! Generates the gossip part of a scenario: network conditions and faults.
+//! Generates the gossip part of a scenario: network conditions and faults. A node's *registration* is the record that
+//! it keeps writing to Redis to show that it is alive.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::rng::Rng;
 /// A run lasts about a minute, so the registration periods are scaled down from their defaults.
 const REGISTER_PERIOD: Duration = Duration::from_secs(3);
 const REGISTRATION_LIFE: (Duration, Duration) = (Duration::from_secs(9), Duration::from_secs(12));
-/// How long a dead member may stay in a view. Its registration must be unchanged for `STALE_AFTER` plus a 3 s lease.
+/// How long nodes may still list a dead member. Its registration must be unchanged for `STALE_AFTER` plus a 3 s lease.
 /// Three reads of the registrations follow: one sees the last write, one removes the record, and one informs the other
 /// nodes.
 const DROPPED_WITHIN: Nanos = (STALE_AFTER.as_secs() + 3 + 3 * REGISTER_PERIOD.as_secs()) * SECOND;
@@ -30,7 +31,7 @@ pub enum Direction {
     In,
 }
 
-/// How statements travel.
+/// How revocations and invalidations travel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transports {
     /// Only by Redis.
@@ -48,7 +49,7 @@ pub struct GossipScenario {
     pub has_log: bool,
     /// Without Redis: how many nodes must find each other to bootstrap a cluster.
     pub expect: usize,
-    /// Whether the nodes have seeds, which refer to all nodes.
+    /// Whether the nodes are configured with the addresses of all nodes as gossip seeds.
     pub seeds: bool,
     /// A node and its replacement, which has the same name but another address. All other names are then unique.
     pub replaced: Option<(usize, usize)>,
@@ -62,7 +63,7 @@ pub struct GossipScenario {
     pub latency: (Nanos, Nanos),
     /// How many of 1,000 SWIM probes give a wrong result.
     pub probe_errors: u64,
-    /// Whether SWIM finds members that only other members reach.
+    /// Whether SWIM also probes indirectly, through a third member.
     pub indirect: bool,
     /// After how many failed probes SWIM declares a member down.
     pub max_failed_probes: u32,
@@ -70,7 +71,7 @@ pub struct GossipScenario {
     pub register_period: Duration,
     /// How long a registration is valid, and how long it may be unchanged before its member is dropped.
     pub registration_life: (Duration, Duration),
-    /// How long gossip leases are renewed after the last Redis proof.
+    /// How long gossip alone keeps nodes coherent after they have lost Redis.
     pub redis_limit: Duration,
     /// Set if only Redis fails: the time from which every joined node must be coherent.
     pub steady_from: Option<Nanos>,
@@ -108,7 +109,6 @@ impl GossipScenario {
         })
     }
 
-    /// The configuration of the gossip state machine.
     #[must_use]
     pub fn config(&self) -> GossipConfig {
         GossipConfig {
@@ -141,7 +141,6 @@ impl Scenario {
         Self::with_transports(seed, transports)
     }
 
-    /// The scenario of a seed with the given transports.
     #[must_use]
     pub fn with_transports(seed: u64, transports: Transports) -> Self {
         let mut rng = Rng::new(seed ^ 0x6055_1700);
@@ -269,7 +268,7 @@ impl Scenario {
             };
             self.faults.push((at, fault));
         }
-        // A deployment is scaled down.
+        // The cluster shrinks to three nodes.
         if self.nodes >= 7 && rng.per_mille(400) {
             let mut at = rng.between(4 * SECOND, 8 * SECOND);
             for node in 3..self.nodes {

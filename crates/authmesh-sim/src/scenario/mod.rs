@@ -1,6 +1,7 @@
 //! Generates a scenario from a seed: the size of the cluster, its links and clocks, and the schedule of faults.
 //!
-//! The registration periods are scaled down: written every 3 s, valid for 9 s, dropped after 12 s.
+//! A *shard* is a Redis primary with its replica, and a *script* is one write to it. A node's *registration* is the
+//! record in Redis that shows that it is alive. An *epoch* is an unbroken stretch of a log, and ends with lost writes.
 
 mod aged;
 mod demotions;
@@ -22,8 +23,8 @@ use crate::rng::Rng;
 
 /// When the faults of a short run end.
 const FAULTS_END: Nanos = 20 * SECOND;
-/// The deadline for all repairs after the last fault. A node's longest wait is the 10 s between two new epochs. That is
-/// followed by a read of the heads, a load, and a commit with the longest back-off.
+/// The deadline for all repairs after the last fault. A node may have to wait 10 s before it starts another epoch. It
+/// then reads the logs, loads a table, and commits with the longest back-off.
 pub const HEALED_WITHIN: Nanos = 18 * SECOND;
 
 /// A fault. Tuple fields are the indexes of the nodes and the shard that its description names, in that order, and then
@@ -76,7 +77,7 @@ pub enum Fault {
     Demote(usize),
     /// All data of a primary and its replica is deleted.
     Flush(usize),
-    /// One of the workload's channels (first field) migrates to another primary, which disturbs its scripts.
+    /// One of the workload's channels (first field) migrates to another primary. Most writes to it fail meanwhile.
     Move(usize, usize, Nanos),
     /// A primary is unavailable.
     Down(usize, Nanos),
@@ -99,7 +100,6 @@ pub enum Fault {
         direction: Direction,
         /// A node that reaches both sides.
         bridge: Option<usize>,
-        /// How long it lasts.
         duration: Nanos,
     },
     /// Gossip is cut between two nodes.
@@ -110,7 +110,7 @@ pub enum Fault {
     Leave(usize),
     /// A node dies and does not restart.
     Die(usize),
-    /// An operator removes the last run of a node.
+    /// An operator removes a node from the cluster (`authmesh members forget`), whether or not it is still running.
     Forget(usize),
 }
 
@@ -130,15 +130,13 @@ pub enum LinkFault {
 /// The scenario of a seed.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// The seed.
     pub seed: u64,
     /// How many nodes there are, including those that join later.
     pub nodes: usize,
     /// How many primaries there are.
     pub shards: usize,
-    /// How many keys there are.
+    /// How many cache keys there are.
     pub keys: usize,
-    /// How many subjects there are.
     pub subjects: usize,
     /// How many entries the log of a channel keeps.
     pub log_cap: usize,
@@ -148,34 +146,31 @@ pub struct Scenario {
     pub response_loss: u64,
     /// How many of 1,000 chances to write are used. With few writes, an outdated value stays outdated for long.
     pub write_rate: u64,
-    /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected and retried,
-    /// as when the migration ends before the third attempt.
+    /// Whether a commit during a slot migration appends to the log without updating the table. Otherwise the commit is
+    /// rejected and retried, as when the migration ends before the third attempt.
     pub announces: bool,
-    /// Whether a deposed primary accepts writes while it still responds. Default: no. If nodes have already started an
-    /// epoch on the new primary, only the origin of a key invalidation can recommit it, and the origin may die first.
-    /// There may also be one more new epoch than the limit allows.
+    /// Whether a former primary accepts writes while it still responds. Off by default, because checks may then fail: a
+    /// key invalidation is lost if its sender dies before it commits again at the new primary, and there may be one
+    /// more new epoch than the limit allows.
     pub deposed_writes: bool,
     /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
     /// The maximum clock drift, in parts per million.
     pub drift: u64,
-    /// The longest time that a loader takes.
+    /// The longest time that loading a value from its source takes.
     pub max_load_time: Nanos,
-    /// The faults in their order.
     pub faults: Vec<(Nanos, Fault)>,
     /// When the faults end and all links work.
     pub faults_end: Nanos,
-    /// When the run ends.
     pub end: Nanos,
     /// The conditions of gossip; `None`: there is no gossip.
     pub mesh: Option<GossipScenario>,
-    /// How many of the first nodes run an older version, which recommits expired revocations and announces no limit.
+    /// How many nodes run an older version, which recommits expired revocations and announces no token lifetime.
     pub older_nodes: usize,
     /// From this time on, those nodes restart with the current version.
     pub upgraded_at: Nanos,
     /// How long tokens live, in hours.
     pub lifetimes: Vec<u16>,
-    /// The nodes' size and lifetime limits.
     pub bounds: Bounds,
     /// The plan of a 30-day run, or `None` for a short run.
     pub month: Option<Month>,
@@ -194,7 +189,6 @@ impl Scenario {
         Self::generate(seed, nodes, rng)
     }
 
-    /// A scenario with this many nodes.
     #[must_use]
     pub fn with_nodes(seed: u64, nodes: usize) -> Self {
         Self::generate(seed, nodes, Rng::new(seed ^ 0x5eed))
@@ -298,7 +292,6 @@ impl Scenario {
     }
 }
 
-/// Draws one of the choices.
 fn pick<'a, T>(rng: &mut Rng, choices: &'a [T]) -> &'a T {
     &choices[rng.index(choices.len())]
 }

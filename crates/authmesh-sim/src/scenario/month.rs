@@ -16,9 +16,9 @@ const DAYS: u64 = 30;
 const MAX_NODES: usize = 5;
 /// More than `MAX_NODES`, because a deployment starts new nodes before it stops old ones.
 const MACHINES: usize = 12;
-/// Exceeds the number of runs that end between two backups.
+/// How many departed members a node remembers. More than the number that depart between two backups.
 const MAX_GONE_RUNS: usize = 50;
-/// Exceeds the number of revocations that the simulated users can have.
+/// The capacity of a node's revocation table. More than the simulated users can fill.
 const MAX_MARKS: usize = 600;
 
 /// What Redis has when it returns from an outage.
@@ -60,7 +60,7 @@ pub enum ClusterEvent {
     Crash(usize),
     /// All nodes crash at once, and restart at the same addresses with their snapshots.
     FullRestart {
-        /// Whether there are no new statements until the next node has joined, so that only the snapshots supply it.
+        /// Whether revocations pause until a new node has joined, so that it can get them only from the snapshots.
         is_quiet: bool,
     },
     /// A machine with this many nodes dies, and replacements start elsewhere.
@@ -77,11 +77,9 @@ pub enum ClusterEvent {
     Limit(usize, u16),
     /// The wall clock of a machine jumps by this many seconds, and its node then makes a revocation.
     Clock(i64),
-    /// All clocks are corrected.
     FixClocks,
-    /// Redis is backed up.
     Backup,
-    /// An idle period, in which nodes audit all tables twice.
+    /// An idle period, in which each node compares its revocations with every table in Redis twice.
     Quiet,
 }
 
@@ -103,11 +101,10 @@ pub struct Month {
     pub limits: [u16; 2],
     /// Whether the first nodes run an older version. The first canary runs the current version.
     pub is_older: bool,
-    /// Whether nodes that start after the first ones have the setting `cluster.existing`.
+    /// Whether later nodes have the setting `cluster.existing`, and so never serve without the revocations.
     pub is_existing: bool,
     /// Whether the time between windows is fast-forwarded.
     pub fast_forwards: bool,
-    /// The windows, in order.
     pub windows: Vec<Window>,
 }
 
@@ -189,7 +186,7 @@ struct MonthPlanner {
 impl MonthPlanner {
     fn new(transports: Transports, log_cap: usize, rng: &mut Rng) -> Self {
         let is_older = rng.per_mille(300);
-        // An older version does not know about other nodes' limits.
+        // The two services get different token lifetimes only without older nodes, which know only their own.
         let is_mixed = !is_older && rng.per_mille(500);
         let limits = if is_mixed { [*pick(rng, &[1, 24]), 168] } else { [24; 2] };
         Self {

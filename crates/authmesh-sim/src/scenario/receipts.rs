@@ -1,4 +1,5 @@
-//! Tests receipts while members join, registrations are lost, and nodes miss notifications.
+//! Tests receipts while nodes join, miss pub/sub notifications, or lose their *registration*: the record in Redis that
+//! tells a revoking node whom to wait for.
 
 use super::{Fault, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
@@ -43,7 +44,6 @@ impl Scenario {
             .map(|shard| (at, Fault::NoNotifications(node, shard, duration)));
         self.faults.extend(outages);
         match rng.below(4) {
-            // The node restarts.
             0 => self.faults.push((at, Fault::Crash(node, rng.below(SECOND / 2)))),
             // Its registration is lost.
             1 => self.faults.push((at + 50 * MS, Fault::Flush(0))),

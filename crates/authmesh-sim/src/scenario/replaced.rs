@@ -1,4 +1,4 @@
-//! A node is replaced at another address, or removed by an operator, while its former run is alive but cut off.
+//! A node is replaced at another address, or removed by an operator, while its old process is alive but cut off.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Scenario {
         scenario.end = RUN_END;
 
         let at = rng.between(6 * SECOND, 8 * SECOND);
-        // The former run is cut off from all other nodes, or reaches some of them for longer than the rest.
+        // The old node is cut off from the other nodes: from some at once, and from some later. A few links stay up.
         for other in 0..=new_node {
             if other == old_node {
                 continue;
@@ -61,7 +61,7 @@ impl Scenario {
                 .push((join_at + rng.below(8 * SECOND), Fault::Forget(old_node)));
         }
         if gossip.has_log {
-            // Later, either the other nodes lose Redis, or the former run loses Redis for a while.
+            // Later, either the other nodes lose Redis, or the old node loses Redis for a while.
             let cut_at = join_at + rng.between(4 * SECOND, 12 * SECOND);
             let (cut_nodes, duration) = match rng.per_mille(600) {
                 true => ((0..=new_node).filter(|node| *node != old_node).collect(), FAULTS_END),

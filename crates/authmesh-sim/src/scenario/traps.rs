@@ -1,4 +1,6 @@
 //! Traps: scenarios built for one adversarial sequence of faults each, which random faults rarely produce.
+//!
+//! A *statement* is a revocation or an invalidation. Nodes *register* in Redis to show that they are alive.
 
 use std::time::Duration;
 
@@ -26,14 +28,14 @@ pub enum Trap {
     Unregistered,
     /// A node registers late, and the others lose Redis.
     LateRegistration,
-    /// Two nodes that reach only each other relay evidence of a third one.
+    /// Two nodes that reach only each other keep relaying old news of a third one, which must not renew their leases.
     EndlessRelay,
     /// A node with Redis has applied statements that a node without it lacks.
     ProofBeforeStatement,
     /// Four nodes in a row, each of which knows only its neighbours, and the row breaks in the middle.
     Chain,
     /// A node without Redis missed some statements, and the nodes that made them are gone. A new node loads what Redis
-    /// has, and relays its proof.
+    /// has, and tells the first node by gossip that it is up to date.
     FreshProof,
     /// Without Redis, one or two of five nodes restart while they are cut off from the others.
     CutOffStart,
@@ -44,13 +46,12 @@ pub enum Trap {
     CrashedInOutage,
     /// All nodes restart while Redis is unavailable. Redis then returns with the registrations of their earlier runs.
     RestartInOutage,
-    /// A node with a longer token lifetime than the others starts, and cannot write to Redis just when it publishes its
-    /// lifetime guarantee.
+    /// A node with a longer token lifetime than the others starts. It loses Redis just when it publishes that all
+    /// revocations must now live longer (its *lifetime guarantee*).
     LostGuarantee,
 }
 
 impl Trap {
-    /// Every trap.
     pub const ALL: [Self; 14] = [
         Self::RedisAlone,
         Self::BlindMajority,
@@ -70,7 +71,6 @@ impl Trap {
 }
 
 impl Scenario {
-    /// The scenario of a trap.
     #[must_use]
     pub fn trap(seed: u64, trap: Trap) -> Self {
         let mut rng = Rng::new(seed ^ 0x7a9);
@@ -212,6 +212,7 @@ impl Scenario {
             }
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
+        // These two traps run without gossip.
         if matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {
             return scenario;
         }

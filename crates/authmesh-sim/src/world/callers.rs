@@ -1,4 +1,5 @@
-//! The workload: cache lookups, token checks, invalidations and revocations.
+//! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations (`Mark`).
+//! A *run* lasts from a node's start to its stop. An `Excuse` is a documented limitation that explains a failed check.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -124,7 +125,7 @@ impl World {
         if token_count == 0 {
             return;
         }
-        // After a fast-forward, few of the old tokens are still valid, so choose among all tokens.
+        // After a fast-forward, older tokens matter too: their revocations may have expired too early.
         let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
         let in_use = if uses_all_tokens {
             token_count - self.month.first_token
@@ -210,7 +211,7 @@ impl World {
             .connected_since
             .is_some_and(|since| self.now - since > HEALED_WITHIN);
         let excuse = match result.loaded {
-            // With gossip, a node may also be blind because it waits for a member. The checks of liveness bound that.
+            // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
             true => (!has_healed || self.scenario.mesh.is_some()).then_some(Excuse::BlindNode),
             false => (!has_healed && reach.was_cut_off && !host.is_existing).then_some(Excuse::StartInOutage),
         };
@@ -221,7 +222,7 @@ impl World {
         }
     }
 
-    /// Checks that all joined nodes are coherent if only Redis fails.
+    /// Reports a blind node as a violation in a scenario in which only Redis fails.
     fn check_blindness_allowed(&mut self, node: usize) {
         let steady_from = self.scenario.mesh.as_ref().and_then(|gossip| gossip.steady_from);
         if steady_from.is_some_and(|at| self.now >= at) {
@@ -307,7 +308,7 @@ impl World {
             clock_error,
             is_correctable: node.can_correct(clock_error.min(0).unsigned_abs(), knows_issuer_time),
         };
-        // Revocations by claim cover the tokens of many users, and would mask other missing revocations.
+        // Variant 0 is a plain revocation. 30-day runs prefer it, because those by claim would mask missing ones.
         let variant = match self.month.is_active && self.rng.per_mille(900) {
             true => 0,
             false => self.tally.marks,

@@ -5,8 +5,8 @@ use authmesh_proto::time::Unix;
 use super::World;
 use crate::node::Node;
 
-/// For how many seconds a wrong clock has effects after its correction. A node remembers two hours of readings, and
-/// replaces them only while it is simulated, which may be hours apart.
+/// For how many seconds a wrong clock has effects after its correction. A node remembers two hours of clock readings,
+/// and replaces none of them during a fast-forward, which may skip hours.
 const AFTEREFFECT_SECS: u64 = 6 * 3600;
 
 /// The error of a host's wall clock.
@@ -30,8 +30,8 @@ impl World {
         error.jumped_at = wall;
     }
 
-    /// The errors of the clocks that a node relies on, if they are wrong or were corrected in the last hours. These are
-    /// the node's own clock and, in place of the clock of Redis, the members' clocks.
+    /// The errors of the clocks that a node relies on, if they are wrong or were corrected in the last hours. A node
+    /// relies on its own clock, and on all members' clocks if it gossiped before it had read the clock of Redis.
     fn misleading_clocks(&self, node: usize) -> impl Iterator<Item = &ClockError> {
         let uses_all = self.hosts[node]
             .node

@@ -1,4 +1,4 @@
-//! The events in the world's queue, and what happens when each one is due.
+//! The events in the world's queue, and what happens when each is due. A *run* lasts from a node's start to its stop.
 
 use std::rc::Rc;
 
@@ -21,7 +21,8 @@ const RESUBSCRIBE_DELAY: Nanos = 250 * MS;
 pub(super) enum Event {
     /// A node's call reaches a Redis server.
     CallArrives(RedisCall, Op),
-    /// For the control `ProbeBehindHeads`: the check for a primary reaches a server that has already read these heads.
+    /// For the injected defect `ProbeBehindHeads`: the check that a server is a primary arrives after the server has
+    /// read the last entries (*heads*) of its logs.
     ProbeArrives(RedisCall, Answer),
     /// Something reaches this run of a node, unless the run has ended. A suspended node gets it when it resumes.
     Deliver(RunId, Delivery),
@@ -76,13 +77,13 @@ pub(super) struct RedisCall {
 pub(super) enum Delivery {
     /// The response to a call to Redis. `None`: the call failed or timed out.
     Response { job: u64, answer: Option<Answer> },
-    /// A notice from the member with this origin, through Redis.
+    /// A direct message through Redis, from the member with this ID.
     Notice(Origin, Notice),
     /// The node reloads its key ring, and finds these keys.
     KeyRing(Vec<SealingKey>),
     /// The source returns the version of a key. `None`: the source failed.
     Loaded { flight: u64, version: Option<u64> },
-    /// The fill lease of another node, for which the flight waits, has ended.
+    /// Another node's single-flight lock, for which the flight waits, has ended.
     LeaseEnded { flight: u64 },
     /// The node's subscription was lost or renewed, so it may have missed notifications.
     SubscriptionChanged,

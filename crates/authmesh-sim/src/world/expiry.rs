@@ -1,4 +1,5 @@
 //! Fast-forwarding by hours and days, and the checks of what must have expired afterwards.
+//! A `Mark` is a revocation. An `Excuse` is a documented limitation that explains a failed check.
 
 use authmesh_proto::ident::{ChannelId, StatementName};
 use authmesh_proto::statement::Body;
@@ -17,12 +18,12 @@ const FORGOTTEN_WITHIN: Unix = 2 * 3600;
 const SETTLED_WITHIN: Nanos = 2 * SECOND;
 
 impl World {
-    /// The true Unix time.
+    /// The exact Unix time, from which the nodes' clocks may differ.
     pub(super) const fn wall_time(&self) -> Unix {
         START_TIME + self.skipped_secs + self.now / SECOND
     }
 
-    /// True time including fast-forwarded time.
+    /// The time since the start, including fast-forwarded time, which `now` leaves out.
     pub(super) const fn elapsed(&self) -> Nanos {
         self.now + self.skipped_secs * SECOND
     }
@@ -30,7 +31,7 @@ impl World {
     /// Whether a token has expired by the true time or by the node's clock.
     pub(super) fn has_expired(&self, node: usize, token: &Token) -> bool {
         let now = self.wall_time().max(self.local_time(node).wall);
-        // In a short run no token expires, whatever the clock of its node says.
+        // Without a fast-forward no token expires, whatever the clock of its node says.
         self.skipped_secs > 0 && token.iat + u64::from(token.hours) * 3600 <= now
     }
 
@@ -53,7 +54,7 @@ impl World {
         }
     }
 
-    /// Checks that a node has not recommitted an expired revocation.
+    /// Checks that a node has not written an expired revocation back to Redis. Such writes have the counter `RESTATED`.
     pub(super) fn check_not_revived(&mut self, node: usize, entry: &Entry) {
         let Payload::Statement { statement, .. } = &entry.payload else {
             return;

@@ -1,4 +1,5 @@
-//! Injects faults, and ends them.
+//! Injects faults, and ends them. A *shard* is a Redis primary with its replica. A *deposed* primary still responds
+//! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*.
 
 use std::rc::Rc;
 
@@ -61,7 +62,7 @@ impl World {
                 link.fault = Some(LinkFault::Slow);
                 link.fault_until = end;
                 self.after(slow_for, Event::Fault(Fault::Link(node, shard, LinkFault::Cut, cut)));
-                // This node misses the statements that are made now, but still receives older responses.
+                // The node misses the next revocation, but still receives responses from before the cut.
                 let revoker = (node + 1) % self.hosts.len();
                 self.after(slow_for, Event::Fault(Fault::Burst(revoker)));
                 self.schedule(end, Event::LinkHealed { node, shard });
@@ -202,7 +203,7 @@ impl World {
         }
     }
 
-    /// Clients of the primary are now connected to a replica, and the other way round.
+    /// Swaps the roles of a shard's two servers. Each node stays connected to the same server as before.
     fn demote(&mut self, shard: usize) {
         let was_demoted = self.shards[shard].deposed.is_some();
         self.shards[shard].demote(self.now);
@@ -240,7 +241,7 @@ impl World {
         self.allow_new_epoch(shard);
     }
 
-    /// Records a fault that justifies one more epoch in each channel of a shard.
+    /// Lets each channel of a shard start one more epoch without failing the final check.
     fn allow_new_epoch(&mut self, shard: usize) {
         for (channel, (_, allowed_starts)) in self.epoch_starts.iter_mut().enumerate() {
             if self.shard_of[channel] == shard {

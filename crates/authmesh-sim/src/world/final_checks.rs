@@ -1,4 +1,7 @@
-//! The invariants at the end of a run, when all faults are repaired and the writes have stopped.
+//! The invariants at the end of a simulation, when all faults are repaired and the writes have stopped.
+//!
+//! A *mark* is a revocation, and a *statement* carries a revocation or an invalidation. A *view* is the members that a
+//! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +66,7 @@ impl World {
         }
     }
 
+    /// Checks that neither L1 nor L2 would serve an invalidated value.
     pub(super) fn check_values(&mut self) {
         let required = self.checker.required_versions(|run| self.is_alive(run));
         for n in 0..self.hosts.len() {
@@ -94,6 +98,7 @@ impl World {
         }
     }
 
+    /// Checks that all nodes and Redis have every unexpired revocation of which a copy has survived.
     pub(super) fn check_marks(&mut self) {
         let required = self.checker.required_marks(self.wall_time(), |run| self.is_alive(run));
         let newest_cutoffs = |marks: &mut dyn Iterator<Item = (MarkKey, u64)>| {
@@ -154,6 +159,7 @@ impl World {
         gossip.is_some_and(|gossip| members().count() < gossip.expect && members().all(|host| host.joined.is_none()))
     }
 
+    /// Whether the cluster has Redis.
     pub(super) fn has_log(&self) -> bool {
         self.scenario.mesh.as_ref().is_none_or(|gossip| gossip.has_log)
     }
@@ -252,6 +258,7 @@ impl World {
         }
     }
 
+    /// Checks that nodes restarted a log (a new *epoch*) no more often than the faults required.
     fn check_epoch_starts(&mut self) {
         for (channel, (epoch_starts, limit)) in self.epoch_starts.clone().into_iter().enumerate() {
             if epoch_starts > limit {
@@ -267,7 +274,7 @@ impl World {
     }
 }
 
-/// Whether the node is still a member, that is, no operator has removed it.
+/// Whether the node is still a member, that is, neither an operator nor a replacement has removed it.
 fn is_member(node: &Node) -> bool {
     !node.is_forgotten()
 }

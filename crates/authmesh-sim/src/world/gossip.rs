@@ -1,5 +1,8 @@
 //! The gossip network: datagrams may be lost, duplicated or reordered, streams may break, and broadcasts may miss
 //! members. A simple model of SWIM detects failures slowly and makes mistakes.
+//!
+//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A *statement* carries a revocation
+//! or an invalidation. A *control* is a defect that a test injects on purpose.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,7 @@ const SWIM_PERIOD: Nanos = 400 * MS;
 /// How long a leaving node waits for its statements to be committed and confirmed.
 const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
 
-/// For the control `ViewsNotCompared`: the digest of an empty view.
+/// For the control `ViewsNotCompared`: the digest of an empty list of members.
 const EMPTY_VIEW: u64 = 0;
 
 /// A gossip event for one node. An `exchange` is the number by which the requester recognizes the response.
@@ -168,7 +171,7 @@ impl World {
         }
     }
 
-    /// Records that the log, or with `by_all` every member, has confirmed a node's statement.
+    /// Records that Redis, or with `by_all` every member, has confirmed a node's statement.
     pub(super) fn on_confirmed(&mut self, node: usize, name: StatementName, by_all: bool) {
         let mut topics = vec![Topic::Node(node), Topic::Channel(name.channel)];
         topics.extend(self.checker.invalidated_keys(&name).map(Topic::Key));
@@ -186,6 +189,7 @@ impl World {
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
         self.tally.lost_statements += u64::from(matches!(event, GossipEvent::LostStatement(_)));
+        // `TakenIn`: the node has joined the cluster.
         if matches!(event, GossipEvent::TakenIn) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }
@@ -389,7 +393,7 @@ impl World {
         }
     }
 
-    /// Whether a seed refers to this host. In a month, the seeds resolve to the existing nodes only.
+    /// Whether this host is a seed address. In a 30-day run, only hosts with a running or restarting node are.
     fn is_seed(&self, host: usize) -> bool {
         let host = &self.hosts[host];
         !self.month.is_active || host.will_restart || host.node.is_some() && !host.is_leaving
@@ -470,6 +474,7 @@ impl World {
         }
     }
 
+    /// Cuts gossip between two nodes, in both directions.
     pub(super) fn cut(&mut self, one: usize, other: usize, duration: Nanos) {
         let until = self.fault_end(duration);
         for (from, to) in [(one, other), (other, one)] {
@@ -554,7 +559,7 @@ fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
     answer.encode()
 }
 
-/// Alters a member's response as the disabled rule requires.
+/// Alters a member's response as the control requires. `Tell` responds to a poll, and `Everything` to a full sync.
 fn alter_response(defect: Option<Control>, bytes: Vec<u8>) -> Vec<u8> {
     let Some(Ok(mut answer)) = defect.map(|_| Answer::decode(&bytes)) else {
         return bytes;

@@ -1,7 +1,8 @@
 //! Checks the tokens that nodes reject because their lifetime is too long.
 //!
-//! A node may reject a token within its own limit only if revocations did not yet live that long when the token was
-//! issued. Nodes learn that from *lifetime guarantees*. This module keeps its own record of each limit's start.
+//! A node's *limit* is the longest token lifetime that it accepts. It may reject a shorter token only if revocations
+//! did not yet live that long when the token was issued. Nodes learn that from *lifetime guarantees*: published
+//! promises that all revocations live at least N hours. This module tracks by itself when each limit took effect.
 
 use authmesh_proto::lifetimes;
 use authmesh_proto::statement::Mark;
@@ -13,21 +14,21 @@ use crate::clock::{Nanos, SECOND};
 use crate::names;
 use crate::trace::Topic;
 
-/// How long a coherent node may take to publish its guarantee. It looks every 5 s, and may wait 10 s twice.
+/// How long a coherent node may take to publish its guarantee. It checks every 5 s, and may wait 10 s twice.
 const PUBLISHED_WITHIN: Nanos = 30 * SECOND;
 /// For how many seconds a guarantee stays valid at least, after a node with that limit has run.
 const MIN_GUARANTEE_SECS: u64 = 7 * 24 * 3600;
 /// A node publishes no guarantee that begins more than this many seconds in the future.
 const MAX_GUARANTEE_LEAD: i64 = 330;
 
-/// When the cluster accepted tokens of one lifetime. All times are true times.
+/// From when and until when the cluster accepts tokens of one lifetime, by the simulation's exact clock.
 #[derive(Debug, Default)]
 pub(super) struct LifetimeHistory {
     /// Until when a guarantee covers this lifetime.
     guaranteed_until: Unix,
     /// Tokens that were issued up to this time keep the former limit.
     raised_at: Unix,
-    /// The latest cutoff among the shorter revocations of nodes whose clocks were ahead.
+    /// The latest `not_before` among the shorter-lived revocations from nodes whose clocks were ahead.
     cutoff_ahead: Unix,
 }
 
@@ -86,7 +87,8 @@ impl World {
         }
     }
 
-    /// Records a new revocation. It delays every longer limit that its node could not know.
+    /// Records a new revocation. Tokens that were issued up to its `not_before` and live longer than it does may be
+    /// rejected as too long, unless a guarantee already covered their lifetime and its node is not of an older version.
     pub(super) fn track_revocation(&mut self, node: usize, mark: &Mark) {
         let (wall, host) = (self.wall_time(), &self.hosts[node]);
         let (hours, cutoff) = lifetimes::hours_of(mark);

@@ -1,4 +1,7 @@
-//! Runs of nodes that have ended or were removed, and when the other nodes may rightly keep waiting for them.
+//! Tracks the members that have stopped or were removed, and when the other nodes may rightly keep waiting for them.
+//!
+//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. An `Excuse` is a documented
+//! limitation that explains a failed check.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,8 @@ pub(super) struct Departures {
     witnesses: BTreeMap<Origin, Vec<RunId>>,
     /// When an operator first removed each run.
     pub(super) removed_at: BTreeMap<Origin, Nanos>,
-    /// Whether Redis has lost data, and so perhaps registrations, in this run or in this window of a month.
+    /// Whether Redis has lost data, and so perhaps its list of members. A 30-day run resets this for each group of
+    /// events.
     pub(super) lost_data: bool,
 }
 
@@ -77,7 +81,7 @@ impl World {
                 Excuse::CrashWithoutRedis
             });
         }
-        // The remaining waits last as long as a gossip lease without Redis. If that is short, it ends within the run.
+        // The waits below end after `redis_limit`. If that is short, they must be over before the simulation ends.
         let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
         if self.scenario.mesh.as_ref()?.redis_limit.as_secs() < 60 {
             return None;

@@ -1,7 +1,8 @@
 //! The simulated world: hosts, Redis, the network between them, and one queue of events in virtual time.
 //!
 //! A *run* is the life of one node from its start to its end, and an *origin* is the random ID of a run. A *statement*
-//! is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table.
+//! is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An *epoch* is an unbroken
+//! stretch of a log. An *excuse* is a documented limitation that explains a failed check.
 
 mod callers;
 mod clocks;
@@ -40,17 +41,13 @@ use events::{Delivery, Event};
 /// How a simulation ended. `T` counts what happened in it.
 #[derive(Debug)]
 pub struct Outcome<T = Tally> {
-    /// The seed.
     pub seed: u64,
     /// The violated invariant, if any.
     pub violation: Option<Violation>,
     /// The trace lines that concern the violation. Empty if the trace has no text.
     pub lines: Vec<String>,
-    /// The hash of the trace.
     pub hash: u64,
-    /// The number of events in the trace.
     pub events: u64,
-    /// What happened in the run.
     pub tally: T,
 }
 
@@ -63,7 +60,6 @@ pub struct Tally {
     pub from_l2: u64,
     /// Lookups served from the source.
     pub loads: u64,
-    /// Tokens accepted.
     pub accepted: u64,
     /// Tokens rejected as revoked.
     pub revoked: u64,
@@ -81,7 +77,7 @@ pub struct Tally {
     pub losses_found: u64,
     /// Log entries that a failover lost.
     pub entries_lost: u64,
-    /// Statements that the log confirmed, in runs with gossip.
+    /// Statements that Redis committed before all members had confirmed them.
     pub committed: u64,
     /// Statements that all members confirmed.
     pub confirmed_by_all: u64,
@@ -97,14 +93,13 @@ pub struct Tally {
     pub starts: u64,
     /// How many nodes loaded revocations from their disks.
     pub snapshots_loaded: u64,
-    /// Revocations whose node corrected its slow clock.
+    /// Revocations whose `not_before` is right although their node's clock was behind.
     pub corrected_cutoffs: u64,
     /// The failed checks that were excused.
     pub excuses: ExcuseCounts,
 }
 
 impl Tally {
-    /// Adds the numbers of another run.
     pub fn add(&mut self, other: &Self) {
         self.hits += other.hits;
         self.from_l2 += other.from_l2;
@@ -144,7 +139,7 @@ struct Link {
     /// The number of the subscription. Notifications of an earlier one are dropped.
     subscription: u32,
     misses_notifications: bool,
-    /// Notifications arrive in the order in which they were sent.
+    /// When the last notification arrives. Later ones must not overtake it.
     last_notified_at: Nanos,
 }
 
@@ -152,7 +147,7 @@ struct Link {
 struct Host {
     clock: Clock,
     clock_error: clocks::ClockError,
-    /// The revocations on its disk. Only hosts in a month have disks.
+    /// The revocations on its disk. Only 30-day runs simulate disks.
     snapshot: Vec<Mark>,
     node: Option<Node>,
     /// Increases at each start and each stop, so that events for an ended run are dropped.
@@ -172,7 +167,7 @@ struct Host {
     coherent_since: Option<Nanos>,
     /// How often the node was replaced. Each replacement gets a new address.
     replacements: u32,
-    /// Which of two services runs on it. Their limits may differ.
+    /// Which of two services runs on it. Their maximum token lifetimes may differ.
     service: usize,
     /// Whether the node has crashed and will restart.
     will_restart: bool,
@@ -187,12 +182,12 @@ struct Host {
     reach: callers::Reachability,
 }
 
-/// A node that waits for the end of a fill lease.
+/// A fill that waits for another node's single-flight lock on a cache entry to end.
 struct Waiter {
     from: RunId,
     flight: u64,
     name: EntryName,
-    /// Identifies the holder of the lease.
+    /// Identifies the holder of the lock.
     nonce: Nonce,
 }
 
@@ -227,7 +222,7 @@ pub(crate) struct World {
     epoch_starts: Vec<(u64, u64)>,
     network: gossip::Network,
     departures: members::Departures,
-    /// By token lifetime in hours.
+    /// Since when the cluster has accepted tokens of each lifetime, in hours.
     lifetimes: BTreeMap<u16, limits::LifetimeHistory>,
     guarantees_tracked_at: Unix,
     /// The total of all fast-forwards, which `now` does not include.
@@ -552,7 +547,6 @@ impl World {
             .record(self.now, &topics, 3, || format!("node {node} reports {event:?}"));
     }
 
-    /// Reports a violation.
     fn fail(&mut self, invariant: &'static str, topics: Vec<Topic>, message: String) {
         self.checker.fail(invariant, self.now, topics, message);
     }

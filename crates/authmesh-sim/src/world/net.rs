@@ -1,4 +1,5 @@
-//! Calls to Redis primaries, their responses, and notifications.
+//! Calls to Redis, their responses, and pub/sub notifications. A *deposed* primary still responds after a failover.
+//! The *head* is the last entry of a log. The *probe* precedes a read, and checks that the server is a primary.
 
 use std::rc::Rc;
 
@@ -66,7 +67,7 @@ impl World {
         }
     }
 
-    /// Without Redis each node has its own log.
+    /// Executes a call against the node's private log, which stands in for Redis in a cluster without Redis.
     fn run_on_local_log(&mut self, run: RunId, job: u64, op: &Op) {
         let (civil, elapsed) = (self.local_time(run.0).wall, self.elapsed());
         let log = &mut self.hosts[run.0].local_log;
@@ -149,7 +150,7 @@ impl World {
         self.send_back(call, answer.ok());
     }
 
-    /// For the control `ProbeBehindHeads`: a replica reads its heads first, and gets the primary probe later.
+    /// For the injected defect `ProbeBehindHeads`: a replica reads its heads first, and gets the probe later.
     fn read_before_probe(&mut self, call: RedisCall) {
         let shard = &self.shards[call.shard];
         let Ok(heads) = shard.heads(&self.channels_of(call.shard), true, self.now) else {
@@ -196,7 +197,7 @@ impl World {
         at_deposed: bool,
         op: &Op,
     ) -> Result<Answer, CallError> {
-        // The wrong primary redirects the call.
+        // If the channel has migrated, the call is redirected to its new primary.
         let shard = if at_deposed {
             shard
         } else {
@@ -305,7 +306,7 @@ impl World {
     }
 }
 
-/// The cache entry whose fill lease a call may end.
+/// The cache entry whose single-flight lock a call may end.
 fn changed_entry(op: &Op) -> Option<EntryName> {
     match op {
         Op::Store { name, .. } | Op::Release { name, .. } => Some(*name),

@@ -1,4 +1,7 @@
 //! The invariants of a 30-day run. They are checked after each window, which is a group of planned events.
+//!
+//! A *mark* is a revocation. A *lifetime guarantee* is a node's promise of how long revocations live, and is stored as
+//! a mark of the kind `KeySet`. An `Excuse` is a documented limitation that explains a failed check.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +16,7 @@ use crate::clock::{MS, Nanos, SECOND};
 use crate::redis::{Entry, Payload};
 use crate::trace::Topic;
 
-/// Each node audits one table per period.
+/// Once per period, each node *audits* a table: it compares its revocations with one of the 64 tables in Redis.
 const AUDIT_PERIOD_SECS: u64 = 5;
 /// How long a fault-free cluster is observed.
 const STEADY_PERIOD: Nanos = 5 * SECOND;
@@ -67,6 +70,7 @@ impl World {
         })
     }
 
+    /// Checks the cached values after a window, and tells the checker that all nodes now have all revocations.
     pub(super) fn check_window(&mut self) {
         self.scenario.end = self.now;
         if self.checker.violation.is_none() {
@@ -84,6 +88,7 @@ impl World {
     pub(super) fn stay_idle(&mut self) {
         self.heal();
         self.stay_coherent(STEADY_PERIOD);
+        // Members open a stream only to sync, so an idle cluster must open none.
         let mut streams = self.network.streams;
         // A renewed lifetime guarantee causes traffic, so retry until none is renewed.
         for _ in 0..self.running().len() {
@@ -181,8 +186,8 @@ impl World {
         }
     }
 
-    /// Checks that all nodes have the same unexpired revocations. `not_before` is not compared, because a new node may
-    /// have missed the expired one of two revocations for the same tokens.
+    /// Checks that all nodes have the same unexpired revocations. `not_before` is not compared: nodes merge two
+    /// revocations of the same tokens, but a new node does not get the one that has expired.
     fn check_equal(&mut self) {
         let now = self.wall_time();
         let live_marks = |node: &usize| {

@@ -1,4 +1,7 @@
 //! Executes the planned events of a 30-day run: deployments, crashes, outages and key rotations.
+//!
+//! To *forget* a member is to remove it with `authmesh members forget`. A *silent* member is dead, but some node still
+//! lists it in its *view* of the cluster. An `Excuse` is a documented limitation that explains a failed check.
 
 use std::collections::BTreeSet;
 
@@ -166,7 +169,6 @@ impl World {
         }
     }
 
-    /// Operators forget members that do not return.
     pub(super) fn forget_dead(&mut self) {
         for (node, origin) in std::mem::take(&mut self.month.dead) {
             self.forget_run(node, origin);
@@ -192,14 +194,13 @@ impl World {
         !excused.is_empty()
     }
 
-    /// Tracks the peak number of silent (dead but not dropped) members after a data loss. Nodes drop them one by one.
+    /// Tracks the peak number of silent members after a data loss, because nodes drop them one by one.
     pub(super) fn count_silent(&mut self) {
         if self.departures.lost_data && self.has_log() {
             self.month.max_silent = self.month.max_silent.max(self.silent_members().len());
         }
     }
 
-    /// Members that are in some node's view but are not running.
     fn silent_members(&self) -> BTreeSet<Origin> {
         let running = self.running();
         let nodes = || running.iter().filter_map(|node| self.hosts[*node].node.as_ref());
@@ -224,6 +225,7 @@ impl World {
 
     /// Handles a known limitation: a backup has expired revocations under a removed key. A node whose clock is behind
     /// considers them unexpired, and no node can re-encrypt them. Operators correct the clock and restart the node.
+    /// Returns whether that was the case.
     pub(super) fn fix_late_clock(&mut self, node: usize) -> bool {
         let wall = self.local_time(node).wall;
         let is_held_back = wall < self.wall_time() && self.has_unknown_keys_at(wall - EXPIRY_GRACE);

@@ -1,5 +1,6 @@
 //! Runs a cluster for 30 simulated days (a "month"). Events are played in windows of about a minute, and the
-//! invariants are checked after each window. The time between windows is fast-forwarded.
+//! invariants are checked after each window. The time between windows is fast-forwarded. A *statement* is a revocation
+//! or an invalidation. In an *audit*, a node compares its revocations with one table in Redis.
 
 mod checks;
 mod events;
@@ -33,15 +34,15 @@ pub(super) struct MonthState {
     pub(super) is_active: bool,
     /// The maximum token lifetime of each service in hours.
     limits: [u16; 2],
-    /// Whether new nodes have the setting `cluster.existing`.
+    /// Whether new nodes have the setting `cluster.existing`, and so never serve without the revocations.
     pub(super) is_existing: bool,
     /// Whether new nodes run the older version.
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
-    /// The peak number of members that were dead but still in some view since the data loss.
+    /// The peak number of dead members that some node still listed, since Redis lost data in this window.
     max_silent: usize,
-    /// Nodes that died permanently, with their hosts.
+    /// The host index and the member ID of each node that died permanently.
     dead: Vec<(usize, Origin)>,
     /// The encryption keys that backups have brought back to Redis after they were replaced.
     restored_keys: BTreeSet<SealingKey>,
@@ -93,6 +94,8 @@ impl World {
         }
     }
 
+    /// Plays the events of a window, lets the cluster recover, and checks it. The workload makes statements only until
+    /// `faults_end`, so that is `MAX` while the events play.
     fn play_window(&mut self, window: &Window) {
         self.tally.windows += 1;
         self.trace.record(self.now, &[Topic::World], 20, || {
@@ -106,7 +109,6 @@ impl World {
         for event in &window.events {
             self.play_event(*event, window.events.len() == 1);
         }
-        // The workload continues.
         self.run_for(MIN_WORKLOAD_TIME);
         self.run_until(self.month.window_end);
         self.heal();
@@ -237,7 +239,8 @@ impl World {
             }
             let is_late = self.now > since + HEALED_WITHIN;
             if is_late && !awaits_audit && self.has_unknown_keys() {
-                // A known limitation: only audits read tables whose logs have not changed.
+                // A known limitation: a backup has restored revocations under a removed key. Only an audit finds and
+                // re-encrypts them, because their log has not changed.
                 self.excuse(Excuse::KeyOfBackup);
                 (awaits_audit, since) = (true, self.now + AUDITED_WITHIN);
             } else if is_late {
