@@ -483,7 +483,7 @@ impl Drill {
     }
 
     /// How many members SWIM considers gone, summed over the views of all running nodes.
-    pub async fn suspected(&self) -> u64 {
+    pub async fn count_declared_dead(&self) -> u64 {
         let mut sum = 0;
         for node in self.world.fleet.running() {
             let members = self.members(node).await;

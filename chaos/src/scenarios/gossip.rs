@@ -98,7 +98,7 @@ async fn cut_one_direction(drill: &mut Drill) {
     drill.world.spaces().cut_one_way(0, 1);
     let (began, mut declared_dead) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(15) {
-        declared_dead += drill.suspected().await;
+        declared_dead += drill.count_declared_dead().await;
         drill.wait(Duration::from_millis(250)).await;
     }
     let lost = drill.world.spaces().affected_packets(0, 1);

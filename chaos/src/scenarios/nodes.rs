@@ -48,13 +48,13 @@ async fn starve_node(drill: &mut Drill) {
     let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
     while began.elapsed() < Duration::from_secs(10) {
         drill.world.freeze(victim);
-        let ((), count) = tokio::join!(drill.wait(Duration::from_millis(190)), drill.suspected());
+        let ((), count) = tokio::join!(drill.wait(Duration::from_millis(190)), drill.count_declared_dead());
         declared_dead += count;
         drill.world.thaw(victim);
         drill.wait(Duration::from_millis(10)).await;
         freezes += 1;
     }
-    declared_dead += drill.suspected().await;
+    declared_dead += drill.count_declared_dead().await;
     drill.end_fault(fault, format!("it was stopped {freezes} times"));
     drill.count("times that a node declared a living one dead", declared_dead, 0);
 }

@@ -107,7 +107,7 @@ struct Requester {
     by_stream: bool,
 }
 
-enum Event {
+enum SpreadEvent {
     Request(Requester, Vec<u8>),
     /// The ID that the requester gave its request (`exchange`), and the response.
     Response(u64, Vec<u8>),
@@ -116,7 +116,7 @@ enum Event {
     ReadRedis,
 }
 
-struct Node {
+struct SpreadNode {
     machine: Gossip,
     timer_at: Nanos,
     has_redis: bool,
@@ -130,11 +130,11 @@ struct Node {
 
 struct Cluster {
     now: Nanos,
-    nodes: Vec<Node>,
+    nodes: Vec<SpreadNode>,
     /// The revocation table of all nodes. It stays empty, because only invalidations are sent.
     marks: Revocations,
     /// Events by time and order of creation, each with its node.
-    queue: BTreeMap<(Nanos, u64), (usize, Event)>,
+    queue: BTreeMap<(Nanos, u64), (usize, SpreadEvent)>,
     sequence: u64,
     rng: Rng,
     /// How many of 1,000 datagrams are lost.
@@ -164,7 +164,7 @@ const fn local_time(now: Nanos) -> Now {
 }
 
 impl Cluster {
-    fn schedule(&mut self, at: Nanos, node: usize, event: Event) {
+    fn schedule(&mut self, at: Nanos, node: usize, event: SpreadEvent) {
         self.sequence += 1;
         self.queue.insert((at, self.sequence), (node, event));
     }
@@ -179,7 +179,7 @@ impl Cluster {
         while let Some(action) = self.nodes[node].machine.poll() {
             self.execute(node, action);
         }
-        let Node { machine, timer_at, .. } = &mut self.nodes[node];
+        let SpreadNode { machine, timer_at, .. } = &mut self.nodes[node];
         let due = machine
             .poll_timeout()
             .as_nanos()
@@ -187,7 +187,7 @@ impl Cluster {
             .max(self.now + 1);
         if due < *timer_at || *timer_at <= self.now {
             *timer_at = due;
-            self.schedule(due, node, Event::Timer);
+            self.schedule(due, node, SpreadEvent::Timer);
         }
     }
 
@@ -201,7 +201,7 @@ impl Cluster {
                     exchange,
                     by_stream,
                 };
-                self.transmit(to, by_stream, request.len(), Event::Request(requester, request));
+                self.transmit(to, by_stream, request.len(), SpreadEvent::Request(requester, request));
             }
             Action::Answer { answer, .. } => {
                 if let Some(to) = self.requester.take() {
@@ -209,7 +209,7 @@ impl Cluster {
                         to.node,
                         to.by_stream,
                         answer.len(),
-                        Event::Response(to.exchange, answer),
+                        SpreadEvent::Response(to.exchange, answer),
                     );
                 }
             }
@@ -219,7 +219,7 @@ impl Cluster {
         }
     }
 
-    fn transmit(&mut self, to: usize, by_stream: bool, bytes: usize, event: Event) {
+    fn transmit(&mut self, to: usize, by_stream: bool, bytes: usize, event: SpreadEvent) {
         self.bytes += bytes as u64;
         if !by_stream {
             self.datagrams += 1;
@@ -231,15 +231,15 @@ impl Cluster {
         }
     }
 
-    fn handle(&mut self, node: usize, event: Event) {
+    fn handle(&mut self, node: usize, event: SpreadEvent) {
         match event {
-            Event::Timer if self.nodes[node].timer_at == self.now => self.input(node, None),
-            Event::Timer => {}
-            Event::Response(exchange, answer) => {
+            SpreadEvent::Timer if self.nodes[node].timer_at == self.now => self.input(node, None),
+            SpreadEvent::Timer => {}
+            SpreadEvent::Response(exchange, answer) => {
                 let answer = Some(answer);
                 self.input(node, Some(Input::Answered { exchange, answer }));
             }
-            Event::Request(requester, request) => {
+            SpreadEvent::Request(requester, request) => {
                 self.requester = Some(requester);
                 let input = Input::Asked {
                     token: 0,
@@ -254,7 +254,7 @@ impl Cluster {
                 self.input(node, Some(input));
                 self.report.oversized += u64::from(self.requester.take().is_some());
             }
-            Event::ReadRedis => {
+            SpreadEvent::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
                     // The node renews its registration (`Announced`), and has read all logs to their ends (`Proven`).
@@ -262,7 +262,7 @@ impl Cluster {
                     self.input(node, Some(Input::Announced(now)));
                     self.input(node, Some(Input::Proven(now)));
                 }
-                self.schedule(self.now + SECOND, node, Event::ReadRedis);
+                self.schedule(self.now + SECOND, node, SpreadEvent::ReadRedis);
             }
         }
     }
@@ -312,7 +312,7 @@ impl Cluster {
                 );
                 self.input(node, Some(Input::Proven(now)));
                 let first_read = 200 * MS + self.rng.below(SECOND);
-                self.schedule(first_read, node, Event::ReadRedis);
+                self.schedule(first_read, node, SpreadEvent::ReadRedis);
             }
             for member in &registered {
                 self.input(node, Some(Input::Up(member.peer.clone())));
@@ -401,7 +401,7 @@ pub fn measure(nodes: usize, has_redis: bool, loss: u64, seed: u64) -> Report {
             },
             ..GossipConfig::default()
         };
-        Node {
+        SpreadNode {
             machine: Gossip::new(config, peer(number), local_time(0).boot),
             timer_at: 0,
             has_redis,

@@ -74,7 +74,7 @@ impl Report {
         let report_error = |problem: String| Error(format!("invalid report of benchmark `{bench}`: {problem}"));
         let bench_report: BenchReport = serde_json::from_str(json).map_err(|e| report_error(e.to_string()))?;
         if bench_report.figures.is_empty() {
-            return Err(report_error("it has none".into()));
+            return Err(report_error("it has no figures".into()));
         }
         if bench_report.figures.len() > MAX_FIGURES {
             return Err(report_error(format!(

@@ -3,7 +3,8 @@
 //! A *mark* is a revocation. A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2
 //! while a writer changes its source. The log's *head* is its state after the last entry. Its *epoch* (`incarnation`)
 //! changes when writes were lost, and its *generation* rises to invalidate all L2 values. An L2 value is valid only
-//! while it has both values of the head. A *bucket* groups revocations by expiry hour.
+//! while it has both values of the head. A *bucket* groups revocations by expiry hour. A `Mint` entry starts an epoch,
+//! and a channel without a log is `Unborn`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
 /// The expiry hour and the encoded key (its Redis hash field) of a revocation, which identify it in the table.
 type MarkId = (u64, [u8; 33]);
 
+/// Whether the entry is in the log without its effect on the table or L2. Such a `Bare` entry raises the generation.
 const fn is_log_only(entry: &LogEntry) -> bool {
     matches!(entry.payload, Payload::Bare(_))
 }

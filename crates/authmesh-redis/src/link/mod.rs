@@ -52,6 +52,7 @@ struct LinkState {
     map: watch::Sender<Option<Arc<SlotMap>>>,
     /// Incremented when the main command connection to any server is replaced.
     reconnections: Arc<watch::Sender<u64>>,
+    /// The last *search*: a query of the known servers for a new slot map.
     search: tokio::sync::Mutex<LastSearch>,
     is_searching: AtomicBool,
     /// Round-robin offset of the server that the next search starts with.

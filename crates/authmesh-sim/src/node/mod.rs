@@ -1,9 +1,9 @@
 //! A simulated node: the SDK's state machine, with a driver for the simulation.
 //!
-//! This module makes no decisions about coherence. Every call of the state machine becomes an [`Output::Send`] with a
-//! *job* number, which its response repeats. A *flight* is a single-flight fill of one cache key. A *statement* carries
-//! a revocation or an invalidation, a *run* lasts from a node's start to its stop, and a *control* is an injected
-//! defect.
+//! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
+//! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
+//! key. A *statement* carries a revocation or an invalidation, a *run* lasts from a node's start to its stop, and a
+//! *control* is an injected defect.
 
 mod cache;
 mod calls;
@@ -198,6 +198,7 @@ enum Job {
         flight: u64,
         read: L2Read,
     },
+    /// Takes the single-flight lock of a cache entry.
     Lease {
         flight: u64,
     },
@@ -379,7 +380,7 @@ impl Node {
         self.handle(now, Input::Notification(self.open(entry)));
     }
 
-    /// Whether the members' clocks have served as this node's second clock, instead of the clock of Redis.
+    /// Whether the members' clocks instead of Redis's have served as the reference for this node's own clock.
     #[must_use]
     pub const fn has_used_members_clocks(&self) -> bool {
         self.has_used_members_clocks

@@ -129,7 +129,7 @@ impl World {
                 bridge,
                 duration,
             } => self.split(sides, direction, bridge, duration),
-            Fault::Cut(one, revoker, duration) => self.cut(one, revoker, duration),
+            Fault::Cut(one, other, duration) => self.cut(one, other, duration),
             Fault::NoRegistration(node, duration) => {
                 self.hosts[node].unregistered_until = self.fault_end(duration);
             }

@@ -39,6 +39,7 @@ pub(super) enum GossipStep {
     Request {
         to: Origin,
         from: RunId,
+        /// The sender, as the receiver sees it.
         peer: Peer,
         exchange: u64,
         request: Vec<u8>,
@@ -97,7 +98,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Removes expired partitions and pending requests before a fast-forward.
+    /// Removes expired partitions, and all pending requests, before a fast-forward.
     pub(super) fn settle(&mut self, now: Nanos) {
         self.cuts.retain(|cut| now < cut.until);
         self.pending.clear();
@@ -393,7 +394,7 @@ impl World {
         }
     }
 
-    /// Whether this host is a seed address. In a 30-day run, only hosts with a running or restarting node are.
+    /// Whether this host is a seed address. In the 30-day scenario, only hosts with a running or restarting node are.
     fn is_seed(&self, host: usize) -> bool {
         let host = &self.hosts[host];
         !self.month.is_active || host.will_restart || host.node.is_some() && !host.is_leaving

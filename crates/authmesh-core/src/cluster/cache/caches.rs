@@ -20,8 +20,9 @@ use crate::ports::{Asked, Entropy};
 #[derive(Debug)]
 pub(crate) struct Caches {
     pub(crate) entries: Store<Entry>,
-    /// Has a random per-process key. Each verification policy and namespace derives its own hasher from it.
+    /// Hashes L1 keys with a random per-process secret. Each policy and namespace derives its own hasher from it.
     pub(crate) digester: Digester,
+    /// Hashes cached values, so that nodes can compare them.
     pub(super) values: ValueDigester,
     /// The loads in progress, which concurrent callers share.
     pub(super) flights: Flights,

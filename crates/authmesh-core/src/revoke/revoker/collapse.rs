@@ -45,7 +45,7 @@ pub(crate) struct SubjectCounts(Mutex<BTreeMap<ScopeId, BTreeMap<ScopeId, Revoke
 impl SubjectCounts {
     /// Counts a token whose revocation lives until `expires`. If the subject has too many, returns the `iat` up to
     /// which all of the subject's tokens should be revoked instead.
-    pub(super) fn count(&self, now: Unix, token: ScopeId, owner: TokenSubject, expires: Unix) -> Option<Unix> {
+    pub(super) fn add_token(&self, now: Unix, token: ScopeId, owner: TokenSubject, expires: Unix) -> Option<Unix> {
         let mut subjects = self.0.lock();
         if subjects.len() >= MAX_SUBJECTS && !subjects.contains_key(&owner.subject) {
             make_room(&mut subjects, now);
@@ -96,23 +96,23 @@ mod tests {
         let subjects = SubjectCounts::default();
         for n in 0..TOKENS_OF_A_SUBJECT {
             let issued_at = NOW - 1000 + n as Unix;
-            assert_eq!(subjects.count(NOW, id(n), owner(1, issued_at), NOW + 3600), None);
+            assert_eq!(subjects.add_token(NOW, id(n), owner(1, issued_at), NOW + 3600), None);
         }
         // The same token again, and one of another subject.
-        assert_eq!(subjects.count(NOW, id(0), owner(1, NOW - 1000), NOW + 3600), None);
-        assert_eq!(subjects.count(NOW, id(900), owner(2, NOW), NOW + 3600), None);
+        assert_eq!(subjects.add_token(NOW, id(0), owner(1, NOW - 1000), NOW + 3600), None);
+        assert_eq!(subjects.add_token(NOW, id(900), owner(2, NOW), NOW + 3600), None);
         let newest = NOW - 1000 + 63;
         assert_eq!(
-            subjects.count(NOW, id(901), owner(1, NOW - 5000), NOW + 3600),
+            subjects.add_token(NOW, id(901), owner(1, NOW - 5000), NOW + 3600),
             Some(newest)
         );
         assert_eq!(
-            subjects.count(NOW, id(902), owner(1, NOW - 1), NOW + 3600),
+            subjects.add_token(NOW, id(902), owner(1, NOW - 1), NOW + 3600),
             Some(NOW - 1)
         );
         // Tokens that the revocation of the subject covers have none of their own.
         assert_eq!(
-            subjects.count(NOW, id(903), owner(1, NOW - 5000), NOW + 3600),
+            subjects.add_token(NOW, id(903), owner(1, NOW - 5000), NOW + 3600),
             Some(newest)
         );
     }
@@ -126,12 +126,12 @@ mod tests {
             } else {
                 (NOW - 100, NOW + 3600)
             };
-            subjects.count(NOW, id(n), owner(1, issued_at), expires);
+            subjects.add_token(NOW, id(n), owner(1, issued_at), expires);
         }
         let later = NOW + 10;
-        assert_eq!(subjects.count(later, id(100), owner(1, NOW - 50), NOW + 3600), None);
+        assert_eq!(subjects.add_token(later, id(100), owner(1, NOW - 50), NOW + 3600), None);
         assert_eq!(
-            subjects.count(later, id(101), owner(1, NOW - 60), NOW + 3600),
+            subjects.add_token(later, id(101), owner(1, NOW - 60), NOW + 3600),
             Some(NOW - 50)
         );
     }
@@ -140,12 +140,12 @@ mod tests {
     fn no_more_subjects_are_counted_than_there_is_room_for_and_the_busiest_stay() {
         let subjects = SubjectCounts::default();
         for n in 0..TOKENS_OF_A_SUBJECT {
-            subjects.count(NOW, id(n), owner(0, NOW), NOW + 3600);
+            subjects.add_token(NOW, id(n), owner(0, NOW), NOW + 3600);
         }
         for subject in 1..MAX_SUBJECTS + 100 {
-            subjects.count(NOW, id(1000 + subject), owner(subject, NOW), NOW + 3600);
+            subjects.add_token(NOW, id(1000 + subject), owner(subject, NOW), NOW + 3600);
         }
         assert_eq!(subjects.0.lock().len(), MAX_SUBJECTS);
-        assert_eq!(subjects.count(NOW, id(999), owner(0, NOW), NOW + 3600), Some(NOW));
+        assert_eq!(subjects.add_token(NOW, id(999), owner(0, NOW), NOW + 3600), Some(NOW));
     }
 }

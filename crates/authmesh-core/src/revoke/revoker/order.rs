@@ -123,6 +123,7 @@ impl RevocationOrder {
         let why = self.why.clone().unwrap_or_default();
         let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
         let except = exception_scope(revoker, &scope, session, token).await?;
+        // `only` is a second ID that narrows the target, such as the client of a subject.
         let condition = match (scope.only, except) {
             (None, None) => Condition::None,
             (None, Some(except)) => Condition::Except(except),
@@ -176,7 +177,7 @@ impl RevocationOrder {
         let subject_revocation = scope
             .token_subject
             .filter(|_| is_unrestricted)
-            .and_then(|owner| Some((owner, revoker.subjects.count(now.wall, scope.id, owner, expires)?)));
+            .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)));
         if let Some((owner, not_before)) = subject_revocation {
             mark.key.scope = owner.subject;
             mark.key.condition = Condition::Except(TOKEN_RECORDS_SCOPE);

@@ -42,6 +42,7 @@ impl RecheckState {
     }
 }
 
+// An explained token is one for which a caller has requested an `Explanation`.
 /// The result of the recheck of an explained token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
