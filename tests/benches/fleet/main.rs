@@ -91,7 +91,8 @@ impl Setup {
     }
 }
 
-const SETUPS: [Setup; 10] = [
+/// 250 nodes with gossip are missing, because they do not become ready on two cores.
+const SETUPS: [Setup; 9] = [
     Setup::new("8-redis", 8, Topology::Single),
     Setup::new("8-gossip", 8, Topology::Single).with_gossip(),
     Setup::new("8-cluster", 8, Topology::Cluster),
@@ -100,9 +101,6 @@ const SETUPS: [Setup; 10] = [
     Setup::new("80-gossip", 80, Topology::Single).with_gossip(),
     Setup::new("80-cluster", 80, Topology::Cluster),
     Setup::new("250-redis", 250, Topology::Single),
-    Setup::new("250-gossip", 250, Topology::Single)
-        .with_gossip()
-        .without_reference(),
     Setup::new("250-cluster", 250, Topology::Cluster).without_reference(),
 ];
 
