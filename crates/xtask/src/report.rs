@@ -282,7 +282,7 @@ mod tests {
         let cases = [
             ("", "EOF"),
             ("{}", "figures"),
-            (r#"{"figures":[]}"#, "none"),
+            (r#"{"figures":[]}"#, "no figures"),
             (r#"{"figures":[{"name":"a","value":null,"unit":"ns"}]}"#, "null"),
             (r#"{"figures":[{"name":"a","value":1,"unit":"ns","rato":2}]}"#, "rato"),
             (
