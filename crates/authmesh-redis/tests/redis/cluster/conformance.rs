@@ -3,10 +3,10 @@
 use authmesh::ports::BoxFuture;
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer};
 
-use super::{Shared, adapter, config, shared};
+use super::{ClusterLoan, adapter, config, shared};
 use crate::conformance::{LOG_ENTRIES, MEMBERS};
 
-struct Cluster(Shared);
+struct Cluster(ClusterLoan);
 
 impl ClusterFactory for Cluster {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {

@@ -25,13 +25,13 @@ static IDLE: Mutex<Vec<RedisCluster>> = Mutex::new(Vec::new());
 static PERMITS: Semaphore = Semaphore::const_new(3);
 
 /// A cluster that one test uses alone, and then leaves to the next.
-pub(crate) struct Shared {
+pub(crate) struct ClusterLoan {
     /// `None` only while this value is dropped.
     cluster: Option<RedisCluster>,
     _permit: SemaphorePermit<'static>,
 }
 
-impl std::ops::Deref for Shared {
+impl std::ops::Deref for ClusterLoan {
     type Target = RedisCluster;
 
     fn deref(&self) -> &RedisCluster {
@@ -39,14 +39,14 @@ impl std::ops::Deref for Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for ClusterLoan {
     fn drop(&mut self) {
         IDLE.lock().extend(self.cluster.take());
     }
 }
 
 /// A new cluster, or one that is repaired after its previous test.
-pub(crate) async fn shared() -> Shared {
+pub(crate) async fn shared() -> ClusterLoan {
     let permit = PERMITS.acquire().await.unwrap();
     let idle = IDLE.lock().pop();
     let cluster = match idle {
@@ -56,7 +56,7 @@ pub(crate) async fn shared() -> Shared {
         }
         None => RedisCluster::start().await,
     };
-    Shared {
+    ClusterLoan {
         cluster: Some(cluster),
         _permit: permit,
     }

@@ -15,7 +15,7 @@ use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_testkit::{ISSUER, TestIssuer, key_ring};
 use authmesh_tests::redis_cluster::RedisCluster;
 
-use super::{Shared, config, shared};
+use super::{ClusterLoan, config, shared};
 use crate::fixture::{SLOT, eventually};
 use crate::nodes::{accepts, node, refuses};
 
@@ -38,7 +38,7 @@ const BEGINNING: Position = Position {
 };
 
 struct Scene {
-    cluster: Shared,
+    cluster: ClusterLoan,
     config: RedisConfig,
     issuer: TestIssuer,
     nodes: Vec<AuthMesh>,
