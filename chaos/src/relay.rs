@@ -19,7 +19,6 @@ const MAX_DEPTH: u32 = 16;
 /// A running relay. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct Relay {
-    /// The address that it listens on.
     pub address: SocketAddr,
     dropping: Arc<AtomicBool>,
     dropped: Arc<AtomicU64>,
@@ -27,7 +26,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts a relay to `redis` on a free port of this address.
+    /// Starts a relay to `redis` on a free port of `ip`.
     pub async fn start(ip: std::net::IpAddr, redis: SocketAddr) -> Self {
         let listener = TcpListener::bind((ip, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("address of a bound socket");
@@ -49,12 +48,10 @@ impl Relay {
         }
     }
 
-    /// Starts or stops dropping notifications.
     pub fn drop_notifications(&self, dropping: bool) {
         self.dropping.store(dropping, Ordering::SeqCst);
     }
 
-    /// Number of dropped notifications.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::SeqCst)
     }

@@ -1,4 +1,4 @@
-//! Writes the results as `report.json` and `report.md`.
+//! Writes the results as `report.json` and `report.md`. A scenario is *not staged* if its fault did not happen.
 
 mod markdown;
 
@@ -10,14 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::drill::{Outcome, Scenario, Status};
 
-/// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// CPUs, kernel, and load at the start.
     pub machine: String,
-    /// The seed of the run.
     pub seed: u64,
-    /// One row for each scenario.
     pub rows: Vec<Row>,
 }
 
@@ -26,15 +23,12 @@ pub struct Report {
 pub struct Row {
     /// Its number in the documentation.
     pub number: String,
-    /// Its name.
     pub name: String,
-    /// The fault.
     pub fault: String,
     /// The expected behaviour.
     pub holds: String,
     /// Duration in milliseconds.
     pub took: u64,
-    /// The result.
     pub outcome: Outcome,
 }
 
@@ -47,7 +41,6 @@ fn format_duration(seconds: f64) -> String {
 }
 
 impl Row {
-    /// Creates the row of a finished scenario.
     pub fn new(scenario: &Scenario, took: u64, outcome: Outcome) -> Self {
         Self {
             number: scenario.number.to_owned(),
@@ -61,7 +54,6 @@ impl Row {
 }
 
 impl Report {
-    /// Creates an empty report for this machine.
     pub fn new(seed: u64) -> Self {
         Self {
             machine: describe_machine(),
@@ -89,7 +81,7 @@ impl Report {
         line
     }
 
-    /// 1 if a guarantee was violated, else 3 if a scenario was "not staged" (its fault did not happen), else 0.
+    /// 1 if a guarantee was violated, else 3 if a scenario was not staged, else 0.
     pub fn exit_code(&self) -> u8 {
         match (self.count(Status::Broke), self.count(Status::NotStaged)) {
             (1.., _) => 1,
@@ -98,7 +90,6 @@ impl Report {
         }
     }
 
-    /// Reads an existing `report.json`.
     pub fn read(file: &Path) -> io::Result<Self> {
         Ok(serde_json::from_slice(&fs::read(file)?)?)
     }

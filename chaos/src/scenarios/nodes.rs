@@ -1,4 +1,7 @@
 //! Authmesh nodes are starved of CPU time, restarted, or replaced. An *incarnation* is the ID of one run of a node.
+//!
+//! A `Drill` runs one scenario on a cluster whose settings are a `Shape`. Its `count`, `figure` and `time` report a
+//! value and its limit. `end_fault` takes a *proof*: a text that shows that the fault happened, and is empty otherwise.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -146,7 +149,7 @@ async fn reuse_address(drill: &mut Drill) {
     wait.await;
     let is_new = old_id != new_id && !old_id.is_empty();
     drill.end_fault(fault, proof_if(is_new, format!("incarnation {old_id} became {new_id}")));
-    // Members register again every 10 s.
+    // Each node renews its membership record in Redis every 10 s.
     let limit = Duration::from_secs(10);
     drill.time("until no node knew the old one", restarted_at.elapsed(), Some(limit));
 }

@@ -1,5 +1,5 @@
 //! A user is disabled at the provider, which tells no one. Nodes find out by *rechecks*: they periodically confirm each
-//! JWT with the provider.
+//! JWT with the provider. A `Drill` runs one scenario on a cluster whose settings are a `Shape`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ const RECHECK_LIFETIME: Duration = Duration::from_secs(4);
 const ROUNDING: Duration = Duration::from_secs(1);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    // The service that embeds the SDK does not support rechecks.
+    // All nodes are servers (`embedded: 0`), because the test service that embeds the SDK does not support rechecks.
     let shape = || Shape {
         issuer: format!(
             "recheck = \"userinfo\"\n[issuers.upstream]\nlifetime = \"{}s\"\nbackoff_ceiling = \"2s\"",
@@ -86,7 +86,7 @@ async fn user_disabled(drill: &mut Drill) {
     check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     drill.world.kill(0);
     drill.world.restart(0).await;
-    // Lasts longer than nodes cache the provider's rejection of a token.
+    // This check outlasts the time for which nodes cache the provider's rejection of a token.
     check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     let failures = drill.stats("/counts/rechecks_failed").await;
     drill.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));

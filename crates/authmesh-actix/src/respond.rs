@@ -4,7 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::body::BoxBody;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
-use authmesh_tower::guard::Finish;
+use authmesh_tower::guard::ResponseChanges;
 use bytes::Bytes;
 
 pub(crate) fn to_actix(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> {
@@ -18,8 +18,8 @@ pub(crate) fn to_actix(source: &http::Response<Bytes>) -> HttpResponse<BoxBody> 
     response
 }
 
-/// Applies the middleware's header changes (`Finish`), such as `Cache-Control`, to the response of an admitted request.
-pub(crate) fn apply_changes(changes: Finish, headers: &mut HeaderMap) {
+/// Applies the middleware's header changes, such as `Cache-Control`, to the response of an admitted request.
+pub(crate) fn apply_changes(changes: ResponseChanges, headers: &mut HeaderMap) {
     if changes.is_nothing() {
         return;
     }

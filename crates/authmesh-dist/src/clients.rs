@@ -49,7 +49,6 @@ struct PythonManifest {
     classifiers: Vec<String>,
 }
 
-/// Adds both packages to the release.
 pub(crate) fn add(source: &Source, artifacts: &mut Artifacts) -> Result<()> {
     let folder = source.root.join(CLIENTS_DIR);
     let (name, tarball) = npm_tarball(&folder.join("node"), source.timestamp)?;

@@ -195,7 +195,6 @@ pub enum KeySetError {
     },
 }
 
-/// The first few skipped keys with their reasons; the rest is only counted.
 fn list_reasons(skipped: &[SkippedKey]) -> String {
     const MAX_LISTED: usize = 4;
     let mut text = String::new();

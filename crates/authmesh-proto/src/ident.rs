@@ -65,7 +65,7 @@ macro_rules! opaque {
         pub struct $name(pub [u8; $len]);
 
         impl $name {
-            /// The bytes of the name.
+            /// The raw bytes.
             #[must_use]
             pub const fn as_bytes(&self) -> &[u8; $len] {
                 &self.0
@@ -235,7 +235,7 @@ impl StatementName {
     /// counted, a gap in the counters always means that a statement was missed.
     pub const RESTATED: u64 = 0;
 
-    /// The name of a restatement.
+    /// The ID of a restatement.
     #[must_use]
     pub const fn restatement(origin: Origin, channel: ChannelId) -> Self {
         Self {

@@ -49,7 +49,7 @@ pub(crate) fn number(value: &Value) -> Option<i64> {
     }
 }
 
-/// Parses the reply to `MGET` with one key. `Some(None)`: the key has no string.
+/// Parses the reply to `MGET` with one key. `Some(None)`: the key is missing, or is not a string.
 pub(crate) fn only_value(reply: Value) -> Option<Option<Vec<u8>>> {
     match fields(reply)? {
         [Value::Nil] => Some(None),
@@ -64,7 +64,7 @@ pub(crate) fn time(value: Value) -> Option<Duration> {
     Some(Duration::from_secs(seconds?).saturating_add(Duration::from_micros(micros?)))
 }
 
-/// An entry of a Redis stream. `entry` is `None` unless it holds a log entry with this ID and the stream's shard.
+/// An entry of a Redis stream. `entry` is `None` unless it holds a valid log entry with this ID and channel.
 pub(crate) struct StreamEntry {
     pub(crate) id: StreamId,
     pub(crate) entry: Option<LogEntry>,
@@ -73,13 +73,9 @@ pub(crate) struct StreamEntry {
 impl StreamEntry {
     /// A position is the stream ID and the entry's random nonce. An invalid entry gets a nonce of zeros.
     pub(crate) fn position(&self) -> Position {
-        self.entry.as_ref().map_or(
-            Position {
-                id: self.id,
-                nonce: Nonce([0; 16]),
-            },
-            |entry| entry.head.position,
-        )
+        let (id, nonce) = (self.id, Nonce([0; 16]));
+        let entry = self.entry.as_ref();
+        entry.map_or(Position { id, nonce }, |entry| entry.head.position)
     }
 }
 
@@ -108,7 +104,7 @@ fn parse_entry(channel: ChannelId, value: Value) -> Option<StreamEntry> {
     Some(StreamEntry { id, entry })
 }
 
-/// Parses the reply to `XREVRANGE log + - COUNT 1`. `Some(None)`: the log is missing, or its last entry is invalid.
+/// Parses a log's last entry (`XREVRANGE log + - COUNT 1`). `Some(None)`: the log is missing, or the entry is invalid.
 pub(crate) fn head(channel: ChannelId, reply: Value) -> Option<Option<Head>> {
     let reply = stream(channel, reply)?.into_iter().next();
     Some(reply.and_then(|item| item.entry).map(|entry| entry.head))

@@ -1,10 +1,11 @@
-//! The L2 cache: one key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the lock
-//! of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is written).
+//! The L2 cache: one Redis key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the
+//! lock of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is
+//! written). Each entry belongs to a channel, and shares the hash slot of that channel's revocation log.
 
 use std::time::Duration;
 
 use authmesh::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
-use authmesh_proto::ident::{EntryName, Incarnation, Nonce};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce};
 use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
@@ -16,7 +17,6 @@ use crate::link::{Call, Script, SlotId, head_command};
 const MAX_VALUE_BYTES: usize = 1 << 20;
 /// Longer TTLs are capped to this value. The protocol's TTLs are at most a day.
 const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
-/// The delay between checks of whether a lease is gone. It doubles up to [`MAX_POLL_DELAY`].
 const INITIAL_POLL_DELAY: Duration = Duration::from_millis(5);
 const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 
@@ -27,7 +27,7 @@ impl Store for RedisAdapter {
             // Unlike GET, MGET returns no error for a key of another type.
             let mut mget = redis::cmd("MGET");
             mget.arg(self.keys().entry(&name));
-            // Two commands with one key each, because Redis refuses a script with two keys while the slot is moving.
+            // Two commands with one key each, because Redis rejects a script with two keys while the slot migrates.
             // The value is read first, so that the log's head (its last entry) is not older than the value.
             let commands = [mget, head_command(&self.keys().log(channel))];
             let replies = self.values().commands(slot, &commands).await?;
@@ -111,7 +111,7 @@ impl Store for RedisAdapter {
         })
     }
 
-    /// Polls until the lease is gone. Each waiter costs the server about 20 reads a second.
+    /// Polls, with backoff, until the lease is gone. Each waiter costs the server about 20 reads a second.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let mut pause = INITIAL_POLL_DELAY;
@@ -173,7 +173,7 @@ impl Store for RedisAdapter {
 }
 
 impl RedisAdapter {
-    /// Begins a script call with the keys of the log and the entry, and the number of their channel (shard).
+    /// Begins a script call with the keys of the log and the entry, and the number of their channel.
     fn entry_call<'a>(&self, script: &'a Script, name: &EntryName) -> Call<'a> {
         let channel = name.slot().channel;
         let call = script.call().key(self.keys().log(channel));
@@ -211,7 +211,8 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
     )))
 }
 
-/// Whether the entry still holds the lease with this nonce, and the log has not invalidated all L2 entries since.
+/// Whether the entry still contains the lease with this nonce. A lease is void once the log has another epoch
+/// (`incarnation`), because Redis lost writes, or another generation, because the whole channel was invalidated.
 fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;
@@ -230,10 +231,10 @@ fn parse_lease(reply: Value) -> Option<LeaseOutcome> {
         b"B" => Some(LeaseOutcome::OnHold),
         b"H" => Some(LeaseOutcome::Held(Nonce(bytes(parts.next()?)?.try_into().ok()?))),
         b"T" => {
-            let identity = bytes(parts.next()?)?;
-            let (epoch, generation) = identity.split_first_chunk()?;
+            let log_state = bytes(parts.next()?)?;
+            let (epoch, generation) = log_state.split_first_chunk()?;
             Some(LeaseOutcome::Taken(
-                Incarnation(*epoch),
+                Epoch(*epoch),
                 u64::from_be_bytes(generation.try_into().ok()?),
             ))
         }

@@ -67,7 +67,7 @@ impl Trace {
         }
     }
 
-    /// Records an event that is too common for a line of text.
+    /// Counts and hashes an event. Call it directly for events that are too common for a line of text.
     pub fn count(&mut self, at: Nanos, topics: &[Topic], code: u64) {
         self.events += 1;
         self.fold(at);
@@ -89,7 +89,6 @@ impl Trace {
         self.hash = (self.hash ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
     }
 
-    /// The hash of all events so far.
     #[must_use]
     pub const fn hash(&self) -> u64 {
         self.hash
@@ -112,7 +111,7 @@ impl Trace {
             .iter()
             .map(|line| format!("{} {}", Seconds(line.at), line.text))
             .collect();
-        // One fill serves many callers at once.
+        // One fill serves many callers at once, which gives identical lines.
         texts.dedup();
         // Cache responses are less informative than state changes, so keep only the newest ones.
         let responses = texts.iter().filter(|line| line.contains(RESPONSE_MARKER)).count();

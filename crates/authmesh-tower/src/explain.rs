@@ -1,7 +1,6 @@
 //! Diagnostic headers that show how a token was verified.
 //!
-//! They reveal the state of the cluster, so send them only if the operator enables them. A node is *blind* while it
-//! may be missing revocations.
+//! They reveal the state of the cluster, so send them only if the operator enables them.
 
 use authmesh::Answer;
 use http::{HeaderMap, HeaderName, HeaderValue};

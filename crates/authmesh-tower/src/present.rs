@@ -44,7 +44,8 @@ impl<'a> RequestCredentials<'a> {
         Ok(candidate.map(|candidate| Self::new(head, candidate)))
     }
 
-    /// Verifies each token and chooses one, after [`RequestCredentials::find`] has found several.
+    /// Verifies each token and chooses one, after [`RequestCredentials::find`] found several and returned `conflict`.
+    /// `scope` holds the verification results of this request.
     pub(crate) async fn choose(
         head: &RequestHead<'a>,
         guard: &Guard,
@@ -52,14 +53,14 @@ impl<'a> RequestCredentials<'a> {
         verifier: &Verifier,
         conflict: CredentialError,
     ) -> Result<Self, CredentialError> {
-        let rivals = Rivals::of(head, guard.source(), conflict)?;
-        let mut answers = Vec::with_capacity(rivals.tokens().len());
-        for candidate in rivals.tokens() {
+        let candidates = Rivals::of(head, guard.source(), conflict)?;
+        let mut results = Vec::with_capacity(candidates.tokens().len());
+        for candidate in candidates.tokens() {
             let credentials = Self::new(head, *candidate);
             let verification = scope.verify(guard, verifier, &credentials);
-            answers.push(with_caller_trace(head.headers, verification).await);
+            results.push(with_caller_trace(head.headers, verification).await);
         }
-        rivals.decide(&answers).map(|candidate| Self::new(head, candidate))
+        candidates.decide(&results).map(|candidate| Self::new(head, candidate))
     }
 
     pub(crate) fn token(&self) -> &'a [u8] {

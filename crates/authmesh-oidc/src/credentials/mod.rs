@@ -46,7 +46,6 @@ enum AuthMethod {
     Bearer { name: String, token: Secret },
 }
 
-/// A secret, which is overwritten in memory when the last copy is dropped.
 #[derive(Clone)]
 struct Secret(Arc<Zeroizing<String>>);
 
@@ -256,7 +255,6 @@ pub(crate) fn authorization_header(scheme: &str, credential: &str) -> Result<Hea
     Ok(value)
 }
 
-/// Returns `text` if it passes [`validate`].
 fn validated(label: &str, text: String) -> Result<String, CredentialError> {
     validate(label, &text)?;
     Ok(text)

@@ -47,6 +47,7 @@ use crate::headers;
 ///
 /// This type does not check `iss`, `aud` and `client_id`; the node's verifier does.
 pub struct Introspection {
+    /// The endpoint's URL, either configured or found by discovery.
     location: Location,
     auth: RwLock<ClientAuth>,
     /// Verifies signed responses. `None` means that responses are plain JSON.
@@ -180,10 +181,11 @@ impl Introspection {
         if !credentials::is_bearer_token(token) {
             return Ok(TokenState::Inactive);
         }
-        let target = self.location.find(false).await?;
+        let target = self.location.find(/* no_cache */ false).await?;
         match self.query_endpoint(&target, token).await {
             Ok(state) => Ok(state),
             Err(failure) => {
+                // Retries once if discovery shows that the endpoint has moved.
                 let new_target = self.location.relocate(&target, failure).await?;
                 Ok(self.query_endpoint(&new_target, token).await?)
             }

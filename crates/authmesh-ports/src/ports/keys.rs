@@ -7,8 +7,7 @@ use super::BoxFuture;
 
 /// Fetches the JSON Web Key Set (RFC 7517 section 5) of **one** issuer.
 ///
-/// A source only fetches. The node decides when to fetch, how long to trust the result, and who waits for
-/// it.
+/// A source only fetches. The node decides when to fetch, how long to trust the result, and who waits for it.
 ///
 /// Cancel safety: dropping the future abandons the request and changes nothing.
 pub trait KeySource: fmt::Debug + Send + Sync {
@@ -29,7 +28,7 @@ pub struct KeyFetch {
 }
 
 /// A fetched JWKS, not yet parsed.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
     /// The document, or "not modified".
     pub body: FetchedBody,
@@ -48,17 +47,6 @@ pub enum FetchedBody {
     Document(Vec<u8>),
     /// HTTP 304: the document behind [`KeyFetch::etag`] is still the current one.
     NotModified,
-}
-
-impl fmt::Debug for Fetched {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Fetched")
-            .field("body", &self.body)
-            .field("etag", &self.etag)
-            .field("max_age", &self.max_age)
-            .field("date", &self.date)
-            .finish()
-    }
 }
 
 impl fmt::Debug for FetchedBody {

@@ -9,16 +9,16 @@ use authmesh_proto::log::Head;
 
 use super::{BoxFuture, PortError};
 
-/// Stores opaque values by *name*, a keyed hash of the cache key.
+/// Stores opaque values by *name*, a keyed hash of the cache key. The name also selects the value's channel.
 ///
 /// A *fill lease* is the single-flight lock of a name: only its owner, identified by a random nonce, may store the
 /// value. A *hold* keeps a name empty while a writer changes the value's source.
 ///
 /// A value is an encoded [`Stored`](authmesh_proto::record::Stored). The store reads only its unencrypted part, the
 /// *epoch* (which changes when Redis loses writes) and the *generation* (which rises when the whole channel is
-/// invalidated). A value is outdated unless both equal those of its channel's log. Committing a key invalidation
-/// (`Drop`) deletes a value or lease without going through this port, which makes a late [`Store::store`] fail. It does
-/// not delete a hold.
+/// invalidated). A value is outdated unless both equal those of its channel's log. Committing the invalidation of
+/// a cache key deletes its value or lease without going through this trait, which makes a late [`Store::store`] fail.
+/// Such a commit does not delete a hold.
 ///
 /// Cancel safety: dropping a future leaves at most a lease, which expires.
 pub trait Store: fmt::Debug + Send + Sync {
@@ -29,7 +29,7 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>>;
 
     /// Takes the fill lease of a name for `ttl`. Succeeds if the name has no value, an outdated value, a lease with the
-    /// same nonce, or exactly the bytes `over`. `over` is a value that the caller has read and found invalid, because
+    /// same nonce, or exactly `replaced_value`. That is a value that the caller has read and found invalid, because
     /// of a tag invalidation or because it failed to decrypt.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ pub trait Store: fmt::Debug + Send + Sync {
         &self,
         name: EntryName,
         nonce: Nonce,
-        over: Option<Vec<u8>>,
+        replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>>;
 
@@ -89,40 +89,39 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// When the call failed.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>>;
 
-    /// Stores a value for `ttl` if the name has no value, an outdated value, only a lease, or exactly the bytes `over`
+    /// Stores a value for `ttl` if the name has no value, an outdated value, only a lease, or exactly `replaced_value`
     /// (see [`Store::lease`]). Returns whether the value was stored, which it never is during a hold.
     ///
     /// # Errors
-    /// [`PortError`], whose variant says whether it may have happened. [`PortError::Refused`] if the channel has no log
-    /// yet, because the value could not be distinguished from an outdated one.
+    /// [`PortError`], whose variant says whether the value may have been stored. [`PortError::Refused`] if the channel
+    /// has no log yet, because the value could not be distinguished from an outdated one.
     fn insert_if_absent(
         &self,
         name: EntryName,
         value: Vec<u8>,
-        over: Option<Vec<u8>>,
+        replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<bool, PortError>>;
 
-    /// Adds to a plain counter and returns its new value; `ttl` counts from the counter's first increment. Counters live
-    /// apart from values: the same name may have both. Saturates.
+    /// Adds to an unencrypted counter, saturating on overflow, and returns the sum. `ttl` counts from the counter's
+    /// first increment. Counters are stored apart from values: the same name may have both.
     ///
     /// # Errors
-    /// [`PortError`], whose variant says whether it may have happened.
-    fn increment(&self, name: EntryName, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>>;
+    /// [`PortError`], whose variant says whether the counter may have changed.
+    fn increment(&self, name: EntryName, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>>;
 
-    /// The value of a plain counter, or `None` if there is none. With `take`, also deletes the counter, so that the
-    /// next increment starts a new one.
+    /// The value of a counter, or `None` if there is none. After a call with `delete`, the counter starts anew.
     ///
     /// The default uses [`Store::increment`]. It treats a counter of 0 as absent, and a deleted counter keeps its
     /// expiry.
     ///
     /// # Errors
     /// As [`Store::increment`].
-    fn counter(&self, name: EntryName, take: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
+    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
         Box::pin(async move {
             const MIN_TTL: Duration = Duration::from_millis(1);
             let value = self.increment(name, 0, MIN_TTL).await?;
-            if take && value != 0 {
+            if delete && value != 0 {
                 self.increment(name, value.saturating_neg(), MIN_TTL).await?;
             }
             Ok((value != 0).then_some(value))

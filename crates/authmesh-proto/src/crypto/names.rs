@@ -74,8 +74,8 @@ impl ScopeKind {
         Self::ALL.into_iter().find(|kind| kind.as_str() == word)
     }
 
-    /// Whether a revocation of this kind applies only to tokens whose `iat` is not after its `not_before`. The
-    /// revocation of a single token applies regardless of `iat`.
+    /// Whether a revocation of this kind applies only to tokens whose `iat` is not after the revocation's cutoff,
+    /// `not_before`. The revocation of a single token applies regardless of `iat`.
     #[must_use]
     pub const fn compares_time(self) -> bool {
         matches!(
@@ -121,7 +121,7 @@ pub struct Namer {
     scopes: Hmac<Sha256>,
     digests: Hmac<Sha256>,
     clients: Hmac<Sha256>,
-    /// The raw key of `scopes`.
+    /// The raw HMAC key of `scopes`.
     scope_key: Zeroizing<[u8; 32]>,
 }
 
@@ -146,7 +146,7 @@ impl Namer {
         }
     }
 
-    /// The name of the entry `key` of the namespace `namespace`.
+    /// The name of the cache entry with the cache key `key`.
     #[must_use]
     pub fn entry(&self, namespace: &str, key: &[u8]) -> EntryName {
         EntryName(mac_parts(self.entries.clone(), &[namespace.as_bytes(), key]))
@@ -161,14 +161,14 @@ impl Namer {
         ScopeId(id)
     }
 
-    /// The key of [`Namer::scope`], for *followers*: services that stream the revocations from a node and match tokens
-    /// themselves. The key decrypts and signs nothing, and no other feature may rely on it.
+    /// The HMAC key of [`Namer::scope`], for *followers*: services that stream the revocations from a node and match
+    /// tokens themselves. The key decrypts and signs nothing, and no other feature may rely on it.
     #[must_use]
     pub fn scope_key(&self) -> &[u8; 32] {
         &self.scope_key
     }
 
-    /// The digest of one element of a set of revocations.
+    /// The keyed digest of `parts`, such as the fields of one revocation.
     #[must_use]
     pub fn digest(&self, parts: &[&[u8]]) -> Digest {
         let mac = mac_parts(self.digests.clone(), parts);

@@ -1,4 +1,7 @@
 //! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
+//!
+//! A *lease* here is the fill's single-flight lock in L2. An *epoch* is the ID of a channel's log, and changes when
+//! Redis loses writes. `lease_place` is the log's (epoch, generation) at the time when the lease was taken.
 
 use core::hash::{Hash, Hasher};
 
@@ -22,7 +25,8 @@ impl Fill {
             actions,
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);
-        // The captured epoch matters only in comparison with the epoch of the current or a future lease.
+        // The epoch from before the L2 read is only ever compared with that of a lease, so only the result is hashed.
+        // `Leasing` has no lease yet, and hashes the epoch itself.
         let lease = lease_place.map(|place| (place, *captured_epoch == Some(place.0)));
         lease.hash(hasher);
         match state {

@@ -1,5 +1,6 @@
-//! What members announce in their responses: a list of the message *kinds* that they support, which also encodes their
-//! wall clocks. Without Redis, a node checks its own clock against those before it treats a revocation as expired.
+//! The wall clocks of the other nodes (*members*). Without Redis, a node checks its own clock against theirs before it
+//! treats a revocation as expired. Each gossip response lists the message *kinds* that its sender supports (`Speaks`).
+//! Numbers that no kind uses carry the sender's clock, because older releases would reject a new field.
 
 use alloc::vec::Vec;
 
@@ -24,8 +25,8 @@ impl Gossip {
         kinds.filter(|kinds| !kinds.is_empty())
     }
 
-    /// A lower bound on the members' wall clocks. Uses the median, so that one wrong clock cannot decide. `None`: no
-    /// member has announced its clock.
+    /// The median of the members' wall clocks, so that one wrong clock cannot decide. The result is a lower bound,
+    /// because announced times are rounded down. `None`: no member has announced its clock.
     #[must_use]
     pub fn members_clock(&self, now: Moment) -> Option<Unix> {
         let clocks = self.view.iter().filter_map(|(_, member)| {

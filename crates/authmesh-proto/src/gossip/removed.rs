@@ -1,9 +1,9 @@
 //! Members that were removed although they may still be running.
 //!
 //! A member that leaves gives up its lease first, but a member that others removed may not know of its removal. It
-//! stays coherent while another unaware member answers its polls, and for one lease after that. Until then, no
-//! revocation counts as confirmed by all nodes. A node's *view* is the set of members that it knows, by their
-//! *origins*: the IDs of their runs. A run is *gone* once it has left or was removed.
+//! stays coherent while it can compare revocations with a member that is also unaware, and for one lease after that.
+//! Until then, no revocation counts as confirmed by all nodes. A node's *view* is the set of members that it knows, by
+//! their *origins*: the IDs of their runs, from start to exit. A run is *gone* once it has left or was removed.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -15,15 +15,15 @@ use super::view::View;
 use crate::ident::Origin;
 use crate::time::Moment;
 
-/// The removed members that may be coherent.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct RemovedMembers {
     origins: BTreeSet<Origin>,
-    /// Members that may not know that these were removed.
+    /// Members that may not know that the members in `origins` were removed.
     unaware: BTreeSet<Origin>,
     /// When the removed members' leases end; `None`: some member is still unaware.
     leases_end: Option<Moment>,
-    /// When the leases of members with lapsed registrations end; `None`: they have ended.
+    /// When the leases end of members that were dropped because their membership record in Redis lapsed (was not
+    /// renewed). `None`: these leases have ended.
     lapsed_leases_end: Option<Moment>,
 }
 
@@ -34,7 +34,7 @@ impl RemovedMembers {
         self.leases_end = None;
     }
 
-    /// Records that a member was dropped whose last lease ends by `until`.
+    /// Records that a member with a lapsed record was dropped. Its last lease ends by `until`.
     pub(super) fn note_lapsed(&mut self, until: Moment) {
         self.lapsed_leases_end = self.lapsed_leases_end.max(Some(until));
     }
@@ -87,9 +87,9 @@ impl View {
         }
     }
 
-    /// Checks whether a member's view shows that it knows of all removals.
+    /// Records a member as aware if its view (`members`) and its list of `gone` runs show all removals.
     pub(super) fn on_member_view(&mut self, member: &Origin, members: &[Peer], gone: &[Origin]) {
-        // A member whose list of gone runs is full omits runs that were never in its view.
+        // A full `gone` list omits runs that were never in the view, so absence from the view is then enough.
         let is_full = gone.len() >= self.gone.cap;
         let is_known = |origin: &Origin| {
             gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)
@@ -118,6 +118,7 @@ impl Gossip {
     #[must_use]
     pub fn silent_starts(&self, now: Moment, name: &str, silent_for: Duration) -> Vec<Origin> {
         let silent_runs = self.view.iter().filter(|(_, member)| {
+            // `evidence` is the latest instant for which this node has all of the member's revocations.
             let heard_at = member.evidence.unwrap_or_default().max(member.heard_at);
             let is_earlier_run = member.predates_join && member.name == name && !member.address.is_empty();
             is_earlier_run && !member.is_up && now.since(heard_at) >= silent_for

@@ -1,11 +1,13 @@
 //! The in-memory revocation table. A [`Mark`] is one revocation, and its *scope* is what it revokes, such as a user, a
-//! session or a cache tag. JWKS announcements and [lifetime guarantees](crate::lifetimes) are stored as marks too.
+//! session or a cache tag. JWKS announcements are stored as marks too, and so are
+//! [lifetime guarantees](crate::lifetimes): a node's promises of how long revocations live.
 //!
 //! Two revocations of the same scope merge by taking the later of their times, so any transport, any order and any
 //! number of copies give the same table. A token is revoked if **any** revocation in its scopes matches it. A
 //! revocation is never evicted. It is removed an hour after the wall clock and the monotonic clock agree that all
 //! tokens it covers have expired. To compare two tables cheaply, each channel's revocations are grouped into *buckets*
-//! by expiry hour, and each bucket has a digest.
+//! by expiry hour, and each bucket has a digest. A place in a channel's log is a [`Position`] and an [`Epoch`]: the
+//! log's ID, which changes when Redis loses writes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -85,7 +87,7 @@ pub const fn bucket_of_hour(hour: u64) -> usize {
 pub struct StoredMark {
     /// The expiry in hours since the Unix epoch. The bucket is this number modulo [`BUCKETS`].
     pub hour: u64,
-    /// The [`MarkKey::field`] under which the bucket stores it.
+    /// Its field in the bucket's Redis hash: the encoded scope and condition ([`MarkKey::field`]).
     pub field: [u8; 33],
     /// Of two revocations with the same field and hour, the one with the higher rank stays.
     pub rank: u64,
@@ -107,7 +109,7 @@ pub struct Revocations {
     /// Indexed by lifetime in hours, up to 168: when the newest token revocation with that lifetime was made (Unix
     /// time).
     newest_by_lifetime: Vec<u32>,
-    /// The latest expiry of a revocation that needs wire version 2, such as one by an arbitrary claim.
+    /// The latest expiry of a revocation with an *extension*: a part that needs wire version 2, such as a claim.
     extended_until: Unix,
 }
 
@@ -290,12 +292,12 @@ impl Revocations {
             }
         }
         if mark.kind.is_about_tokens() {
-            let (hours, from) = lifetimes::hours_of(&mark);
+            let (hours, starts_at) = lifetimes::hours_of(&mark);
             let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
-            *newest = saturate(from.min(now.wall.saturating_add(MAX_CLOCK_AHEAD))).max(*newest);
+            *newest = saturate(starts_at.min(now.wall.saturating_add(MAX_CLOCK_AHEAD))).max(*newest);
         }
         // Uses the wall clock of the revoking node or of this node, whichever keeps the revocation longer. A clock that
-        // is days ahead must not shorten its life.
+        // is days ahead must not shorten its life. An expired revocation from a snapshot is kept only for `GRACE`.
         let is_stale = from_snapshot && mark.expires <= now.wall;
         let from = if is_stale { now.wall } else { now.wall.min(mark.note.at) };
         let lifetime = Duration::from_secs(mark.expires.saturating_sub(from));
@@ -356,7 +358,7 @@ impl Revocations {
         token.iter().find_map(|(kind, scope)| find_in(kind, scope)).or_else(|| {
             let issuers = token.issuers();
             let mut extensions = issuers.flat_map(|issuer| self.table.extensions.for_issuer(issuer));
-            // Unless some revocation has a claim as its scope, only conditions need the claims.
+            // Read the claims here only if some revocation has a claim as its scope.
             let has_claim_scope = extensions.any(|extension| extension.of_scope().is_some());
             let scopes = if has_claim_scope { claims() } else { &[] };
             scopes.iter().find_map(|scope| find_in(ScopeKind::Claim, *scope))
@@ -424,9 +426,9 @@ impl Revocations {
         })
     }
 
-    /// Whether an L2 record with the position `fill_position` for `tag` is newer than every invalidation of the tag
-    /// that this node knows. `fill_position` is how far the node that loaded the record had read the tag's log before
-    /// it read the source. This node must have read as far ([`Follower::knows`](crate::follower::Follower::knows)).
+    /// Whether an L2 value with this tag is newer than every invalidation of the tag that this node knows.
+    /// `fill_position` is how far the node that loaded the value had read the log of the tag's channel before it read
+    /// the source. This node must have read as far ([`Follower::knows`](crate::follower::Follower::knows)).
     #[must_use]
     pub fn tag_allows(&self, tag: ScopeId, fill_position: Option<(Epoch, Position)>) -> bool {
         match (self.channel(tag).tags.get(&tag), fill_position) {
@@ -571,7 +573,7 @@ impl Revocations {
     }
 
     /// Assigns the log position `at` to the tag invalidations in these buckets, because the table in Redis had them at
-    /// that position. L2 records that were filled at this position or later already reflect them.
+    /// that position. L2 values that were filled at this position or later already reflect them.
     pub fn position_tags(&mut self, channel: ChannelId, at: (Epoch, Position), buckets: Buckets) {
         for (scope, tag) in &mut self.channels[channel.index()].tags {
             let mut marks = self.table.in_scope(*scope);

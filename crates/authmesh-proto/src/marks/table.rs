@@ -1,9 +1,10 @@
 //! Compact storage for revocations ([`Mark`]): 48 bytes each. A lookup that finds nothing reads one or two cache lines.
 //!
-//! A revocation is found by its *scope*, a keyed hash of what it revokes. The scope's first bits select a channel, and
-//! one of the channel's 64 subdivisions (*stripes*). Eight stripes form a sorted block. Scopes are evenly distributed,
-//! so interpolation search finds one in its block. A four-byte prefix of each scope is stored separately, so that a
-//! search reads little else. With 512 blocks, insertions stay cheap, and a burst does not fragment the heap.
+//! A revocation's *key* is its *scope* (a keyed hash of what it revokes) and an optional *condition*, such as "except
+//! this session". Its *note* says who made it, why and when. The scope's first bits select a channel, and one of the
+//! channel's 64 subdivisions (*stripes*). Eight stripes form a sorted block. Scopes are evenly distributed, so
+//! interpolation search finds one in its block. A four-byte prefix of each scope is stored separately, so that a search
+//! reads little else. With 512 blocks, insertions stay cheap, and a burst does not fragment the heap.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -26,6 +27,7 @@ const STRIPES_PER_BLOCK: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PackedMark {
     scope: ScopeId,
+    /// Tokens issued up to this Unix time are revoked.
     not_before: u32,
     /// 0: no condition; otherwise the index of the condition, plus one.
     condition: u32,
@@ -37,7 +39,7 @@ pub(super) struct PackedMark {
     made_at: u32,
     note_index: u32,
     pub(super) kind: ScopeKind,
-    /// The index of its [`Extension`] (the claims that it reads) plus one, or 0 if it has none. Little-endian.
+    /// The index of its [`Extension`] (the token claims that it matches) plus one, or 0 for none. Little-endian.
     extension: [u8; 3],
 }
 
@@ -395,8 +397,7 @@ impl<T> Slab<T> {
 struct NoteInterner {
     indexes: BTreeMap<Box<str>, u32>,
     texts: Slab<SharedNote>,
-    /// The index of the note that was acquired last.
-    last_index: u32,
+    last_acquired: u32,
 }
 
 #[derive(Debug)]
@@ -409,17 +410,17 @@ struct SharedNote {
 
 impl NoteInterner {
     fn acquire(&mut self, by: &str, why: &str) -> u32 {
-        self.last_index = self.intern(by, why);
-        self.last_index
+        self.last_acquired = self.intern(by, why);
+        self.last_acquired
     }
 
     fn intern(&mut self, by: &str, why: &str) -> u32 {
         // Many revocations in a row have the same note.
-        if self.get(self.last_index) == (by, why)
-            && let Some(note) = self.texts.get_mut(self.last_index)
+        if self.get(self.last_acquired) == (by, why)
+            && let Some(note) = self.texts.get_mut(self.last_acquired)
         {
             note.ref_count += 1;
-            return self.last_index;
+            return self.last_acquired;
         }
         // The length distinguishes ("ab", "c") from ("a", "bc").
         let key = alloc::format!("{}:{by}{why}", by.len());

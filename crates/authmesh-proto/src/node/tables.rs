@@ -1,6 +1,7 @@
 //! Loads, audits and repairs the revocation tables in Redis. Each channel has one table, which is split into *buckets*
 //! with a digest each. A revocation is called a *mark* here. The *follower* applies each channel's log, whose last
-//! entry is the *head*. A channel is *settled* while the follower has nothing to repair in it.
+//! entry is the *head*. A channel is *settled* while the follower has nothing to repair in it. The *local table* is
+//! this node's own copy of the revocations. An invalidation of a cache tag is stored as a mark too.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,16 +20,16 @@ use crate::marks::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
 use crate::statement::{Body, Mark, Statement};
 use crate::time::{Moment, Now};
 
-/// An audit of a table with more marks compares the bucket digests, and reads only one bucket in full.
+/// Above this size, an audit skips the buckets whose digests match, except for one bucket, which changes each round.
 const MAX_FULL_AUDIT_MARKS: usize = 2000;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tables {
-    /// What a table lacked in the last load.
+    /// What each table in Redis lacked when it was last loaded.
     repairs: BTreeMap<ChannelId, Repair>,
     /// Channels whose tables are damaged, so that their bucket digests cannot be trusted.
     damaged: BTreeSet<ChannelId>,
-    /// Channels in which a repair failed that the follower does not wait for. Only an audit retries it.
+    /// Channels with a failed repair that the follower was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
     merges: VecDeque<Merge>,
     audit_count: usize,
@@ -59,10 +60,10 @@ pub(super) enum ReadPurpose {
 /// What a table lacks, and what it should not have.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Repair {
-    /// Elements that no node with the key ring has written.
+    /// Table entries that were not written by a node with the key ring.
     garbage: Vec<StoredMark>,
-    /// The revocations to commit, each with whether the log already has it. It is then not appended again while a Redis
-    /// Cluster slot migrates.
+    /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
+    /// the revocation again while a Redis Cluster slot migrates.
     missing: VecDeque<(Mark, bool)>,
     /// Whether every call so far has succeeded.
     succeeded: bool,
@@ -73,8 +74,8 @@ pub(super) struct Repair {
 impl Repair {
     fn new(missing: Vec<Mark>, table: &Table) -> Self {
         let missing = missing.into_iter().map(|mark| {
-            let announced = table.announces(&mark);
-            (mark, announced)
+            let is_in_log = table.announces(&mark);
+            (mark, is_in_log)
         });
         Self {
             garbage: table.garbage.clone(),
@@ -96,18 +97,19 @@ struct Merge {
     /// The buckets that Redis omitted, because their digests equal this node's.
     equal_buckets: Buckets,
     repair: Repair,
-    /// See [`Table::whole`].
+    /// Whether the table matches the digest in the head. If not, the table is damaged.
     is_intact: bool,
-    /// See [`Table::proves`].
-    is_proof: bool,
+    /// Whether the Redis server accepts commits. If not, its table may lack the newest revocations.
+    is_fresh: bool,
     /// The buckets in which this node lacked a revocation.
     new_buckets: Buckets,
 }
 
 impl Merge {
     /// The table stores no log positions, so its tag invalidations get the head's position, which is at least as new.
+    /// The epoch (`incarnation`) is the ID of the log, and changes when Redis loses writes.
     fn position(&self) -> Option<(Epoch, Position)> {
-        let head = self.head.filter(|_| self.is_proof)?;
+        let head = self.head.filter(|_| self.is_fresh)?;
         Some((head.incarnation, head.position))
     }
 }
@@ -182,7 +184,7 @@ impl<S: Rules> NodeMachine<S> {
         let mut new_buckets = Buckets::NONE;
         self.note_unchecked_marks();
         let expiry_cutoff = self.past_before(now);
-        // An audited channel is settled, so this node has applied its log.
+        // Applies the marks that may be only in the log. An audit skips them: the follower has applied them already.
         let log_only = table.log_only.iter().filter(|_| read_purpose == ReadPurpose::Load);
         let log_only = log_only.filter(|(mark, ..)| mark.expires >= expiry_cutoff);
         for (mark, epoch, position) in log_only {
@@ -190,7 +192,8 @@ impl<S: Rules> NodeMachine<S> {
                 new_buckets.add(bucket_of(mark.expires));
             }
             let log_position = table.proves.then_some((*epoch, *position));
-            if let Some(invalidation) = shared::apply(now, &Body::Mark(mark.clone()), log_position, true, shared) {
+            let (body, is_restated) = (Body::Mark(mark.clone()), true);
+            if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
@@ -214,13 +217,13 @@ impl<S: Rules> NodeMachine<S> {
             equal_buckets: table.same,
             repair,
             is_intact: table.whole,
-            is_proof: table.proves,
+            is_fresh: table.proves,
             new_buckets,
         });
         self.merge_more(now, shared);
     }
 
-    /// Applies a part of the revocations of the next table.
+    /// Applies the next batch of revocations from the oldest queued table.
     pub(super) fn merge_more(&mut self, now: Now, shared: &impl SharedState) {
         let Some(mut merge) = self.tables.merges.pop_front() else {
             return;
@@ -257,11 +260,11 @@ impl<S: Rules> NodeMachine<S> {
         let buckets = (0..BUCKETS).filter(|bucket| merge.new_buckets.contains(*bucket));
         self.work
             .extend(buckets.map(|bucket| Work::Gossip(gossip::Input::Merged(channel, bucket))));
-        if merge.is_proof {
+        if merge.is_fresh {
             self.tables.unrepaired.remove(&channel);
         }
         match read_purpose {
-            ReadPurpose::Load if !merge.is_proof => self.tell_follower(follower::Input::Loaded(channel, sent_at, None)),
+            ReadPurpose::Load if !merge.is_fresh => self.tell_follower(follower::Input::Loaded(channel, sent_at, None)),
             ReadPurpose::Load => {
                 self.tables.repairs.insert(channel, merge.repair);
                 if is_intact {
@@ -272,7 +275,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.tell_follower(follower::Input::Damaged(channel, head));
                 }
             }
-            ReadPurpose::Audit if !merge.is_proof => {}
+            ReadPurpose::Audit if !merge.is_fresh => {}
             ReadPurpose::Audit if is_intact => self.repair(channel, merge.repair),
             ReadPurpose::Audit => {
                 // The applied revocations may be right, but a joining node could not load this table.
@@ -282,7 +285,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Applies a mark that no caller waits for, and commits it as a *restatement*: a log entry without its own ID.
+    /// Applies a mark that no caller waits for, and commits it as a *restatement*: without a sequence number.
     pub(super) fn restate(&mut self, now: Now, mark: Mark, shared: &impl SharedState) {
         let (channel, bucket) = (mark.key.scope.slot().channel, bucket_of(mark.expires));
         let _ = shared::apply(now, &Body::Mark(mark.clone()), None, false, shared);
@@ -306,7 +309,7 @@ impl<S: Rules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
-    /// The next step of a repair: first removes the garbage, then commits the missing revocations one at a time.
+    /// Runs the next step of a repair: first removes the `garbage`, then commits the missing revocations one at a time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
         let call = if !repair.garbage.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))

@@ -1,6 +1,6 @@
 //! Which name a server's certificate must have if a Redis Cluster announces its nodes by IP address.
 //!
-//! Certificates of managed services often contain only names. The adapter connects to the announced address, and
+//! Certificates of managed services often contain no IP addresses. The adapter connects to the announced address, and
 //! accepts a certificate for the host name that the cluster announces with it, or for a configured host.
 
 use std::net::IpAddr;

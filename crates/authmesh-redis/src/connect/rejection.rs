@@ -25,6 +25,7 @@ pub(super) async fn read(address: &Address) -> Option<PortError> {
         let length = server.read(&mut text).await.ok()?;
         let text = String::from_utf8_lossy(text.get(..length)?).into_owned();
         let peer = format!("Redis at {address}");
+        // A Redis error begins with `-`. A server that sends anything else unasked is not Redis.
         let Some(refusal) = text.strip_prefix('-') else {
             return (!text.is_empty()).then(|| error::no_redis(&peer));
         };

@@ -1,4 +1,4 @@
-//! Checks every response to a user and every request to an issuer against the documented limits.
+//! Checks every response to a *caller* (a request with a token) and every JWKS fetch against the documented limits.
 //! An *excuse* is a documented limitation that explains a failed check, so that the run still passes.
 
 use std::collections::VecDeque;
@@ -33,11 +33,10 @@ pub struct IssuerTally {
     pub requests: u64,
     /// How often keys were published or withdrawn.
     pub changes: u64,
-    /// How often an operator fetched the newest keys.
+    /// How often an operator fetched the newest keys with `authmesh warm`.
     pub warmed: u64,
     /// How often an audit compared a node's JWKS with the issuer's.
     pub audits: u64,
-    /// The failed checks that were excused.
     pub excuses: ExcuseCounts,
 }
 
@@ -70,7 +69,7 @@ struct IssuerHistory {
     scheduled_requests: VecDeque<Nanos>,
     /// Requests for unknown keys within [`UNKNOWN_KID_WINDOW`].
     unknown_kid_requests: VecDeque<Nanos>,
-    /// Until when forged key IDs exhaust the budget for unknown keys.
+    /// Until when forged key IDs use up the rate limit of fetches for unknown keys.
     flooded_until: Nanos,
     /// The last time that no running node had a trusted JWKS.
     jwks_lost_at: Nanos,
@@ -78,7 +77,6 @@ struct IssuerHistory {
 
 #[derive(Debug)]
 pub(super) struct KeyChecker {
-    /// The first violation.
     pub(super) violation: Option<Violation>,
     pub(super) tally: IssuerTally,
     history: Vec<IssuerHistory>,
@@ -172,7 +170,6 @@ impl KeyChecker {
     }
 }
 
-// In these checks, `since` is the time at which the caller arrived.
 impl KeyWorld {
     fn fail(&mut self, invariant: &'static str, id: CacheId, message: &str) {
         let message = format!("node {}, issuer {}: {message}", id.node, id.issuer);
@@ -191,14 +188,14 @@ impl KeyWorld {
 
     /// Why a node's JWKS may still lack a change from `changed_at`, although a refresh was due before `now`.
     fn excuse_for_late_refresh(&self, issuer: usize, changed_at: Nanos, now: Nanos) -> Option<Excuse> {
-        let grace = withdrawn_within(self.issuers[issuer].max_age);
+        let refresh_period = withdrawn_within(self.issuers[issuer].max_age);
         let (recovered_at, stale_at) = (self.checker.recovered_at(issuer), self.checker.history[issuer].stale_at);
-        if now <= recovered_at + grace {
+        if now <= recovered_at + refresh_period {
             Some(Excuse::IssuerOutage)
-        } else if now <= stale_at + grace {
+        } else if now <= stale_at + refresh_period {
             Some(Excuse::LaggingIssuer)
         } else {
-            let deadline = changed_at.max(recovered_at).max(stale_at) + grace + self.checker.age_error(now);
+            let deadline = changed_at.max(recovered_at).max(stale_at) + refresh_period + self.checker.age_error(now);
             (now <= deadline).then_some(Excuse::KeysWithWrongClock)
         }
     }
@@ -229,16 +226,17 @@ impl KeyWorld {
     }
 
     /// Checks that a token with a withdrawn key was accepted only within the allowed time.
-    fn check_withdrawn(&mut self, id: CacheId, since: Nanos, kid: Kid, withdrawn: Nanos) {
-        let grace = withdrawn_within(self.issuers[id.issuer].max_age);
+    fn check_withdrawn(&mut self, id: CacheId, arrived_at: Nanos, kid: Kid, withdrawn: Nanos) {
+        let refresh_period = withdrawn_within(self.issuers[id.issuer].max_age);
         let history = &self.checker.history[id.issuer];
         let recovered_at = self.checker.recovered_at(id.issuer);
         let is_warmed = history.warmed_at > withdrawn && history.warmed_at > recovered_at.max(history.stale_at);
         let trust_end = withdrawn.max(history.stale_at) + MAX_TRUST_AGE;
         let warmed_at = history.warmed_at;
         let message = format!("accepted key {kid}, withdrawn at {}", Seconds(withdrawn));
-        if since > trust_end {
-            let excuse = (since <= trust_end + self.checker.age_error(self.now)).then_some(Excuse::KeysWithWrongClock);
+        if arrived_at > trust_end {
+            let excuse =
+                (arrived_at <= trust_end + self.checker.age_error(self.now)).then_some(Excuse::KeysWithWrongClock);
             self.excuse_or_fail(
                 excuse,
                 "a withdrawn key is refused after 24 h, whatever fails",
@@ -246,28 +244,28 @@ impl KeyWorld {
                 &message,
             );
         }
-        if is_warmed && since > warmed_at + WARMED_WITHIN {
+        if is_warmed && arrived_at > warmed_at + WARMED_WITHIN {
             // Without gossip, only Redis carries the announcement of the new JWKS.
-            let is_unannounced = !self.has_gossip && since <= self.checker.disruption_until + RECOVERED_WITHIN;
+            let is_unannounced = !self.has_gossip && arrived_at <= self.checker.disruption_until + RECOVERED_WITHIN;
             let excuse = is_unannounced.then_some(Excuse::KeysWithoutRedis);
             self.excuse_or_fail(excuse, "a withdrawn key is refused after `authmesh warm`", id, &message);
         }
-        if since > withdrawn + grace {
-            let excuse = self.excuse_for_late_refresh(id.issuer, withdrawn, since);
+        if arrived_at > withdrawn + refresh_period {
+            let excuse = self.excuse_for_late_refresh(id.issuer, withdrawn, arrived_at);
             self.excuse_or_fail(excuse, "a withdrawn key is refused when the set is due", id, &message);
         }
     }
 
     /// Checks that the JWKS that was just used is not too old.
     fn check_trust(&mut self, id: CacheId) {
-        let sent = self.cache(id).jwks.as_ref().map_or(0, |jwks| jwks.sent);
+        let fetched_at = self.cache(id).jwks.as_ref().map_or(0, |jwks| jwks.sent);
         let (from, until) = self.checker.history[id.issuer].fault;
         if (from + HOUR..until).contains(&self.now) {
             self.checker.tally.in_outages += 1;
         }
-        let trust_end = sent + MAX_TRUST_AGE;
+        let trust_end = fetched_at + MAX_TRUST_AGE;
         if self.now > trust_end {
-            let message = format!("uses a set of {}", Seconds(sent));
+            let message = format!("uses a set of {}", Seconds(fetched_at));
             let excuse =
                 (self.now <= trust_end + self.checker.age_error(self.now)).then_some(Excuse::KeysWithWrongClock);
             self.excuse_or_fail(excuse, "a set is used for 24 h", id, &message);
@@ -275,14 +273,14 @@ impl KeyWorld {
     }
 
     /// Checks that a node was allowed to report a published key as unknown.
-    fn check_unknown(&mut self, id: CacheId, since: Nanos, kid: Kid, published: Nanos) {
+    fn check_unknown(&mut self, id: CacheId, arrived_at: Nanos, kid: Kid, published: Nanos) {
         let history = &self.checker.history[id.issuer];
-        let grace = withdrawn_within(self.issuers[id.issuer].max_age);
-        let is_soon_after = |at: Nanos| since < at + ABSENT_KID_TTL + MAX_CALLER_WAIT;
+        let refresh_period = withdrawn_within(self.issuers[id.issuer].max_age);
+        let is_soon_after = |at: Nanos| arrived_at < at + ABSENT_KID_TTL + MAX_CALLER_WAIT;
         let excuse = if is_soon_after(published) {
             Some(Excuse::NewKey)
         } else {
-            let lacked_key = history.stale_at < published + grace + RECOVERED_WITHIN;
+            let lacked_key = history.stale_at < published + refresh_period + RECOVERED_WITHIN;
             (lacked_key && is_soon_after(history.stale_at)).then_some(Excuse::LaggingIssuer)
         };
         let message = format!("refused key {kid}, published at {}", Seconds(published));
@@ -290,16 +288,16 @@ impl KeyWorld {
     }
 
     /// Checks that a node was allowed to return 503 for a valid token.
-    fn check_unavailable(&mut self, id: CacheId, since: Nanos, kid: Kid, published: Nanos) {
+    fn check_unavailable(&mut self, id: CacheId, arrived_at: Nanos, kid: Kid, published: Nanos) {
         let history = &self.checker.history[id.issuer];
-        let lifetime = withdrawn_within(self.issuers[id.issuer].max_age);
-        let flood_deadline = match since < history.flooded_until {
+        let refresh_period = withdrawn_within(self.issuers[id.issuer].max_age);
+        let flood_deadline = match arrived_at < history.flooded_until {
             true => published + nanos(POLICY.unknown_kid_period) + MAX_CALLER_WAIT,
             false => 0,
         };
         let message = format!("could not ask for key {kid}, published at {}", Seconds(published));
-        if since > self.checker.recovered_at(id.issuer) {
-            let excuse = (since <= flood_deadline).then_some(Excuse::ForgedKeyIds);
+        if arrived_at > self.checker.recovered_at(id.issuer) {
+            let excuse = (arrived_at <= flood_deadline).then_some(Excuse::ForgedKeyIds);
             return self.excuse_or_fail(
                 excuse,
                 "a published key is accepted while the issuer answers",
@@ -309,16 +307,16 @@ impl KeyWorld {
         }
         // A node must serve if it had the key before the fault began, and its JWKS is not yet too old.
         let (fault_start, _) = history.fault;
-        let was_known = published + lifetime + RECOVERED_WITHIN < fault_start;
-        let is_trusted = since + lifetime + RECOVERED_WITHIN < fault_start + nanos(POLICY.max_trust_age);
+        let was_known = published + refresh_period + RECOVERED_WITHIN < fault_start;
+        let is_trusted = arrived_at + refresh_period + RECOVERED_WITHIN < fault_start + nanos(POLICY.max_trust_age);
         let has_right_clock = self.checker.clocks_wrong_until + nanos(POLICY.max_trust_age) < fault_start;
         let started = self.nodes[id.node].started;
-        let has_recovered = since > self.checker.disruption_until + RECOVERED_WITHIN;
+        let has_recovered = arrived_at > self.checker.disruption_until + RECOVERED_WITHIN;
         // After a Redis fault, Redis has the newest JWKS only once another refresh has run.
-        let is_in_redis = self.has_redis && self.checker.disruption_until + lifetime < fault_start && has_recovered;
-        let is_at_members = self.has_gossip && history.jwks_lost_at < fault_start;
-        let could_start = since > started + RECOVERED_WITHIN && (is_in_redis || is_at_members);
-        let must_serve = since > fault_start && was_known && is_trusted && (started < fault_start || could_start);
+        let is_in_l2 = self.has_redis && self.checker.disruption_until + refresh_period < fault_start && has_recovered;
+        let is_at_other_nodes = self.has_gossip && history.jwks_lost_at < fault_start;
+        let could_load = arrived_at > started + RECOVERED_WITHIN && (is_in_l2 || is_at_other_nodes);
+        let must_serve = arrived_at > fault_start && was_known && is_trusted && (started < fault_start || could_load);
         let excuse = match must_serve {
             true => (!has_right_clock).then_some(Excuse::KeysWithWrongClock),
             false => Some(Excuse::IssuerOutage),
@@ -392,7 +390,7 @@ impl KeyWorld {
         }
     }
 
-    /// Checks all nodes, once an hour.
+    /// Compares each node's JWKS with the issuer's, once an hour.
     pub(super) fn audit(&mut self) {
         self.after(HOUR, KeyEvent::Audit);
         for issuer in 0..self.issuers.len() {

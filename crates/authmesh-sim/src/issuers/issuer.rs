@@ -146,20 +146,22 @@ impl Issuer {
     /// Handles a request. Returns the latency and the result.
     pub(super) fn respond(&mut self, now: Nanos, rng: &mut Rng, rules: KeyRules) -> (Nanos, FetchResult) {
         let failure = |transient, retry_after| FetchResult::Failed { transient, retry_after };
-        let wait = rng.between(20 * MS, 120 * MS);
+        let latency = rng.between(20 * MS, 120 * MS);
         match self.behavior(now) {
             Behavior::Healthy => {
                 let stale_kids = self.stale_jwks(now).cloned();
                 self.stale = None;
-                (wait, FetchResult::Keys(stale_kids.unwrap_or_else(|| self.published())))
+                let kids = stale_kids.unwrap_or_else(|| self.published());
+                (latency, FetchResult::Keys(kids))
             }
+            // An injected defect: nodes accept an empty JWKS. Otherwise they treat it as a failed fetch.
             Behavior::Empty if rules.has_defect(KeyControl::EmptySetsCount) => {
-                (wait, FetchResult::Keys(BTreeSet::new()))
+                (latency, FetchResult::Keys(BTreeSet::new()))
             }
             Behavior::Down => (MS, failure(true, None)),
-            Behavior::ServerError | Behavior::Html | Behavior::Empty => (wait, failure(false, None)),
+            Behavior::ServerError | Behavior::Html | Behavior::Empty => (latency, failure(false, None)),
             Behavior::Slow => (3600 * SECOND, failure(true, None)),
-            Behavior::RateLimited => (wait, failure(false, Some(Duration::from_secs(60)))),
+            Behavior::RateLimited => (latency, failure(false, Some(Duration::from_secs(60)))),
         }
     }
 }

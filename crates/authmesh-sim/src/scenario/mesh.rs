@@ -20,12 +20,10 @@ const REGISTRATION_LIFE: (Duration, Duration) = (Duration::from_secs(9), Duratio
 /// nodes.
 const DROPPED_WITHIN: Nanos = (STALE_AFTER.as_secs() + 3 + 3 * REGISTER_PERIOD.as_secs()) * SECOND;
 
-/// Which direction a partition cuts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
-    /// Nothing passes.
     Both,
-    /// Nothing gets from the first side to the second.
+    /// Nothing gets from the first side of a partition to the second.
     Out,
     /// Nothing gets from the second side to the first.
     In,
@@ -34,7 +32,7 @@ pub enum Direction {
 /// How revocations and invalidations travel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transports {
-    /// Only by Redis.
+    /// Only by the revocation log in Redis.
     Log,
     /// By Redis and gossip.
     Both,
@@ -42,10 +40,9 @@ pub enum Transports {
     Gossip,
 }
 
-/// The conditions of gossip.
 #[derive(Debug, Clone)]
 pub struct GossipScenario {
-    /// Whether there is Redis.
+    /// Whether the cluster has Redis, and so a revocation log.
     pub has_log: bool,
     /// Without Redis: how many nodes must find each other to bootstrap a cluster.
     pub expect: usize,
@@ -67,7 +64,6 @@ pub struct GossipScenario {
     pub indirect: bool,
     /// After how many failed probes SWIM declares a member down.
     pub max_failed_probes: u32,
-    /// How often a registration is written.
     pub register_period: Duration,
     /// How long a registration is valid, and how long it may be unchanged before its member is dropped.
     pub registration_life: (Duration, Duration),
@@ -99,7 +95,7 @@ impl GossipScenario {
         }
     }
 
-    /// A network without faults for a scenario that skips hours. `None`: the transports include no gossip.
+    /// A network without faults for scenarios that fast-forward by hours. `None`: `transports` has no gossip.
     pub(super) fn for_skips(transports: Transports, nodes: usize, rng: &mut Rng) -> Option<Self> {
         (transports != Transports::Log).then(|| Self {
             has_log: transports == Transports::Both,
@@ -127,7 +123,8 @@ impl GossipScenario {
 }
 
 impl Scenario {
-    /// The scenario of a seed, which also chooses the transports.
+    /// The scenario for a random seed, which also chooses the transports. A few seeds choose a special scenario:
+    /// revocations that arrive late (`receipts`), a replaced node that keeps running, or planned Redis failovers.
     #[must_use]
     pub fn mixed(seed: u64) -> Self {
         let transports = match Rng::new(seed ^ 0x0020_0ad5).below(20) {
@@ -149,6 +146,7 @@ impl Scenario {
             Transports::Both => true,
             Transports::Gossip => false,
         };
+        // A trap is a scripted sequence of faults that attacks one rule of the protocol.
         if has_log && rng.per_mille(100) {
             return Self::trap(seed, *pick(&mut rng, &Trap::ALL));
         }
@@ -209,7 +207,7 @@ impl Scenario {
 
     fn add_gossip_faults(&mut self, gossip: &GossipScenario, rng: &mut Rng) {
         if !gossip.has_log {
-            // Without Redis its faults do not matter.
+            // Without Redis, only the faults of nodes matter.
             let is_node_fault = |fault: &Fault| {
                 matches!(
                     fault,

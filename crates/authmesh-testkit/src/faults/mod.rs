@@ -111,7 +111,7 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Faulty<T> {
 pub struct Faults(Arc<FaultsInner>);
 
 struct FaultsInner {
-    /// The active rules, in the order in which they were created.
+    /// One rule for each active fault, in the order in which they were created.
     rules: Mutex<Vec<Arc<Rule>>>,
     rules_created: AtomicU64,
     counts: watch::Sender<Counts>,
@@ -174,7 +174,8 @@ impl Faults {
     /// Disconnects the node until the fault is lifted: all calls fail as unavailable, and no notifications or messages
     /// from members arrive. Membership events still do, because the adapter itself creates them.
     pub fn cut(&self) -> Fault {
-        // `Hear` is an incoming gossip event, and `Bell` is a pub/sub notification.
+        // `Hear` is an incoming gossip event, such as a broadcast (`Item`) or a request (`Asked`). `Bell` is a pub/sub
+        // notification.
         self.all().decide(|call| match call {
             Call::Hear(Heard::Item(_) | Heard::Asked { .. }) | Call::Bell(_) | Call::Broadcast(_) | Call::Leave => {
                 Action::Lose

@@ -38,7 +38,7 @@ use builder::Settings;
 /// mesh.issuer().fail();
 /// assert_eq!(mesh.verify(2, &token).await?.subject(), Some("alice"));
 ///
-/// // Revoked on node 0, refused on node 2.
+/// // Revoked on node 0, rejected on node 2.
 /// mesh[0].revoke(Subject::new(mesh.issuer().url(), "alice")).why("a test").await?;
 /// mesh.refused(2, &token).await;
 /// # mesh.shutdown().await; Ok(()) }
@@ -151,7 +151,8 @@ impl TestMesh {
             running_nodes.iter().all(|node| {
                 let health = node.mesh().health();
                 let knows_all = health.gossip.is_none_or(|gossip| {
-                    // A single node has no gossip lease. Nor have six or more nodes, while Redis renews their leases.
+                    // Gossip renews leases only in clusters of two to five nodes, as long as Redis works. `members`
+                    // counts the other nodes.
                     let needs_gossip_lease = (1..5).contains(&gossip.members);
                     gossip.members + 1 == running_nodes.len() && (gossip.coherent_by_gossip || !needs_gossip_lease)
                 });

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const GRACE_SECS: Unix = 120;
 
 /// Identifies a token within its session, and is not secret. The second half is random. The first half repeats the
-/// second half of the parent's tag, so a successor is recognized even after a later successor has replaced it in the
-/// table.
+/// second half of the parent's tag, so a successor is recognized even after a later successor has replaced it as
+/// [`Chain::next`].
 pub(crate) type Tag = [u8; 8];
 
 const HALF_TAG_BYTES: usize = 4;
@@ -45,18 +45,18 @@ impl ReplacedTokens {
         self.0.retain(|(_, at)| now.abs_diff(*at) < GRACE_SECS);
         let Some(new_chain) = chain.advance(tags, now, random) else {
             let own_tag = u64::from_be_bytes(tags.own);
-            let is_late = self.0.iter().any(|(tag, _)| *tag == own_tag);
-            return is_late.then_some((chain, self));
+            let is_recently_replaced = self.0.iter().any(|(tag, _)| *tag == own_tag);
+            return is_recently_replaced.then_some((chain, self));
         };
         if new_chain.current != chain.current {
-            // An entry lasts for `GRACE_SECS`. Backdate it if `retry_for` ends earlier, so that both expire together.
+            // The old token must not outlive `retry_for`. Its entry lasts for `GRACE_SECS`, so backdate it if needed.
             let has_retry_limit = chain.retry_for != 0 && chain.next_issued_at != 0 && tags.parent == chain.current;
             let valid_until = chain.exchanged_at.saturating_add(chain.retry_for.into());
-            let at = match has_retry_limit {
+            let replaced_at = match has_retry_limit {
                 true => now.min(valid_until.saturating_sub(GRACE_SECS)),
                 false => now,
             };
-            self.0.push((u64::from_be_bytes(tags.parent), at));
+            self.0.push((u64::from_be_bytes(tags.parent), replaced_at));
             let excess = self.0.len().saturating_sub(Self::MAX_ENTRIES);
             self.0.drain(..excess);
         }

@@ -1,4 +1,4 @@
-//! Revokes tokens: first on all nodes (the mesh), then in the table, where the row "ends": its `ended_at` is set.
+//! Revokes tokens: first on all nodes (the mesh), then in the database table. To "end" a row is to set its `ended_at`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +75,7 @@ impl Tokens {
     /// Whether this node knows a revocation of exactly this API key or session.
     fn is_revoked_in_mesh(&self, id: TokenId) -> bool {
         let (inner, id) = (&self.0, id.to_string());
+        // With an issue time of 0, a revocation matches whatever its cutoff is.
         let is_revoked = |issuer, kind| inner.mesh.revoked_by(issuer, 0, &[(kind, id.as_bytes())]).is_some();
         is_revoked(&inner.api_key_issuer, ScopeKind::JwtId) || is_revoked(inner.signing.issuer(), ScopeKind::Session)
     }
@@ -146,6 +147,7 @@ impl Tokens {
             .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
             .await?;
         let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
+        // `end` takes two kinds. Only one is needed here, so it is passed twice.
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
         let ended_ids = self.0.cache.write(owner, end).await;
         let ended_ids = ended_ids.map_err(Error::after_revocation)?;
@@ -209,7 +211,7 @@ impl Tokens {
     ) -> Result<bool, Error> {
         let inner = &self.0;
         let cutoff = self.revocation_cutoff();
-        let orders = tokens.into_iter().flat_map(|(id, kind)| {
+        let revocations = tokens.into_iter().flat_map(|(id, kind)| {
             let may_be = |candidate| kind.is_none_or(|kind| kind == candidate);
             let key = may_be(API_KEY).then(|| RevocationOrder::new(JwtId::new(&inner.api_key_issuer, id.to_string())));
             let session = may_be(SESSION).then(|| {
@@ -218,9 +220,9 @@ impl Tokens {
             });
             key.into_iter().chain(session)
         });
-        let orders: Vec<_> = orders.collect();
+        let revocations: Vec<_> = revocations.collect();
         let mut confirmed = true;
-        for batch in orders.chunks(MAX_ROWS) {
+        for batch in revocations.chunks(MAX_ROWS) {
             let batch = inner.mesh.revoke_all(batch.iter().cloned()).why("the token was ended");
             let receipts = batch.deadline(CONFIRM_TIMEOUT).await;
             let receipts = receipts.map_err(|error| Error::unavailable(error.to_string()))?;

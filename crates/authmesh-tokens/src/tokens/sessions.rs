@@ -1,5 +1,6 @@
 //! Issues and exchanges the refresh tokens of sessions. A "tag" identifies a refresh token within its session, and the
-//! "chain" is the session's rotation state. [`crate::refresh`] has the rotation rules.
+//! "chain" is the session's rotation state. [`crate::refresh`] has the rotation rules. A token's "value" is the
+//! string that the client holds. It begins with a "brand": a configurable prefix, such as `acme`.
 
 use authmesh_proto::crypto::SealKeyId;
 
@@ -66,7 +67,7 @@ impl Tokens {
 
     /// Exchanges the refresh token `value`. `changes` overrides the stored settings of the session's access tokens.
     async fn exchange(&self, value: &str, changes: Option<Access>) -> Result<Issued, Error> {
-        let (id, tags, presented_key) = self.read_refresh_token(value)?;
+        let (id, tags, presented_mac_key) = self.read_refresh_token(value)?;
         let store = self.store();
         for _ in 0..MAX_SWAP_ATTEMPTS {
             // Take the time before reading the row, so that a later revocation covers the access token.
@@ -105,11 +106,12 @@ impl Tokens {
                 self.end_one(id).await?;
                 return Err(Error::Refused(Refusal::Copied));
             };
-            let (value, next_key) = self.build_refresh_token(id, new_chain.successor())?;
-            let row = match new_chain == chain && access == old_access && MacKeys::contains(&row, next_key) {
+            let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;
+            // A plain retry needs no write. The row lists the ring keys that its tokens' MACs depend on.
+            let row = match new_chain == chain && access == old_access && MacKeys::contains(&row, next_mac_key) {
                 true => row,
                 false => {
-                    let mac_keys = MacKeys::new(row.version + 1, &[presented_key, next_key]);
+                    let mac_keys = MacKeys::new(row.version + 1, &[presented_mac_key, next_mac_key]);
                     let mut data = with_json_field(&row.data, REPLACED_TOKENS_FIELD, &replaced);
                     if access != old_access {
                         data = with_json_field(&data, ACCESS_FIELD, &access);
@@ -122,7 +124,7 @@ impl Tokens {
                         data: with_json_field(&data, MAC_KEYS_FIELD, mac_keys),
                         ..row
                     };
-                    // A concurrent refresh, such as from another browser tab, won. The retry returns its successor.
+                    // The compare-and-swap fails if a concurrent refresh won. The retry returns the winner's successor.
                     if !store.swap(&new_row).await? {
                         continue;
                     }

@@ -14,7 +14,7 @@ use super::AuthBody;
 use crate::guard::{Admission, Guard, ResponseChanges};
 use crate::head::RequestHead;
 
-/// The head of the request, and either its admission or the response that rejects it.
+/// The head of the request, and either the decision to admit the request or the response that rejects it.
 type Decision = (Parts, Result<Admission, Response<Bytes>>);
 
 pin_project! {
@@ -90,6 +90,7 @@ where
     S: Service<Request<B>>,
 {
     fn admitted(service: &mut S, mut request: Request<B>, admission: Admission) -> Self {
+        // The first auth layer stores the request's verification state, so that inner layers and handlers reuse it.
         if admission.is_new {
             request.extensions_mut().insert(admission.scope);
         }

@@ -1,8 +1,6 @@
-//! Cache warming: reads many entries from L2 into L1, by key or by the names of the most used (hottest) entries of
-//! a member, which is another node of the cluster.
-//!
-//! Members send only entry names, which are hashes of keys. The values are read from L2 like any other, so wrong
-//! names only cost some reads.
+//! Cache warming: reads many entries from L2 into L1. Either the caller lists the keys, or another node (a *member*)
+//! lists its most used (*hottest*) entries. A member sends only entry *names*, which are hashes of keys. The values are
+//! read from L2 like any other, so wrong names only cost some reads.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
@@ -39,9 +37,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct WarmupState {
     /// How many names to request. 0 disables warming from members.
     max_names: u16,
-    /// The namespaces whose warming has started, each identified by the invalidation tag of all its entries.
+    /// The namespaces whose warming has started, each identified by the cache tag that all its entries carry.
     namespaces: Mutex<HashSet<ScopeId>>,
-    /// Only one request is served at a time. The others are dropped.
+    /// Lets this node serve one request from a member at a time.
     request_permits: Arc<Semaphore>,
 }
 
@@ -100,9 +98,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         }
     }
 
-    /// Asks a member for the names of hot entries and reads them, in its own task. Once for each namespace.
+    /// Asks a member for the names of hot entries and reads them, in its own task. Runs at most once per namespace.
     pub(crate) fn warm_from_a_member(&self) {
         let (node, warmup) = (&self.shared.node, &self.shared.caches.warmup);
+        // Warming needs L2, and therefore Redis (`has_log`), for the values, and gossip for the names.
         if !self.shared.namespace.l2
             || !node.ports.has_log
             || node.gossip().is_none()
@@ -122,7 +121,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     async fn ask_members(&self) {
         let node = &self.shared.node;
-        let question = HotQuestion {
+        let query = HotQuestion {
             space: self.shared.namespace_tag,
             most: self.shared.caches.warmup.max_names,
         };
@@ -137,7 +136,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         };
         // The first node of a cluster finds no members.
         for peer in tokio::time::timeout(JOIN_TIMEOUT, members).await.unwrap_or_default() {
-            let Some(answer) = request_hot_names(node, &peer, &question)
+            let Some(answer) = request_hot_names(node, &peer, &query)
                 .await
                 .filter(|answer| !answer.names.is_empty())
             else {
@@ -160,10 +159,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 }
 
 /// Requests the names of a member's hottest entries. `None` if the member fails or responds with invalid data.
-async fn request_hot_names(node: &Node, peer: &GossipPeer, question: &HotQuestion) -> Option<HotAnswer> {
-    let pull = node.gossip()?.pull(peer, question.encode());
+async fn request_hot_names(node: &Node, peer: &GossipPeer, query: &HotQuestion) -> Option<HotAnswer> {
+    let pull = node.gossip()?.pull(peer, query.encode());
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
-    let answer = HotAnswer::decode(&answer, question);
+    let answer = HotAnswer::decode(&answer, query);
     if answer.is_err() {
         node.counters.gossip_malformed.add();
     }
@@ -172,34 +171,34 @@ async fn request_hot_names(node: &Node, peer: &GossipPeer, question: &HotQuestio
 
 /// Serves a member's request on a blocking thread, because scanning a million entries takes about 0.1 s. Requests that
 /// arrive meanwhile are dropped, so that members cannot overload this node.
-pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, asked: Asked) {
+pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
     let Ok(permit) = Arc::clone(&caches.warmup.request_permits).try_acquire_owned() else {
         return;
     };
-    let Ok(question) = HotQuestion::decode(&asked.request) else {
+    let Ok(query) = HotQuestion::decode(&incoming.request) else {
         node.counters.gossip_malformed.add();
-        tracing::warn!(target: "authmesh::cache::warm", from = hex::encode(asked.from.origin.0), "another node sent an invalid request for hot entries");
+        tracing::warn!(target: "authmesh::cache::warm", from = hex::encode(incoming.from.origin.0), "another node sent an invalid request for hot entries");
         return;
     };
     let node = Arc::clone(node);
     let tasks = node.tasks.clone();
     tasks.spawn_blocking(move || {
-        let bytes = hottest(&node, &caches, &question).encode();
-        if bytes.len() <= asked.limit {
+        let bytes = hottest(&node, &caches, &query).encode();
+        if bytes.len() <= incoming.limit {
             // The member may have given up.
-            let _ = asked.answer.send(bytes);
+            let _ = incoming.answer.send(bytes);
         }
         drop(permit);
     });
 }
 
-fn hottest(node: &Node, caches: &Caches, question: &HotQuestion) -> HotAnswer {
-    let max_names = usize::from(question.most);
+fn hottest(node: &Node, caches: &Caches, query: &HotQuestion) -> HotAnswer {
+    let max_names = usize::from(query.most);
     let now = node.boot();
     let mut heap = BinaryHeap::with_capacity(max_names + 1);
     for entry in caches.entries.rows() {
         let is_candidate =
-            entry.summary.namespace_tag == question.space && now < entry.until && entry.is_current(&node.validity);
+            entry.summary.namespace_tag == query.space && now < entry.until && entry.is_current(&node.validity);
         if is_candidate {
             let hits = entry.hits.load(std::sync::atomic::Ordering::Relaxed);
             heap.push(Reverse((hits, entry.name)));
@@ -208,7 +207,7 @@ fn hottest(node: &Node, caches: &Caches, question: &HotQuestion) -> HotAnswer {
             }
         }
     }
-    // The order is reversed, so the hottest come first.
+    // Because of `Reverse`, the hottest come first.
     let names = heap.into_sorted_vec().into_iter().map(|Reverse((_, name))| name);
     HotAnswer { names: names.collect() }
 }

@@ -18,14 +18,13 @@ const SHARDS: usize = 64;
 /// A shard with room for at most this many rows is never shrunk.
 const MIN_CAPACITY: usize = 64;
 
-/// Rows by the first 64 bits of their key, and of their alias (a second key). A lookup then compares the whole key.
+/// Rows by the first 64-bit *word* of their key, and of their alias (a second key). A lookup compares the whole key.
 type Map<R> = HashMap<u64, Arc<R>, FirstWordHasher>;
 
 /// Aligned, so that locking a shard does not slow down its neighbours.
 #[repr(align(128))]
 struct Shard<R> {
     rows: RwLock<Map<R>>,
-    /// Held while a row of this shard is inserted into mini-moka or removed from it.
     write_order: Mutex<()>,
 }
 
@@ -69,7 +68,7 @@ impl<R: Row> Index<R> {
         self.pool.add_bytes(weight);
     }
 
-    /// Marks a row as gone and subtracts it from the totals, at most once.
+    /// Flags a row as removed and subtracts it from the totals, at most once.
     fn count_removed(&self, row: &dyn Row) {
         if row.state().set_gone() {
             let weight = u64::from(row.state().weight());
@@ -83,7 +82,7 @@ impl<R: Row> Index<R> {
         &self.shards[key.second_word() as usize % SHARDS]
     }
 
-    /// Hold this lock to insert into or remove from mini-moka, which could otherwise reorder the two operations.
+    /// Hold this lock to insert a row into mini-moka or remove it. mini-moka could otherwise reorder the two.
     pub(super) fn lock_writes(&self, key: &RowKey) -> MutexGuard<'_, ()> {
         self.shard(key).write_order.lock()
     }

@@ -1,5 +1,5 @@
-//! A memory limit that one or more stores share. mini-moka enforces the limit by evicting the least frequently used
-//! rows (cache entries), whichever store they are in.
+//! A memory limit that one or more L1 caches (*stores*) share. mini-moka enforces the limit by evicting the least
+//! frequently used rows (cache entries), whichever store they are in.
 //!
 //! mini-moka holds a [`Handle`] to each row. Dropping the last handle removes the row from its index, which takes the
 //! place of an eviction listener.
@@ -79,7 +79,7 @@ impl Drop for Handle {
 pub(crate) struct Pool {
     /// Replaced when the limit changes, because a mini-moka cache cannot be resized.
     moka: RwLock<Moka>,
-    /// The size of all rows. `limit` is in bytes too.
+    /// The total size (*weight*) of all rows. `limit` is in bytes too.
     bytes: AtomicU64,
     limit: AtomicU64,
     indexes: Mutex<Vec<Weak<dyn RowIndex>>>,
@@ -168,7 +168,7 @@ impl Pool {
         self.bytes.fetch_sub(weight, Ordering::Relaxed);
     }
 
-    /// From half of the limit on, hits are reported to mini-moka, because it will soon evict rows.
+    /// Hits are reported to mini-moka only once the pool is half full, because only eviction needs the counts.
     #[inline]
     pub(super) fn is_half_full(&self) -> bool {
         self.bytes() >= self.limit() / 2

@@ -60,7 +60,7 @@ impl RevocationFeed {
         self.recent.lock().end
     }
 
-    /// Up to `limit` revocations from position `position`. Returns `None` if some of them have already been dropped.
+    /// Up to `limit` revocations, starting at `position`. `None` if some of them have already been dropped.
     pub(crate) fn from(&self, position: u64, limit: usize) -> Option<Vec<MarkKey>> {
         let recent = self.recent.lock();
         let lag = usize::try_from(recent.end.saturating_sub(position)).unwrap_or(usize::MAX);

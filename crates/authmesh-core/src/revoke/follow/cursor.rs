@@ -22,9 +22,9 @@ pub(super) struct Checkpoint {
 
 impl Checkpoint {
     pub(super) fn take(node: &Node) -> Self {
-        // The node's state machine changes the table first and the feed second. Without its lock, a digest could cover
-        // a revocation that is not in the feed yet, and a follower that resumes would never get that revocation.
-        let _machine = node.machine();
+        // The node's state machine changes the table first and the feed second. Unless it is locked, a digest could
+        // cover a revocation that is not in the feed yet, and a follower that resumes would never get that revocation.
+        let _machine_lock = node.machine();
         let feed_end = node.feed.end();
         let table = node.revocations();
         let roots = ChannelId::all().map(|channel| table.root(channel)).collect();

@@ -149,7 +149,8 @@ macro_rules! only {
 only!(Session Subject Claim Client);
 
 impl Scope {
-    /// The intersection of two scopes. They are sorted, so that "A and B" and "B and A" are the same revocation.
+    /// The intersection of two scopes: the first, with the second as its `only` condition. They are sorted, so that
+    /// "A and B" and "B and A" are the same revocation.
     pub(super) fn combine(one: Self, other: Self) -> Result<Self, RevokeError> {
         let order = [
             ScopeKind::Session,
@@ -179,7 +180,7 @@ impl Scope {
         })
     }
 
-    /// Whether a token is in this scope.
+    /// Whether a token is in this scope. `namer` computes the keyed hashes of the token's claims.
     pub(super) fn covers(&self, namer: &Namer, token: &Revocable<'_>) -> bool {
         let pointers: Vec<&str> = self.claims.iter().map(|claim| &*claim.pointer).collect();
         let is_same_issuer = self.claims.iter().any(|claim| claim.issuer == token.scopes.issuer());

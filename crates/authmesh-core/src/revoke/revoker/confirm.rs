@@ -1,4 +1,5 @@
-//! What a revocation waits for, and how long.
+//! What a call to revoke waits for, and how long. A *member* is a node of the cluster, and *confirms* a revocation by
+//! acknowledging it. A node's *view* is the set of members that it knows. A member is *gone* once it has been removed.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::cluster::node::{COMMIT_WAIT, Node, Ticket};
 
-/// One lease plus the longest time that a commit takes.
+/// One lease (3 s) plus the longest time that a commit takes.
 const ALL_LIVE_WAIT: Duration = Duration::from_secs(4);
 
 /// What a call to revoke waits for.
@@ -52,7 +53,6 @@ impl From<Peer> for Confirmer {
     }
 }
 
-/// What a caller waits for, and how long.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Wait {
     pub(super) confirm: Confirm,
@@ -67,12 +67,12 @@ impl Wait {
             Confirm::Committed => COMMIT_WAIT,
             Confirm::AllLive => ALL_LIVE_WAIT,
         });
-        // The sum can overflow an `Instant`.
+        // A huge timeout would overflow an `Instant`. It becomes one day.
         now.checked_add(at_most).unwrap_or(now + Duration::from_secs(86_400))
     }
 }
 
-/// This node as a confirmer. A receipt lists it as missing if it does not know which members lack a revocation.
+/// This node as a confirmer. A receipt lists it as missing when the unconfirmed members are unknown.
 pub(super) fn this_node(node: &Node) -> Confirmer {
     let address = node.gossip().and_then(|gossip| gossip.address());
     Confirmer {
@@ -82,7 +82,7 @@ pub(super) fn this_node(node: &Node) -> Confirmer {
     }
 }
 
-/// The members that have confirmed a statement, and those that have not, in order of their names.
+/// The members that have confirmed the revocation that `ticket` tracks, and those that have not, sorted by name.
 pub(super) fn split_confirmers(node: &Node, ticket: &Ticket) -> (Vec<Confirmer>, Vec<Confirmer>) {
     let confirmations = ticket.name.and_then(|name| node.machine().confirmations(&name));
     let confirmations = confirmations.unwrap_or_default();

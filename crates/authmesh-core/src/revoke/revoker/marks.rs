@@ -91,7 +91,7 @@ pub(super) fn kinds(with_tags: bool) -> Vec<&'static str> {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MarkQuery {
     /// Lists only this kind. Default: all kinds that revoke tokens. [`ScopeKind::Tag`] lists tag invalidations, and
-    /// [`ScopeKind::KeySet`] lists JWKS generations.
+    /// [`ScopeKind::KeySet`] lists the announcements of new JWKS versions.
     pub kind: Option<ScopeKind>,
     /// The cursor: [`MarkPage::next`] of the previous page.
     pub after: Option<MarkId>,
@@ -187,7 +187,8 @@ impl Revoker {
         };
         let after = query.after.map(|id| id.0);
         let page = self.node().revocations().page(after, limit, MAX_SCANNED, is_wanted);
-        // Hide token lifetime limits and follow-up reminders, which are stored as revocations but revoke nothing.
+        // Two kinds of entries are stored as revocations but revoke nothing: guarantees of how long revocations live,
+        // and reminders to repeat a revocation later.
         let is_shown =
             |mark: &Mark| !is_guarantee(mark.kind, &mark.key.condition) && !self.reminders.has_scope(mark.key.scope);
         MarkPage {
@@ -220,8 +221,8 @@ impl Revoker {
         for channel in ChannelId::all() {
             // Lock once per channel, so that listing cannot delay new revocations for long.
             for (at, kind, key) in self.node().revocations().ages(channel) {
-                let is_new = newest.len() < limit || newest.first().is_some_and(|oldest| *oldest < (at, key));
-                if is_new && kind.is_about_tokens() && !self.reminders.has_scope(key.scope) {
+                let is_among_newest = newest.len() < limit || newest.first().is_some_and(|oldest| *oldest < (at, key));
+                if is_among_newest && kind.is_about_tokens() && !self.reminders.has_scope(key.scope) {
                     newest.insert((at, key));
                     if newest.len() > limit {
                         newest.pop_first();
@@ -237,7 +238,7 @@ impl Revoker {
         matches.map(MarkInfo::from).collect()
     }
 
-    /// The revocations of the target's own scopes, and of its whole issuer.
+    /// The revocations of the target, in any spelling (*form*) of its ID, and of its whole issuer.
     pub(crate) async fn marks_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
         let resolved = target.resolve_forms(self).await?;
         let node = self.node();
@@ -274,6 +275,7 @@ impl Revoker {
     ) -> Option<ScopeKind> {
         let node = self.node();
         let scopes = TokenScopes::new(&node.codec.namer, issuer, Some(issued_at), values.iter().copied());
+        // Every record has this made-up session, and no token does, so that a revocation can exempt all records.
         let scopes = &scopes.with(ScopeKind::Session, TOKEN_RECORDS_SCOPE);
         let read_claims = |pointers: &[&str]| {
             let claims = &claims();

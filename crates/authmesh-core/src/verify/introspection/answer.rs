@@ -19,7 +19,7 @@ use crate::ports::ActiveToken;
 pub(crate) struct ProviderAnswer {
     content: AnswerContent,
     /// When the provider was called, by this node's monotonic clock. Computed on first use for a response from L2.
-    asked: OnceLock<Moment>,
+    called_at: OnceLock<Moment>,
     /// Whether this node called the provider itself, rather than reading the response from L2.
     pub(crate) is_from_provider: bool,
     /// Whether all nodes of the cluster can read [`StoredAnswer::Packed`].
@@ -43,7 +43,7 @@ pub(crate) struct AnswerContent {
     pub(crate) expires_at: Option<Unix>,
     /// How long the provider allows the response to be cached, if it says so.
     max_age: Option<Duration>,
-    /// The JSON object of the provider.
+    /// The provider's whole response, as a JSON object.
     pub(crate) claims: String,
 }
 
@@ -74,7 +74,7 @@ impl From<StoredAnswer> for ProviderAnswer {
         let (StoredAnswer::Packed(PackedAnswer(content)) | StoredAnswer::Whole(content)) = stored;
         Self {
             content,
-            asked: OnceLock::new(),
+            called_at: OnceLock::new(),
             is_from_provider: false,
             may_pack: false,
         }
@@ -171,7 +171,7 @@ impl ProviderAnswer {
         };
         Self {
             content,
-            asked: OnceLock::from(sent_at.boot),
+            called_at: OnceLock::from(sent_at.boot),
             is_from_provider: true,
             may_pack,
         }
@@ -179,7 +179,7 @@ impl ProviderAnswer {
 
     /// When the provider was called. For another node's response, this is estimated once from the wall clocks.
     pub(crate) fn asked(&self, now: Now) -> Moment {
-        *self.asked.get_or_init(|| {
+        *self.called_at.get_or_init(|| {
             let age = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
             Moment::from_nanos(now.boot.as_nanos().saturating_sub(Moment::ORIGIN.plus(age).as_nanos()))
         })
@@ -212,8 +212,8 @@ impl ProviderAnswer {
         now.boot < times.fresh_until && now.boot.since(times.asked) < max_age && self.fits_wall_clock(rules, now)
     }
 
-    /// Whether the response is plausible by the wall clock, which may have been set since the call. If the provider
-    /// shares that clock, the cached timestamps are then out of date, and would get a valid token rejected.
+    /// Returns `false` if the wall clock has jumped to before the call, or past `exp`. The provider's clock may have
+    /// jumped too, so the cached timestamps could get a valid token rejected.
     fn fits_wall_clock(&self, rules: &UpstreamRules, now: Now) -> bool {
         let earliest = self.asked_at.saturating_sub(rules.tokens.leeway.as_secs());
         now.wall >= earliest && self.expires_at.is_none_or(|exp| now.wall < exp)

@@ -2,7 +2,6 @@
 
 pub(super) const MAX_ROWS: usize = 64;
 
-/// A key that is frequent enough to have a row.
 #[derive(Debug, Clone)]
 struct CountedKey<K, T> {
     key: K,
@@ -11,7 +10,7 @@ struct CountedKey<K, T> {
     /// The key's occurrences since it got this row.
     count: u64,
     /// The caller's data about the key.
-    tally: T,
+    data: T,
 }
 
 /// A key whose share of the stream exceeds 1/[`MAX_ROWS`] always has a row.
@@ -25,16 +24,16 @@ impl<K, T> Default for TopKeys<K, T> {
 }
 
 impl<K, T: Default> TopKeys<K, T> {
-    /// Counts the key that `is_key` matches, and returns its tally. A new key, made by `key`, replaces the rarest one.
-    pub(super) fn count(&mut self, is_key: impl Fn(&K) -> bool, key: impl FnOnce() -> K) -> Option<&mut T> {
+    /// Counts the key that matches `is_key`, and returns its data. If all rows are taken, a new key evicts the rarest.
+    pub(super) fn count(&mut self, is_key: impl Fn(&K) -> bool, new_key: impl FnOnce() -> K) -> Option<&mut T> {
         let index = match self.0.iter().position(|row| is_key(&row.key)) {
             Some(index) => index,
             None => {
                 let mut new_row = CountedKey {
-                    key: key(),
+                    key: new_key(),
                     prior_count: 0,
                     count: 0,
-                    tally: T::default(),
+                    data: T::default(),
                 };
                 if self.0.len() < MAX_ROWS {
                     self.0.push(new_row);
@@ -50,17 +49,17 @@ impl<K, T: Default> TopKeys<K, T> {
         };
         let row = self.0.get_mut(index)?;
         row.count += 1;
-        Some(&mut row.tally)
+        Some(&mut row.data)
     }
 
     pub(super) fn find(&mut self, is_key: impl Fn(&K) -> bool) -> Option<&mut T> {
         let row = self.0.iter_mut().find(|row| is_key(&row.key))?;
-        Some(&mut row.tally)
+        Some(&mut row.data)
     }
 
-    /// Each key with a lower bound of its count, and its tally.
+    /// Each key with a lower bound of its count, and its data.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&K, u64, &T)> {
-        self.0.iter().map(|row| (&row.key, row.count, &row.tally))
+        self.0.iter().map(|row| (&row.key, row.count, &row.data))
     }
 }
 

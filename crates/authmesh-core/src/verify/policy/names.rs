@@ -24,9 +24,8 @@ impl ClaimNames {
     pub const ROLES: &str = "roles";
     /// The maximum number of names per issuer.
     pub const MAX: usize = 32;
-    /// Limits for a name, and for a name and its pointer together.
     const MAX_NAME_BYTES: usize = 64;
-    const MAX_ENTRY_BYTES: usize = 256;
+    const MAX_NAME_AND_POINTER_BYTES: usize = 256;
 
     /// Parses and validates a name and a JSON pointer, such as `tenant=/org_id`.
     ///
@@ -106,7 +105,7 @@ impl ClaimNames {
                         and \"_\"",
             );
         }
-        if name.len() + pointer.len() > Self::MAX_ENTRY_BYTES {
+        if name.len() + pointer.len() > Self::MAX_NAME_AND_POINTER_BYTES {
             return Err("is too long: the name and the JSON pointer may have at most 256 bytes together");
         }
         if !is_pointer(pointer) {

@@ -11,7 +11,7 @@ use crate::jose::AlgorithmSet;
 pub struct DpopRules {
     /// Whether tokens that are bound to a key are accepted, with a proof. Default: yes.
     pub accepted: bool,
-    /// The accepted `alg`s of proofs. Default: all nine that are supported.
+    /// The accepted `alg`s of proofs. Default: all supported algorithms.
     pub algorithms: AlgorithmSet,
     /// The longest age of a proof, by its `iat`. 1 s to 5 min. Default: 60 s.
     pub window: Duration,
@@ -41,7 +41,7 @@ impl DpopRules {
         if self.algorithms.is_empty() {
             return Err(BuildError::new("dpop.algorithms", "is empty: list at least one"));
         }
-        if !(1..=300).contains(&self.window.as_secs()) || self.window > Duration::from_secs(300) {
+        if self.window < Duration::from_secs(1) || self.window > Duration::from_secs(300) {
             return Err(BuildError::new("dpop.window", "must be 1 second to 5 minutes"));
         }
         if self.nonce_lifetime < Duration::from_secs(10) || self.nonce_lifetime > Duration::from_secs(3600) {

@@ -7,7 +7,7 @@
 //! token --> verdict (L1, L2, provider, signature) --> bound? --> certificate, proof, nonce, replay --> answer
 //! ```
 //!
-//! A token that is bound to a key is rejected with the scheme `Bearer`. Any other token is rejected with `DPoP`.
+//! A token that is bound to a key must be sent with the scheme `DPoP`, and any other token with `Bearer`.
 //!
 //! ```
 //! # use authmesh_core as authmesh;

@@ -50,8 +50,8 @@ struct ProofShard {
 #[derive(Debug, Default)]
 struct Generation {
     /// The IDs of the proofs, by the first half of the thumbprint of the client's key.
-    keys: HashMap<[u8; 16], HashSet<[u8; 16]>>,
-    proofs: usize,
+    by_key: HashMap<[u8; 16], HashSet<[u8; 16]>>,
+    proof_count: usize,
     newest_iat: Option<Unix>,
 }
 
@@ -77,7 +77,7 @@ impl ReplayCache {
         let mut key_id = [0; 16];
         key_id.copy_from_slice(&jkt[..16]);
         if self.total.load(Ordering::Acquire) >= self.limits.proofs {
-            // Shards without recent proofs may have expired ones.
+            // A shard rotates only when it is used, so idle shards may still count expired proofs.
             for shard in &self.shards {
                 self.rotate(&mut shard.lock(), retention, now.boot);
             }
@@ -99,13 +99,13 @@ impl ReplayCache {
         let reservation = self.total.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one);
         reservation.map_err(|_| full_error)?;
         let young = &mut shard.young;
-        young.keys.entry(key_id).or_default().insert(proof);
-        young.proofs += 1;
+        young.by_key.entry(key_id).or_default().insert(proof);
+        young.proof_count += 1;
         young.newest_iat = young.newest_iat.max(Some(issued_at));
         Ok(())
     }
 
-    /// Drops expired proofs.
+    /// Once per `retention`, drops the old generation and makes the young one the old one.
     fn rotate(&self, shard: &mut ProofShard, retention: Duration, now: Moment) {
         let age = now.since(shard.young_since);
         if age < retention {
@@ -114,7 +114,7 @@ impl ReplayCache {
         shard.young_since = now;
         let young = std::mem::take(&mut shard.young);
         self.drop_all(std::mem::replace(&mut shard.old, young), &mut shard.newest_dropped);
-        // The young generation got no proofs after its period ended, so its proofs have expired too.
+        // The former young generation got all its proofs within the first `retention`, so they have expired too.
         if age >= retention.saturating_mul(2) {
             self.drop_all(std::mem::take(&mut shard.old), &mut shard.newest_dropped);
         }
@@ -122,7 +122,7 @@ impl ReplayCache {
 
     fn drop_all(&self, generation: Generation, newest_dropped: &mut Option<Unix>) {
         *newest_dropped = (*newest_dropped).max(generation.newest_iat);
-        self.total.fetch_sub(generation.proofs, Ordering::AcqRel);
+        self.total.fetch_sub(generation.proof_count, Ordering::AcqRel);
     }
 
     #[cfg(test)]
@@ -133,12 +133,12 @@ impl ReplayCache {
 
 impl ProofShard {
     fn contains(&self, key: &[u8; 16], proof: &[u8; 16]) -> bool {
-        let is_in = |generation: &Generation| generation.keys.get(key).is_some_and(|proofs| proofs.contains(proof));
+        let is_in = |generation: &Generation| generation.by_key.get(key).is_some_and(|proofs| proofs.contains(proof));
         is_in(&self.young) || is_in(&self.old)
     }
 
     fn count_for_key(&self, key: &[u8; 16]) -> usize {
-        let count = |generation: &Generation| generation.keys.get(key).map_or(0, HashSet::len);
+        let count = |generation: &Generation| generation.by_key.get(key).map_or(0, HashSet::len);
         count(&self.young) + count(&self.old)
     }
 }

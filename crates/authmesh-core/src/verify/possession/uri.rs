@@ -16,7 +16,7 @@ impl RequestUri<'_> {
         self.normalize().is_some_and(|uri| other.normalize() == Some(uri))
     }
 
-    /// The normal form. `None`: it is not a valid `http` or `https` URI.
+    /// `None` for an invalid URI. `prefix` is the start of the path, which a proxy or router has removed.
     pub(super) fn normalize(&self) -> Option<String> {
         match self.0 {
             UriParts::Whole(uri) => normalize(uri),

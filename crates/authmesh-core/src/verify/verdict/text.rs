@@ -7,7 +7,7 @@
 //! number:      6 bits per byte, the lowest first; bit 6: more follow. So the table is ASCII, and the string is UTF-8.
 //! ```
 
-/// Packing searches the JSON for each value. After this many misses it just copies values, which bounds its time.
+/// Packing searches the JSON for each value. To bound its time, it copies all values after this many failures.
 const MAX_FAILED_SEARCHES: u32 = 32;
 
 /// Optional claims, in the order of the table.
@@ -182,7 +182,7 @@ impl Packer {
         self.table.push(char::from(number as u8));
     }
 
-    /// Adds the position of `text` to the table, plus `start_bias`. Appends a copy of `text` if the data lacks it.
+    /// Adds (start + `start_bias`, length) of `text` to the table. Appends a copy of `text` if `data` lacks it.
     fn push_string(&mut self, text: &str, start_bias: usize) {
         let start = self.find(text).unwrap_or_else(|| {
             self.data.push_str(text);

@@ -180,6 +180,7 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     let mut sent_token = String::new();
     let mut body = match &*targets {
         [target] => target.body(),
+        // `--token -` gives no target. `sent_token` keeps the token, so that error messages can hide it.
         [] => match read_token_text(io)? {
             Ok(token) => {
                 sent_token.clone_from(&token);

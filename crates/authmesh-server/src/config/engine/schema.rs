@@ -29,7 +29,7 @@ pub(crate) enum Fallback {
     },
     /// No value.
     Unset { example: &'static str },
-    /// The setting is required and must not be empty. `why` follows "is missing: ".
+    /// The setting is required and must not be empty. The error message is "is missing: ", followed by `why`.
     Required {
         why: &'static str,
         /// A boolean setting that makes this one optional.
@@ -65,7 +65,7 @@ pub(crate) struct DefaultContext<'a> {
 pub(crate) struct Section {
     /// Path, in the form of [`Setting::path`].
     pub(crate) path: &'static str,
-    /// Empty if the settings continue the previous section.
+    /// Description for users. Empty if the settings are shown as part of the previous section.
     pub(crate) doc: &'static str,
     /// One element for each field of the section's struct. `None` stands for a field that is a nested section.
     pub(crate) settings: &'static [Option<Setting>],
@@ -87,7 +87,6 @@ impl Setting {
         self.path.rsplit_once('.').map_or("", |(section, _)| section)
     }
 
-    /// The last part of the path.
     pub(crate) fn key(&self) -> &'static str {
         self.path.rsplit_once('.').map_or(self.path, |(_, key)| key)
     }

@@ -96,6 +96,7 @@ pub fn process_environment() -> impl Iterator<Item = (String, String)> {
 
 /// Overrides the values of the file with variables. Unknown variables are errors, or warnings if they are empty.
 pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
+    // For each repeated section (*group*), such as `issuers`: the indexes in use, each with its first variable.
     let mut indexes: BTreeMap<&'static str, BTreeMap<usize, Location>> = BTreeMap::new();
     for (name, value) in &env.vars {
         let location = Location::Env {
@@ -135,6 +136,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
                 continue;
             }
         };
+        // If the variable is an alias of the setting, messages use the alias too.
         let is_alias = *name != setting.variable(index);
         let path = alias::aliased_path(setting.path)
             .filter(|_| is_alias)
@@ -338,7 +340,7 @@ fn expand_abbreviation(name: &str) -> Option<String> {
 
 fn unknown_variable_message(name: &str) -> String {
     let name = &*alias::preferred_variable(name);
-    // Keep the section number in the suggestion.
+    // Keep the section's index in the suggestion.
     let index = split_indexed(name)
         .and_then(|(_, number, _)| number.parse().ok())
         .unwrap_or(0);

@@ -71,13 +71,14 @@ fn strip_punctuation(text: &str) -> &str {
     };
     let unquoted = bare(without_separator);
     let is_token_char = |c: char| c.is_ascii_alphanumeric() || "-._~+/=:@".contains(c);
-    match unquoted.len() < without_separator.trim().len() || unquoted.chars().all(is_token_char) {
+    let was_quoted = unquoted.len() < without_separator.trim().len();
+    match was_quoted || unquoted.chars().all(is_token_char) {
         true => unquoted,
         false => text,
     }
 }
 
-/// Reads the operators from the variable or the file. Errors give the number of an entry, never its content.
+/// Reads the operators from `admin.operators` or from the file. Errors give an entry's number, never its content.
 pub(crate) fn read(settings: &ValueMap, problems: &mut Diagnostics) -> Vec<Operator> {
     let setting = "admin.operators_file";
     let (setting, text) = match (settings.value("admin.operators"), settings.value(setting)) {
@@ -101,10 +102,7 @@ pub(crate) fn read(settings: &ValueMap, problems: &mut Diagnostics) -> Vec<Opera
 /// Reloads the operators file. The error continues a sentence that begins with the setting.
 pub(crate) fn read_operators(path: &Path) -> Result<Vec<Operator>, String> {
     let (operators, errors) = parse(&source::read_text(path, MAX_FILE_BYTES)?);
-    match errors.first() {
-        None => Ok(operators),
-        Some(error) => Err(error.clone()),
-    }
+    errors.into_iter().next().map_or(Ok(operators), Err)
 }
 
 /// Returns the valid operators, and an error for each invalid line.

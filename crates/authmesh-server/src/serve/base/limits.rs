@@ -56,8 +56,8 @@ impl Limits {
         Self {
             connections: configured_max.min(forward),
             overflow,
-            // A low configured limit means that requests should queue. If file descriptors are the limit, waiting
-            // rarely helps.
+            // An operator who sets a low `max_connections` wants requests to queue. If the open file limit caps the
+            // connections instead, waiting rarely helps.
             overflow_wait: if forward < configured_max {
                 Duration::ZERO
             } else {

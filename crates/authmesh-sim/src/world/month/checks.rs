@@ -1,7 +1,8 @@
 //! The invariants of a 30-day run. They are checked after each window, which is a group of planned events.
 //!
 //! A *mark* is a revocation. A *lifetime guarantee* is a node's promise of how long revocations live, and is stored as
-//! a mark of the kind `KeySet`. An `Excuse` is a documented limitation that explains a failed check.
+//! a mark of the kind `KeySet`. An `Excuse` is a documented limitation that explains a failed check. An *origin* is the
+//! ID of one run of a node, and a node's *view* is the set of members that it knows.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ pub(super) struct Problem {
 }
 
 impl World {
-    /// The first thing that is not repaired yet.
+    /// The first problem that the cluster has not repaired yet.
     pub(super) fn find_problem(&self) -> Option<Problem> {
         let running = self.running();
         let origin = |node: &usize| self.hosts[*node].node.as_ref().map(|node| node.machine.origin());
@@ -88,24 +89,24 @@ impl World {
     pub(super) fn stay_idle(&mut self) {
         self.heal();
         self.stay_coherent(STEADY_PERIOD);
-        // Members open a stream only to sync, so an idle cluster must open none.
-        let mut streams = self.network.streams;
+        // Members open a TCP stream only to exchange revocations, so an idle cluster must open none.
+        let mut baseline = self.network.streams;
         // A renewed lifetime guarantee causes traffic, so retry until none is renewed.
         for _ in 0..self.running().len() {
             let guarantees = self.guarantees();
-            streams = self.network.streams;
+            baseline = self.network.streams;
             self.stay_coherent(STEADY_PERIOD);
             if self.guarantees() == guarantees {
                 break;
             }
         }
-        // Nodes that disagree about which revocations have expired keep syncing.
-        if self.network.streams > streams && self.running().into_iter().any(|node| self.has_misleading_clock(node)) {
+        // With a wrong clock, nodes disagree about which revocations have expired, and keep exchanging them.
+        if self.network.streams > baseline && self.running().into_iter().any(|node| self.has_misleading_clock(node)) {
             self.excuse(Excuse::ExpiryWithWrongClock);
-        } else if self.network.streams > streams {
+        } else if self.network.streams > baseline {
             let message = format!(
                 "members exchanged {} streams, though nothing had happened",
-                self.network.streams - streams
+                self.network.streams - baseline
             );
             let topics = vec![Topic::Mesh];
             self.fail("gossip: without news members only ask", topics, message);
@@ -137,7 +138,7 @@ impl World {
         guarantees
     }
 
-    /// Runs for `time`, and checks that no node becomes blind. At most Redis may fail meanwhile.
+    /// Runs for `time`, and checks that no node becomes blind. Nothing but Redis may fail meanwhile.
     pub(super) fn stay_coherent(&mut self, time: Nanos) {
         let until = self.now + time;
         while self.now < until && self.checker.violation.is_none() {
@@ -187,7 +188,7 @@ impl World {
     }
 
     /// Checks that all nodes have the same unexpired revocations. `not_before` is not compared: nodes merge two
-    /// revocations of the same tokens, but a new node does not get the one that has expired.
+    /// revocations of the same tokens, but a new node gets only the one that has not expired.
     fn check_equal(&mut self) {
         let now = self.wall_time();
         let live_marks = |node: &usize| {

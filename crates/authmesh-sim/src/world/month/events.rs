@@ -1,7 +1,9 @@
 //! Executes the planned events of a 30-day run: deployments, crashes, outages and key rotations.
 //!
 //! To *forget* a member is to remove it with `authmesh members forget`. A *silent* member is dead, but some node still
-//! lists it in its *view* of the cluster. An `Excuse` is a documented limitation that explains a failed check.
+//! lists it in its *view* of the cluster. An `Excuse` is a documented limitation that explains a failed check. A
+//! *window* is a group of events, after which the invariants are checked. An *origin* is the ID of one *run* of a node,
+//! from its start to its exit. Each node belongs to one of two *services*, whose maximum token lifetimes may differ.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +20,7 @@ use crate::trace::Topic;
 
 /// How often nodes check whether their key ring has changed.
 const RING_READ_WITHIN: Nanos = 5 * SECOND;
-/// The longest time that a new node needs to re-encrypt the revocations under other keys.
+/// The longest time that a new node needs to re-encrypt the revocations that are under former ring keys.
 const RESEALED_WITHIN: Nanos = 12 * SECOND;
 /// How long other nodes may enforce a revocation after its expiry, in seconds.
 const EXPIRY_GRACE: Unix = 3600;
@@ -51,7 +53,7 @@ impl World {
                     self.stay_coherent((seconds - 1) * SECOND);
                 }
             }
-            ClusterEvent::Failover(lose) => self.fail_over(lose),
+            ClusterEvent::Failover(lost_writes) => self.fail_over(lost_writes),
             ClusterEvent::Partition(seconds) => {
                 let sides = self.rng.next();
                 let duration = seconds * SECOND;
@@ -88,7 +90,7 @@ impl World {
         self.month.window_end = self.month.window_end.max(self.now + time);
     }
 
-    /// A rolling update: each new node must be ready before an old one leaves.
+    /// A rolling update: each new node runs the current version, and must be ready before an old one leaves.
     fn deploy(&mut self, max_nodes: usize) {
         self.month.is_older = false;
         for old_node in self.running().into_iter().take(max_nodes) {
@@ -178,7 +180,7 @@ impl World {
     /// Handles two known limitations, in which operators must forget dead members. Returns whether any was forgotten.
     ///
     /// - After Redis is emptied or restored, nodes wait an hour for silent members, unless those are a minority.
-    /// - Without Redis, nodes wait for a member whose end no running node has learned of.
+    /// - Without Redis, nodes wait for a member if no running node has learned that it stopped.
     pub(super) fn forget_silent(&mut self, waiting_node: usize) -> bool {
         let is_majority = self.month.max_silent > 1 && self.month.max_silent >= self.running().len();
         let excuse_member = |origin: Origin| match self.has_log() {
@@ -194,7 +196,7 @@ impl World {
         !excused.is_empty()
     }
 
-    /// Tracks the peak number of silent members after a data loss, because nodes drop them one by one.
+    /// Tracks the peak number of silent members after Redis lost data. The number falls as nodes drop them.
     pub(super) fn count_silent(&mut self) {
         if self.departures.lost_data && self.has_log() {
             self.month.max_silent = self.month.max_silent.max(self.silent_members().len());
@@ -247,7 +249,7 @@ impl World {
         }
         let fault = match recovery {
             RedisRecovery::Intact => None,
-            RedisRecovery::Behind(lose) => Some(Fault::LoseWrites(lose)),
+            RedisRecovery::Behind(lost_writes) => Some(Fault::LoseWrites(lost_writes)),
             RedisRecovery::Empty => Some(Fault::RedisRestart { backup: false }),
             RedisRecovery::Backup => Some(Fault::RedisRestart { backup: true }),
         };
@@ -256,12 +258,12 @@ impl World {
         }
     }
 
-    fn fail_over(&mut self, lose: usize) {
+    fn fail_over(&mut self, lost_writes: usize) {
         for shard in 0..self.shards.len() {
             let linger = self.rng.between(SECOND / 100, 2 * SECOND);
             self.inject(Fault::TakeOver {
                 shard,
-                lose,
+                lose: lost_writes,
                 linger,
                 writes: false,
             });
@@ -305,7 +307,7 @@ impl World {
         self.spread_ring();
     }
 
-    /// How many revocations in Redis are not under the newest key.
+    /// How many revocations in Redis are not encrypted with the newest key.
     fn count_under_former_keys(&self) -> usize {
         let (first_key, wall) = (self.ring.first().copied(), self.wall_time());
         let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));

@@ -13,7 +13,6 @@ const MIN_LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct RejectionLogger {
     /// The totals at the last log line.
     logged: RejectionCounts,
-    /// The earliest time for the next line.
     next_line_at: Option<Moment>,
 }
 
@@ -27,14 +26,9 @@ struct RejectionCounts {
 
 impl RejectionLogger {
     pub(crate) fn log_new(&mut self, now: Moment, counts: &GossipCounts) {
-        if let Some(new_counts) = self.take_new(now, counts) {
-            let RejectionCounts {
-                unopened,
-                replayed,
-                malformed,
-            } = new_counts;
+        if let Some(new) = self.take_new(now, counts) {
             tracing::warn!(
-                target: "authmesh::audit", unopened, replayed, malformed,
+                target: "authmesh::audit", unopened = new.unopened, replayed = new.replayed, malformed = new.malformed,
                 "rejected gossip that was replayed or did not come from a member: another application sends to the \
                  port, or the nodes have different key rings"
             );

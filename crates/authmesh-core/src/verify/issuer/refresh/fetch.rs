@@ -15,7 +15,6 @@ use crate::ports::{FetchedBody, KeyFetch, UpstreamError, UpstreamFault};
 
 pub(super) struct JwksResponse {
     pub(super) parsed: ParsedJwks,
-    /// When the request was sent.
     pub(super) sent_at: Moment,
     /// How long the issuer allows the JWKS to be cached, if it says so.
     pub(super) max_age: Option<Duration>,
@@ -24,8 +23,8 @@ pub(super) struct JwksResponse {
 }
 
 impl Issuer {
-    /// The name for metrics and traces. An issuer that matched a URL pattern uses that pattern, because forged tokens
-    /// could otherwise create any number of labels.
+    /// The name for metrics and traces. A `learned` issuer was not configured, but matched a URL template. It uses the
+    /// template's name, because forged tokens could otherwise create any number of labels.
     pub(super) fn label(&self) -> &str {
         match &self.learned {
             Some(learned) => &learned.template_name,
@@ -55,8 +54,8 @@ impl Issuer {
         let current = self.current_keys();
         let announced = self.announced_generation(node);
         let sent_at = node.now();
-        let baseline = current.as_ref().filter(|_| use_etag);
-        let etag = baseline.and_then(|keys| keys.shared.etag.clone());
+        let revalidated = current.as_ref().filter(|_| use_etag);
+        let etag = revalidated.and_then(|keys| keys.shared.etag.clone());
         let has_etag = etag.is_some();
         let request = KeyFetch { no_cache, etag };
         let deadline = self.machine.lock().policy().deadline;
@@ -70,8 +69,9 @@ impl Issuer {
             *self.last_date.lock() = Some((date, node.boot()));
         }
         let max_age = response.max_age;
+        // The form that nodes share through L2. `asked` and `by` say when and by which node the JWKS was fetched.
         let to_shared = |document: Vec<u8>, etag: Option<String>| keys::KeySet {
-            generation: 0, // The refresh assigns it later.
+            generation: 0, // Assigned after the fetch.
             asked: sent_at.wall,
             max_age: max_age.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
             etag: etag.filter(|etag| etag.len() <= keys::MAX_ETAG_BYTES),

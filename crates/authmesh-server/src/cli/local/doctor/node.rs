@@ -1,4 +1,5 @@
 //! The part of `authmesh doctor` that reports what the running node, if any, sees of its issuers, Redis and files.
+//! In the node's health response, `trouble` is an error message, and `open` means that a circuit breaker is open.
 
 use super::report::Findings;
 use crate::cli::common::client::AdminClient;
@@ -7,8 +8,7 @@ use crate::cli::common::text::{count, format_duration};
 use crate::cli::remote::status::{FileHealth, Health, IssuerHealth, RecheckHealth, UpstreamHealth};
 use crate::config::{Config, Validate};
 
-/// Being blind (unable to prove that the node has every revocation) is a failure after this long. Before that, the node
-/// may just be catching up. The Helm chart's alert has the same threshold.
+/// A node that is blind for less time may just be catching up. The Helm chart's alert has the same threshold.
 const BLIND_FAILURE_SECONDS: u64 = 15;
 
 /// Queries the configured admin API. The node's results can differ from this command's, because the node has its own
@@ -27,7 +27,7 @@ pub(super) fn check(config: &Config, io: &mut Io<'_>, report: &mut Findings) -> 
             report.info("no node responds on the admin API. All checks ran from this machine");
             return Ok(());
         }
-        Err(output) => return Err(output),
+        Err(write_error) => return Err(write_error),
     };
     if !matches!(response.status, 200 | 503) {
         report.warn(response.problem(&[]), "Check that the node uses this configuration.");
@@ -39,7 +39,7 @@ pub(super) fn check(config: &Config, io: &mut Io<'_>, report: &mut Findings) -> 
             report.warn(message, "");
             return Ok(());
         }
-        Err(output) => return Err(output),
+        Err(write_error) => return Err(write_error),
     };
     check_redis(config, &health, report);
     check_coherence(&health, report);
@@ -120,7 +120,6 @@ fn check_files(files: &[FileHealth], report: &mut Findings) {
     }
 }
 
-/// Reports whether the keys of an issuer are trusted, and for how much longer.
 fn check_keys(config: &Config, issuer: &IssuerHealth, report: &mut Findings) {
     let name = &issuer.issuer;
     let error = issuer
@@ -173,6 +172,7 @@ fn check_keys(config: &Config, issuer: &IssuerHealth, report: &mut Findings) {
 fn check_rechecks(recheck: &RecheckHealth, report: &mut Findings) {
     let (calls, name) = (&recheck.calls, &recheck.calls.issuer);
     if calls.all_inactive {
+        // The provider reports every token as inactive, which points to a configuration error.
         check_upstream(calls, report);
     } else if calls.open || recheck.lag_seconds > recheck.lifetime_seconds {
         let error = calls.trouble.as_deref().unwrap_or("the provider is too slow");

@@ -16,8 +16,7 @@ use crate::config::Config;
 use crate::redis;
 
 const TOPIC: &str = "redis";
-/// A longer `cluster-node-timeout` gets a warning, because during a Redis failover, nodes without gossip are blind:
-/// they cannot prove that they have every revocation.
+/// A longer `cluster-node-timeout` gets a warning, because nodes without gossip are blind during a Redis failover.
 const SLOW_NODE_TIMEOUT_MILLIS: u64 = 5_000;
 const MEMORY_WARNING_PERCENT: u64 = 90;
 
@@ -286,7 +285,7 @@ fn check_permissions(server: &Server, report: &mut Findings) {
     }
 }
 
-/// Returns a problem and its advice for the commands that the server lacks, and for what the user may not do.
+/// Returns up to two (problem, advice) pairs: for commands that the server lacks, and for the user's ACL rules.
 fn describe_missing(user: &str, missing: &[&Missing]) -> Vec<(String, String)> {
     let (mut absent, mut denied, mut rules) = (Vec::new(), Vec::new(), Vec::new());
     for missing in missing {
@@ -296,8 +295,8 @@ fn describe_missing(user: &str, missing: &[&Missing]) -> Vec<(String, String)> {
                 continue;
             }
             Missing::Command(command) => (command.clone(), format!("+{command}")),
-            Missing::Keys(root) => (format!("keys {root}:*"), format!("~{root}:*")),
-            Missing::Channels(root) => (format!("channels {root}:*"), format!("&{root}:*")),
+            Missing::Keys(prefix) => (format!("keys {prefix}:*"), format!("~{prefix}:*")),
+            Missing::Channels(prefix) => (format!("channels {prefix}:*"), format!("&{prefix}:*")),
             _ => ("another permission".to_owned(), String::new()),
         };
         denied.push(description);

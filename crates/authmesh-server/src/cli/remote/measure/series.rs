@@ -39,7 +39,6 @@ pub(super) struct RunOutcome {
     pub(super) last_accepted: Option<Duration>,
     /// When the first of the steady rejections was sent. `None` if the run ended before they were steady.
     pub(super) steady_from: Option<Duration>,
-    /// Number of requests that were neither accepted nor rejected.
     pub(super) inconclusive: u64,
 }
 

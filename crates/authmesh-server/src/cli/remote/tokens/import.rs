@@ -51,7 +51,7 @@ fn reject_config(path: PathBuf) -> Result<PathBuf, &'static str> {
     }
 }
 
-/// A key of the input.
+/// One API key of the input, as unparsed JSON.
 struct Entry<'a> {
     json: &'a str,
     /// The line on which the key starts.

@@ -46,6 +46,7 @@ pub(crate) fn method(text: &str) -> RuleResult {
     if METHODS.contains(&text) {
         return Ok(());
     }
+    // `ALL` means every method, and is not a misspelled `ACL`.
     let hint = match suggest::nearest(text, METHODS).filter(|_| text != "ALL") {
         Some(method) => format!("did you mean \"{method}\"?"),
         None => "write it as in \"GET\", or \"*\" for every method".to_owned(),

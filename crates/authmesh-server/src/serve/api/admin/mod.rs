@@ -45,6 +45,7 @@ pub(crate) use self::table::DOCUMENT;
 #[derive(Debug, Clone)]
 struct AdminState {
     access: Arc<AdminAccess>,
+    /// The last hour of statistics, for the status page.
     history: History,
     /// The node (`mesh`), its own API keys and sessions (`tokens`), and the methods that sign users out.
     node: SignOutService,
@@ -133,7 +134,7 @@ async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Reques
     let action = AuditedAction::new(&request, &sender);
     let (role, extra_time) = match app.rules.find(&request) {
         Some(rule) => (rule.permission.role, rule.extra_timeout),
-        // Unknown methods and paths.
+        // An unknown method or path needs `Read` for reads, and `Admin` otherwise.
         None if matches!(*request.method(), Method::GET | Method::HEAD) => (Some(Role::Read), Duration::ZERO),
         None => (None, Duration::ZERO),
     };

@@ -19,7 +19,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 
 pub(super) const PATH: &str = "/follow";
-/// A follower that leaves a message unread for this long is disconnected. Its lease has expired long before that.
+/// A follower that leaves a message unread for this long is disconnected. It has long been blind by then.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Carries the cursor of a follower that resumes. Older nodes ignore a header, but would reject a query parameter.
@@ -40,21 +40,21 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         let description = "this node supports only version 1 of the follow protocol: send `GET /follow?v=1`";
         return oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description);
     }
-    let Some(mut follower) = app.node.mesh.follow() else {
+    let Some(mut stream) = app.node.mesh.follow() else {
         return unavailable(
             RETRY_AFTER,
             "this node has not loaded the revocations yet: try again, or connect to another node",
         );
     };
     if let Some(cursor) = request.headers().get(LAST_EVENT_ID).and_then(|id| id.to_str().ok()) {
-        follower = follower.resume(cursor);
+        stream = stream.resume(cursor);
     }
     let Some(permit) = app.endpoint_metrics.try_admit_long_poll() else {
         return unavailable(RETRY_AFTER, "this node has too many followers: connect to another node");
     };
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
-        while let Some(message) = follower.next().await {
+        while let Some(message) = stream.next().await {
             let event = Ok::<_, Infallible>(format!("data: {message}\n\n"));
             // The follower has disconnected or stopped reading.
             if !matches!(timeout(SEND_TIMEOUT, sender.send(event)).await, Ok(Ok(()))) {

@@ -1,4 +1,5 @@
 //! Extractors and response types for handlers. Each can describe itself in the OpenAPI document.
+//! A [`Problem`] is an error response (RFC 9457).
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -74,7 +75,7 @@ async fn read_body(body: Body) -> Result<Bytes, Problem> {
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     let text = text::decode(bytes).map_err(|error| Problem::new(problem::BODY, format!("the body {error}")))?;
     serde_json::from_str(&text).map_err(|error| {
-        // Show only errors about unknown names, because others quote values, which may be secret.
+        // Show serde's message only for unknown fields. Its other messages quote values, which may be secret.
         let detail = match error.classify() {
             serde_json::error::Category::Data if error.to_string().starts_with("unknown field") => error.to_string(),
             _ => format!(

@@ -20,7 +20,7 @@ pub(crate) struct ApiInfo {
     pub(crate) description: &'static str,
     /// The name and description of the security scheme.
     pub(crate) credential: (&'static str, &'static str),
-    /// Problems that every request can have.
+    /// The errors (RFC 9457 problems) that every endpoint can return.
     pub(crate) problems: &'static [ProblemKind],
     /// Describes the role or scopes that an endpoint requires.
     pub(crate) describe_permission: fn(&Permission) -> Option<String>,
@@ -112,6 +112,7 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
     }
     let mut schemas = schemas.into_definitions();
     let text = json!([paths, schemas]).to_string();
+    // Adds the common schemas that are referenced. `Unsigned` always is, by the `Retry-After` header below.
     schemas.extend(
         common_schemas()
             .into_iter()
@@ -180,7 +181,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     let mut problems = [info.problems, &operation.problems, &endpoint.problems].concat();
     if let Some(schema) = operation.body {
         problems.extend([problem::BODY, problem::BODY_TOO_LARGE]);
-        // Without a body, the request is an empty object.
+        // A missing body counts as `{}`, so a body is optional if its object has no required fields.
         let is_required = schema["type"] != "object" || schema["required"].is_array();
         object["requestBody"] =
             json!({ "required": is_required, "content": { "application/json": { "schema": schema } } });

@@ -35,6 +35,7 @@ impl IdCheck {
             true => mesh.preview(target.clone()).await.ok(),
             false => None,
         };
+        // `mesh.doubt` returns `Unlike` if the ID resembles no known ID, and another `Doubt` if the node cannot tell.
         let (likely, doubt) = match (mesh.doubt(target), suspicion.filter(|_| verdicts.unwrap_or(0) == 0)) {
             (Some(Doubt::Unlike(reason)), _) | (_, Some(reason)) => (Some(false), Some(reason)),
             (Some(doubt), None) => (None, Some(doubt.to_string())),
