@@ -18,17 +18,17 @@ use crate::world::World;
 const SESSIONS_PER_USER: u32 = 2;
 /// How many revoked tokens remain in the load. Older ones are verified again only at the end.
 const MAX_REVOKED_IN_LOAD: usize = 100;
-/// Lifetime of tokens in seconds, longer than any run.
+/// Longer than any run.
 const LIFETIME_SECS: u64 = 6 * 3_600;
 
-/// All tokens of one scenario. The *load* is its background traffic.
+/// All tokens of one scenario. The *load* is its background traffic, and [`Dice`] is a seeded random generator.
 #[derive(Debug)]
 pub struct Tokens {
     idps: Vec<Arc<IdpDouble>>,
     /// A real provider in addition to the mock ones. Its issuer index is `idps.len()`.
     real_idp: Option<Arc<Idp>>,
-    /// How many seconds before the real time `iat` is set.
-    issued_ago: u64,
+    /// How far `iat` is set in the past.
+    backdate_secs: u64,
     recorder: Recorder,
     state: Mutex<State>,
 }
@@ -64,12 +64,11 @@ enum Kind {
 }
 
 impl Tokens {
-    /// Starts without tokens. New ones come from the issuers of `world`.
     pub fn new(world: &World, recorder: &Recorder) -> Self {
         Self {
             idps: world.idps.clone(),
             real_idp: world.real_idp.clone(),
-            issued_ago: world.shape.issued_ago,
+            backdate_secs: world.shape.issued_ago,
             recorder: recorder.clone(),
             state: Mutex::default(),
         }
@@ -101,13 +100,8 @@ impl Tokens {
 
     /// Creates another token for the user of `token`, in a new session, as after a new login.
     pub fn log_in_again(&self, token: TokenId) -> TokenId {
-        let Token {
-            subject,
-            session,
-            issuer,
-            ..
-        } = self.state.lock().all[token as usize].clone();
-        self.issue(issuer, subject, session + 1, json!({}), Kind::Reserved)
+        let old = self.state.lock().all[token as usize].clone();
+        self.issue(old.issuer, old.subject, old.session + 1, json!({}), Kind::Reserved)
     }
 
     fn next_subject(&self) -> u32 {
@@ -136,7 +130,7 @@ impl Tokens {
         let mut claims = json!({
             "sub": subject_name(subject),
             "sid": session_name(subject, session),
-            "iat": now - self.issued_ago,
+            "iat": now - self.backdate_secs,
             "exp": now + LIFETIME_SECS,
         });
         for (name, value) in extra_claims.as_object().into_iter().flatten() {
@@ -242,12 +236,10 @@ impl Tokens {
         (token, Scope::Subject(subject), body)
     }
 
-    /// Number of tokens that were not revoked.
     pub fn valid_count(&self) -> usize {
         self.state.lock().valid.len()
     }
 
-    /// All tokens.
     pub fn all(&self) -> Vec<TokenId> {
         (0..self.state.lock().all.len())
             .filter_map(|id| TokenId::try_from(id).ok())

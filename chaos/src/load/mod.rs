@@ -1,5 +1,5 @@
 //! The background traffic of a scenario: verifications, revocations, changes of cached database records and health
-//! checks. All of it is recorded in the history, which the checker reads.
+//! checks. All of it is recorded in the history, which is later checked against the guarantees.
 
 mod records;
 mod storm;
@@ -38,13 +38,15 @@ const IDLE_PAUSE_MICROS: u64 = 100_000;
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 const FIRST_POLL_PAUSE: Duration = Duration::from_millis(2);
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(500);
+/// The share of verifications that use a sensitive route.
+const SENSITIVE_SHARE: f64 = 0.15;
 /// The limit on revocations in one request.
 const MAX_BATCH: usize = 1_000;
 /// If the final check ([`Load::sweep`]) needs more requests than this, each token is verified at only one node.
 const MAX_SWEEP_REQUESTS: usize = 8_000;
 const SWEEP_CONCURRENCY: usize = 8;
 
-/// A client for one node.
+/// A client for one node. Its `Verdict` is the outcome of a request, and its `Receipt` that of a revocation.
 #[derive(Clone, Debug)]
 pub struct Caller {
     node: usize,
@@ -55,7 +57,6 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Verifies a token and records the response.
     pub async fn verify(&self, token: TokenId, encoded: &str, sensitive: bool) -> Verdict {
         let path = if sensitive { "/refund" } else { "/orders" };
         let began = Instant::now();
@@ -70,7 +71,6 @@ impl Caller {
         verdict
     }
 
-    /// Sends a revocation and returns the result.
     pub async fn revoke(&self, body: &Value) -> Receipt {
         self.revoke_all(REQUEST_TIMEOUT, &[body]).await[0]
     }
@@ -109,7 +109,7 @@ impl Caller {
         answer.map_or(0, |answer| answer.status)
     }
 
-    /// Shifts the clock of a service that embeds the SDK. Returns the time that it shows, or `None` if that failed.
+    /// Shifts the clock of a service that embeds the SDK. Returns the shifted Unix time, or `None` on failure.
     pub async fn set_clock(&self, shift: Shift) -> Option<u64> {
         let request = self.admin_request(Method::POST, &format!("/v1/clock/{shift}"));
         let answer = try_send(request).await.ok()?;
@@ -144,15 +144,11 @@ fn parse_receipt(receipt: &Value) -> Receipt {
 }
 
 fn parse_verdict(answer: &Answer) -> Verdict {
+    let is_revoked = |problem_type: &str| problem_type.ends_with("/revoked");
     match answer.status {
         200 if answer.has("x-authmesh-blind-for") => Verdict::AcceptedBlind,
         200 => Verdict::Accepted,
-        401 if answer.json()["type"]
-            .as_str()
-            .is_some_and(|problem| problem.ends_with("/revoked")) =>
-        {
-            Verdict::Revoked
-        }
+        401 if answer.json()["type"].as_str().is_some_and(is_revoked) => Verdict::Revoked,
         503 => Verdict::Unavailable,
         _ => Verdict::Refused,
     }
@@ -272,8 +268,8 @@ impl Load {
             sweepers.spawn(async move {
                 for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEP_CONCURRENCY) {
                     let text = shared.tokens.text(*token);
-                    let i = number / SWEEP_CONCURRENCY % nodes.len();
-                    for node in if is_sampled { &nodes[i..=i] } else { &nodes } {
+                    let sampled = number / SWEEP_CONCURRENCY % nodes.len();
+                    for node in if is_sampled { &nodes[sampled..=sampled] } else { &nodes } {
                         shared.callers[*node].verify(*token, &text, false).await;
                     }
                 }
@@ -293,9 +289,8 @@ impl Load {
     pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> Receipt {
         let began = Instant::now();
         let receipt = self.shared.callers[node].revoke(body).await;
-        self.shared
-            .recorder
-            .since(began, Some(node), EventKind::Revoke { scope, receipt });
+        let event = EventKind::Revoke { scope, receipt };
+        self.shared.recorder.since(began, Some(node), event);
         receipt
     }
 
@@ -331,26 +326,22 @@ impl Load {
         let end = Instant::now();
         for ((_, scope, _), receipt) in users.iter().zip(&receipts) {
             let (scope, receipt) = (*scope, *receipt);
-            self.shared
-                .recorder
-                .between(began, end, Some(node), EventKind::Revoke { scope, receipt });
+            let event = EventKind::Revoke { scope, receipt };
+            self.shared.recorder.between(began, end, Some(node), event);
         }
         (receipts, users.iter().map(|(token, ..)| *token).collect())
     }
 
     /// Verifies a token at a node, on an ordinary route.
     pub async fn verify_at(&self, node: usize, token: TokenId) -> Verdict {
-        self.shared.callers[node]
-            .verify(token, &self.shared.tokens.text(token), false)
-            .await
+        let text = self.shared.tokens.text(token);
+        self.shared.callers[node].verify(token, &text, false).await
     }
 
-    /// The client for a node.
     pub fn caller(&self, node: usize) -> &Caller {
         &self.shared.callers[node]
     }
 
-    /// The tokens.
     pub fn tokens(&self) -> &Tokens {
         &self.shared.tokens
     }
@@ -363,7 +354,7 @@ async fn verify_loop(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
     while *running.borrow_and_update() {
         if let Ok(permit) = Arc::clone(&limit).try_acquire_owned() {
             let token = shared.tokens.any(&mut dice);
-            let (sensitive, text) = (dice.throw() < 0.15, shared.tokens.text(token));
+            let (sensitive, text) = (dice.throw() < SENSITIVE_SHARE, shared.tokens.text(token));
             let caller = shared.callers[node].clone();
             in_flight.spawn(async move {
                 caller.verify(token, &text, sensitive).await;
@@ -383,9 +374,8 @@ async fn health_check_loop(shared: Arc<LoadState>, node: usize) {
         let began = Instant::now();
         let health = shared.callers[node].admin("/v1/health").await;
         let coherent = health.and_then(|health| health["coherent"].as_bool());
-        shared
-            .recorder
-            .since(began, Some(node), EventKind::HealthCheck { coherent });
+        let event = EventKind::HealthCheck { coherent };
+        shared.recorder.since(began, Some(node), event);
         wait(&mut running, HEALTH_CHECK_INTERVAL).await;
     }
 }
@@ -422,9 +412,8 @@ async fn revoke_one(shared: &Arc<LoadState>, node: usize, dice: &mut Dice) -> (T
         tokio::spawn(poll_until_revoked(Arc::clone(shared), node, token, Arc::clone(&text)));
     }
     let receipt = shared.callers[node].revoke(&body).await;
-    shared
-        .recorder
-        .since(began, Some(node), EventKind::Revoke { scope, receipt });
+    let event = EventKind::Revoke { scope, receipt };
+    shared.recorder.since(began, Some(node), event);
     (token, receipt)
 }
 

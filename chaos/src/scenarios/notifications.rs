@@ -1,6 +1,7 @@
 //! Messages are lost, duplicated, too many, or too large. A *statement* is the wire message of a revocation, a
 //! *bell* is its Redis pub/sub notification, and a *note* is its field `why` or `by`. `world.spaces()` are the network
 //! namespaces, `world.mesh()` is the proxy that carries the gossip, and `world.places` are the nodes' addresses in it.
+//! A [`Drill`] is a running scenario, a [`Shape`] is its cluster's setup, and a *proof* shows that a fault took effect.
 
 use std::time::{Duration, Instant};
 
@@ -127,6 +128,7 @@ async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
     // The revocation also covers tokens issued in the same second.
     drill.wait(Duration::from_secs(1)).await;
     let new_token = drill.load.tokens().log_in_again(user);
+    // A node's coarse clock may lag by one kernel tick, which would put the token in the future.
     drill.wait(TICK).await;
     drill.load.verify_at(0, new_token).await;
     drill.load.revoke(0, scope, &body).await;
@@ -150,9 +152,9 @@ async fn duplicate_datagrams(drill: &mut Drill) {
     for _ in 0..10 {
         drill.wait(Duration::from_secs(1)).await;
         for (link, datagrams) in &old_datagrams {
-            datagrams.iter().for_each(|datagram| {
+            for datagram in datagrams {
                 link.inject(datagram);
-            });
+            }
         }
         let captured = all_links.captured();
         for _ in 0..20 {

@@ -1,4 +1,5 @@
-//! Random combinations of faults, chosen by the seed.
+//! Random combinations of faults, chosen by the seed. A [`Drill`] is a running scenario, its `dice` is a seeded random
+//! generator, and a [`Shape`] is the setup of its cluster. `world.spaces()` are the nodes' network namespaces.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +7,7 @@ use authmesh_tests::idp_double::MockBehavior;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
-use crate::drill::{BLINDNESS, Drill, LEASE, Scenario};
+use crate::drill::{BLINDNESS as MAX_BLIND_TIME, Drill, LEASE, Scenario};
 use crate::world::{Network, Shape};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -87,11 +88,11 @@ async fn random(drill: &mut Drill) {
         }
         // Sometimes the faults last so long that an isolated node must have become blind.
         if drill.dice.throw() < 0.3 {
-            drill.wait(BLINDNESS + LEASE).await;
+            drill.wait(MAX_BLIND_TIME + LEASE).await;
         }
         drill.world.heal().await;
-        for (fault, proof) in faults {
-            drill.end_fault(fault, proof);
+        for (fault, description) in faults {
+            drill.end_fault(fault, description);
         }
         if drill.dice.throw() < 0.5 {
             drill.world.until_healthy().await;
@@ -166,7 +167,8 @@ async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
             "the first provider".to_owned()
         }
         FaultKind::Rotate => {
-            world.idps[0].rotate(true);
+            let keep_old_keys = true;
+            world.idps[0].rotate(keep_old_keys);
             format!("to {}", world.idps[0].kid())
         }
         FaultKind::CutSubscribers => {

@@ -21,7 +21,7 @@ pub(crate) struct Documents {
 }
 
 impl Documents {
-    /// Runs the program to generate its man pages and completions, and collects the licences.
+    /// `programs` are the builds for each architecture. Runs one to generate the documents, and collects the licences.
     pub(crate) fn generate(source: &Source, programs: &[Program]) -> Result<Self> {
         let temp_dir_error = |error| Error(format!("could not use a temporary folder: {error}"));
         let folder = tempfile::tempdir().map_err(temp_dir_error)?;

@@ -21,8 +21,7 @@ use crate::members;
 /// The error codes with which a 401 reports an inactive token: the standard code (RFC 6750), and Ory Hydra's.
 const INACTIVE_CODES: [&str; 2] = ["invalid_token", "request_unauthorized"];
 
-/// Validates a token by sending it to the issuer's userinfo endpoint (OpenID Connect Core 1.0
-/// section 5.3).
+/// Validates a token by sending it to the issuer's userinfo endpoint (OpenID Connect Core 1.0 section 5.3).
 ///
 /// Use it for providers with opaque access tokens and no introspection. The response says who the user is, and that the
 /// token is valid **at that provider**, but not for which service, nor when it expires. So any service that gets a
@@ -81,11 +80,13 @@ impl UserInfo {
         if !credentials::is_bearer_token(token) {
             return Ok(TokenState::Inactive);
         }
-        let target = self.location.find(false).await?;
+        let no_cache = false;
+        let target = self.location.find(no_cache).await?;
         match self.query_endpoint(&target.endpoint, token).await {
             Ok(state) => Ok(state),
             Err(failure) if is_declined(&failure) => Err(failure),
             Err(failure) => {
+                // Retries only if discovery shows that the endpoint has moved.
                 let new_target = self.location.relocate(&target, failure).await?;
                 self.query_endpoint(&new_target.endpoint, token).await
             }

@@ -16,6 +16,8 @@ use crate::time::Unix;
 const LIFETIME_TAG: u16 = 0x8000;
 const CLOCK_LOW: u16 = 0xc000;
 const CLOCK_HIGH: u16 = 0xe000;
+/// Selects the three bits that tell the two parts of the clock from other numbers.
+const TAG_MASK: u16 = 0xe000;
 const CLOCK_BITS: u32 = 13;
 const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 
@@ -50,7 +52,7 @@ pub fn clock(now: Unix) -> [u16; 2] {
 #[must_use]
 pub fn clock_in(kinds: &[u16]) -> Option<Unix> {
     let part = |tag: u16| {
-        let number = kinds.iter().find(|number| **number & CLOCK_HIGH == tag)?;
+        let number = kinds.iter().find(|number| **number & TAG_MASK == tag)?;
         Some(u64::from(*number) & CLOCK_MASK)
     };
     Some((part(CLOCK_HIGH)? << CLOCK_BITS | part(CLOCK_LOW)?) * 60)

@@ -32,7 +32,7 @@ pub struct Head {
     pub position: Position,
     /// The position of the entry before it; `None` in the first entry of a log.
     pub previous: Option<Position>,
-    /// The digest of all the channel's revocations after this entry.
+    /// The digest of the channel's whole revocation table, once this entry has been applied.
     pub root: Digest,
 }
 

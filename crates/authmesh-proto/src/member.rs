@@ -72,7 +72,7 @@ pub struct Figures {
 const MAX_FIGURES: usize = 64;
 
 impl Figures {
-    /// Encodes the statistics.
+    /// Encodes the statistics as a list of numbers.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(&alloc::vec![

@@ -2,7 +2,7 @@
 //!
 //! A Redis that rejects the node (password, version, key ring) or is still loading does respond, so it is not an
 //! outage. Only *silence*, the time during which calls get no response, counts as an outage. Time during which the node
-//! was suspended does not count. Silence also stops counting once there is evidence that revocations exist.
+//! was suspended does not count. Silence is no outage either if there is evidence that revocations exist.
 
 use core::time::Duration;
 
@@ -13,8 +13,8 @@ pub const SILENCE: Duration = Duration::from_secs(10);
 /// How long a node that was cut off may take to load the revocations once Redis or a member responds again. After that,
 /// the node assumes that it is being rejected, and stops serving.
 pub const LOAD_WITHIN: Duration = Duration::from_secs(60);
-/// The most time that one call adds to `Outage::streak`. A call times out after 2 s and the next one follows within 1
-/// s, so a longer gap means that the node was suspended.
+/// The most time that one call adds to `Outage::streak`. A call times out after 2 s and the next one follows within
+/// 1 s, so a longer gap means that the node was suspended.
 const MAX_SILENCE_PER_CALL: Duration = Duration::from_secs(3);
 
 /// What a node without revocations knows about an outage.

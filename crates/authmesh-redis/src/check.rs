@@ -7,7 +7,6 @@ pub(crate) type RunId = [u8; 40];
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ServerFacts {
     pub(crate) is_cluster: bool,
-    /// The number of connected replicas.
     pub(crate) replicas: u32,
     /// The server keeps accepting writes when it is cut off from its replicas.
     pub(crate) accepts_isolated_writes: bool,
@@ -58,7 +57,7 @@ pub(crate) fn is_cluster(info: &str) -> bool {
     field(info, "cluster_enabled") == Some("1")
 }
 
-/// Checks the reply to `INFO`. The error says what to change.
+/// `peer` names the server in errors, which say what to change. `any_eviction_policy` skips the eviction check.
 pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Result<ServerFacts, String> {
     let field = |name: &str| field(info, name);
     if let Some(error) = sentinel_error(peer, info) {

@@ -2,7 +2,7 @@
 //!
 //! A *full* commit appends to the log of a *channel* (shard), and also updates its revocation table (a set of hashes,
 //! or *buckets*) or deletes the cached value. A *log-only* commit only appends. The *head* of a log is its last entry.
-//! An *epoch* identifies a stretch of a log without lost writes.
+//! An *epoch* identifies a stretch of a log without lost writes. A *mark* is a revocation in the table.
 
 use std::time::Duration;
 
@@ -50,10 +50,8 @@ impl RedisAdapter {
 
     /// Commits each statement in its own call, concurrently.
     async fn commit_each(&self, commits: Vec<Commit>) -> Vec<Outcome> {
-        let mut outcomes: Vec<Outcome> = commits
-            .iter()
-            .map(|_| Err(PortError::Unknown("the process is shutting down".into())))
-            .collect();
+        let cancelled = || Err(PortError::Unknown("the process is shutting down".into()));
+        let mut outcomes: Vec<Outcome> = commits.iter().map(|_| cancelled()).collect();
         let mut tasks = JoinSet::new();
         for (index, commit) in commits.into_iter().enumerate() {
             let adapter = self.clone();
@@ -75,10 +73,8 @@ impl RedisAdapter {
         for tries in 1.. {
             match self.commit_full(std::slice::from_ref(commit)).await {
                 Ok(outcomes) => {
-                    return outcomes
-                        .into_iter()
-                        .next()
-                        .unwrap_or_else(|| Err(unreadable(self.link().peer())));
+                    let outcome = outcomes.into_iter().next();
+                    return outcome.unwrap_or_else(|| Err(unreadable(self.link().peer())));
                 }
                 Err(RouteError::Error(error)) => return Err(error),
                 Err(RouteError::Migrating) if tries < FULL_COMMIT_TRIES && start.elapsed() < FULL_COMMIT_TIMEOUT => {
@@ -99,8 +95,8 @@ impl RedisAdapter {
         Ok(outcomes.ok_or_else(|| unreadable(self.link().peer()))?)
     }
 
-    /// With `with_buckets`, the script gets the keys of the whole table. Without it, this returns `None` if the log has
-    /// no head.
+    /// Returns `None` if the log is empty and `with_buckets` is false. With `with_buckets`, the script gets the keys of
+    /// the whole table.
     async fn commit_once(&self, commits: &[Commit], with_buckets: bool) -> Result<Option<Vec<Outcome>>, RouteError> {
         // `birth` is a random epoch, used if this commit is the first entry of the log.
         let Some(Commit { channel, birth, .. }) = commits.first() else {
@@ -225,6 +221,7 @@ impl RedisAdapter {
     }
 }
 
+/// The first element is the status: `N` for no head, `A` for appended, `E` for an error.
 fn parse_reply(value: Value) -> Option<Reply> {
     let mut parts = array(value)?.into_iter();
     match &bytes(parts.next()?)?[..] {
@@ -240,10 +237,12 @@ fn parse_reply(value: Value) -> Option<Reply> {
     }
 }
 
+/// The hash field of a revocation. It starts with the hour of its expiry.
 pub(crate) fn bucket_field(mark: &StoredMark) -> Vec<u8> {
     [&mark.hour.to_be_bytes()[..], &mark.field].concat()
 }
 
+/// The hash value. `rank` decides which of two revocations for a field stays, and `sealed` is the ciphertext.
 pub(crate) fn bucket_value(mark: &StoredMark) -> Vec<u8> {
     [&mark.rank.to_be_bytes()[..], mark.digest.as_bytes(), &mark.sealed].concat()
 }

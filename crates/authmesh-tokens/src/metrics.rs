@@ -16,12 +16,12 @@ use crate::signing::SigningKeys;
 use crate::store::{Row, Store, StoreError, Sweep};
 use crate::value::TokenId;
 
-/// Histogram buckets in seconds, from a row in the database's memory to a timeout.
+/// Histogram buckets in seconds. They range from the read of a cached row up to a timeout.
 const DURATION_BUCKETS: [f64; 13] = [
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
 ];
 
-/// The table's metrics. Records nothing until a meter is registered.
+/// The metrics of the token table. Records nothing until a meter is registered.
 #[derive(Default)]
 pub(crate) struct Metrics(OnceLock<Instruments>);
 
@@ -132,7 +132,6 @@ impl Metrics {
     }
 }
 
-/// Wraps a store to measure each call and to report its errors.
 #[derive(Debug)]
 pub(crate) struct TimedStore {
     pub(crate) inner: Box<dyn Store>,
@@ -152,6 +151,7 @@ impl TimedStore {
             self.metrics.record_query(operation, start, &result);
             match (&result, operation) {
                 (Ok(_), _) => {}
+                // No request depends on these calls, so their errors do not affect the node's health.
                 (Err(error), "touch" | "sweep") => self.failures.log(operation, error),
                 (Err(error), _) => self.failures.record(operation, error),
             }

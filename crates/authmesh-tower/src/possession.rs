@@ -58,7 +58,7 @@ pub(crate) struct PossessionSettings {
 struct Origin {
     scheme: &'static str,
     authority: String,
-    path: String,
+    path_prefix: String,
 }
 
 impl Origin {
@@ -77,7 +77,7 @@ impl Origin {
         Ok(Self {
             scheme,
             authority: authority.to_ascii_lowercase(),
-            path: uri.path().to_owned(),
+            path_prefix: uri.path().to_owned(),
         })
     }
 }
@@ -118,7 +118,7 @@ impl PossessionSettings {
                 Some(client) => client.target(),
                 None => self.origin(head).map(|origin| {
                     let uri = RequestUri::from_parts(origin.scheme, &origin.authority, head.uri.path());
-                    (head.method.as_str(), uri.below(&origin.path))
+                    (head.method.as_str(), uri.below(&origin.path_prefix))
                 }),
             };
             if let Some((method, uri)) = target {
@@ -139,14 +139,10 @@ impl PossessionSettings {
     fn origin(&self, head: &RequestHead<'_>) -> Option<&Origin> {
         let first = self.origins.first()?;
         let host = || head.headers.get(HOST).map(HeaderValue::as_bytes);
-        let requested_host = head
-            .uri
-            .authority()
-            .map(|authority| authority.as_str().as_bytes())
-            .or_else(host);
+        let authority = head.uri.authority().map(|authority| authority.as_str().as_bytes());
+        let requested_host = authority.or_else(host);
         let is_requested = |origin: &&Origin| {
-            requested_host
-                .is_some_and(|requested_host| requested_host.eq_ignore_ascii_case(origin.authority.as_bytes()))
+            requested_host.is_some_and(|host| host.eq_ignore_ascii_case(origin.authority.as_bytes()))
         };
         Some(self.origins.iter().find(is_requested).unwrap_or(first))
     }
@@ -164,7 +160,8 @@ mod tests {
             .set_origins(["https://API.example.com", "http://[::1]:8080/v1/"])
             .unwrap();
         assert_eq!(settings.origins[0].authority, "api.example.com");
-        assert_eq!((&*settings.origins[0].path, &*settings.origins[1].path), ("/", "/v1/"));
+        let prefix = |index: usize| settings.origins[index].path_prefix.clone();
+        assert_eq!([prefix(0), prefix(1)], ["/", "/v1/"]);
         for invalid in [
             "",
             "api.example.com",

@@ -21,7 +21,7 @@ const COUNTED_FUNCTION: &str = "hit_probe::counted_hits";
 /// Instructions per hit, by the name of the measurement.
 type InstructionCounts = Vec<(String, u64)>;
 
-/// Compares the instructions per hit with the limits. `bins` must contain both probes and the server.
+/// Compares the instructions per hit with the limits. `bins` must contain both probe programs and the server.
 pub(crate) fn run(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Outcome {
     if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
         return Outcome::Skipped("the limits apply to Linux on x86-64 only".into());

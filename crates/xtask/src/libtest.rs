@@ -4,8 +4,8 @@ use crate::steps::Outcome;
 
 /// Marks a test that could not run. The rest of the line names what is missing.
 ///
-/// Rust's test harness cannot skip a test that has started, so `authmesh_tests::tools::missing` panics with this text.
-/// For plain `cargo test`, `.cargo/runner` recognizes it.
+/// libtest cannot skip a test that has started, so `authmesh_tests::tools::missing` panics with this text. Under plain
+/// `cargo test`, the script `.cargo/runner` recognizes the marker.
 const SKIP_MARKER: &str = "cannot run here: ";
 
 /// Follows [`SKIP_MARKER`] if the test lacks an input that cannot be installed, such as files outside the repository.
@@ -27,7 +27,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Reads the output of a test program. `None` if the program ended early.
+    /// `None` if the test program ended before it printed its summary.
     pub(crate) fn parse(output: &str) -> Option<Self> {
         let result = output.lines().rev().find(|line| line.starts_with("test result: "))?;
         let mut counts = Self {
@@ -35,7 +35,7 @@ impl Counts {
             ..Self::default()
         };
         let failed_count = number_before(result, " failed")?;
-        for test in output.lines().filter_map(failed_test) {
+        for test in output.lines().filter_map(failed_test_name) {
             let text = failure_output(output, test);
             let problem = |text: String| TestProblem {
                 test: test.to_owned(),
@@ -80,13 +80,12 @@ impl Counts {
     }
 }
 
-/// The lines that start with `test `, without that prefix.
 fn test_lines(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| line.strip_prefix("test "))
 }
 
 /// Parses `NAME ... RESULT` into the name, and whether the result has been printed yet.
-fn started_test(line: &str) -> Option<(&str, bool)> {
+fn parse_test_line(line: &str) -> Option<(&str, bool)> {
     let (name, result) = line.split_once(" ... ")?;
     Some((
         name,
@@ -103,7 +102,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Reads the output of a test program that may still be running.
     pub(crate) fn parse(output: &str) -> Self {
-        let tests = test_lines(output).filter_map(started_test);
+        let tests = test_lines(output).filter_map(parse_test_line);
         let parse_total = |line: &str| line.strip_prefix("running ")?.split(' ').next()?.parse().ok();
         Self {
             finished: tests.filter(|(_, has_finished)| *has_finished).count(),
@@ -120,7 +119,7 @@ pub(crate) fn unfinished_tests(output: &str) -> Vec<&str> {
         let slow_test = line
             .split_once(" has been running for over ")
             .map(|(name, _)| (name, false));
-        if let Some((name, has_finished)) = slow_test.or_else(|| started_test(line)) {
+        if let Some((name, has_finished)) = slow_test.or_else(|| parse_test_line(line)) {
             running.retain(|other| *other != name);
             running.extend((!has_finished).then_some(name));
         }
@@ -128,8 +127,7 @@ pub(crate) fn unfinished_tests(output: &str) -> Vec<&str> {
     running
 }
 
-/// The name in `test NAME ... FAILED`.
-fn failed_test(line: &str) -> Option<&str> {
+fn failed_test_name(line: &str) -> Option<&str> {
     line.strip_prefix("test ")?.strip_suffix(" ... FAILED")
 }
 

@@ -8,6 +8,7 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
 
 /// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
+/// `harness-parent` is a helper of the tests. The two probes cause the cache hits whose instructions are counted.
 pub(crate) const TARGETS: [&str; 11] = [
     "--workspace",
     "--exclude",

@@ -2,7 +2,7 @@
 //! chaos suite detects a broken node.
 //!
 //! The product has no switches for defences. Instead, wrappers around the node's Redis and gossip adapters hide the
-//! events that a defence would react to. A *bell* is a pub/sub notification.
+//! events that a defence would react to. A *bell* is a pub/sub notification, and `Ask` and `Pull` are gossip requests.
 
 use std::str::FromStr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! A deliberately defective revocation log, with which tests show that the chaos suite notices a bug. It discards
-//! repeated commits, so revocations that Redis has lost stay lost. [`Log`] documents the other, forwarded methods.
+//! repeated commits, so revocations that Redis has lost stay lost. All other methods only forward to the inner [`Log`].
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ impl<L: Log> Log for ForgetfulLog<L> {
         if let Effect::Mark(mark) = &commit.effect
             && mark.rank + RECOMMIT_AGE_SECS < commit.now
         {
-            // Commits the invalidation of a nonexistent cache entry instead. Its first six bits select the channel.
+            // Commits the invalidation of a nonexistent cache entry instead. The first six bits of the entry's name
+            // select the channel, which must stay the same.
             let mut name = [0; 32];
             name[0] = commit.channel.number() << 2;
             commit.effect = Effect::Drop(EntryName(name));

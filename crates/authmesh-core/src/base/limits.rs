@@ -25,7 +25,7 @@ pub(crate) const LEARNED_ISSUERS: [usize; 2] = [256, 4096];
 /// The longest DPoP proof, in bytes: twice the size of one with an RSA key of 8,192 bits.
 pub(crate) const DPOP_PROOF: usize = 8 * 1024;
 
-/// The longest lifetime of an entry of the cache.
+/// The longest lifetime of an entry of the generic cache, which holds the user's own data.
 pub(crate) const ENTRY_LIFETIME: Duration = Duration::from_secs(86_400);
 /// The longest value of an entry that goes to Redis, encoded, in bytes.
 pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
@@ -33,7 +33,7 @@ pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 pub(crate) const ENTRY_TAGS: usize = 16;
 /// The maximum number of keys in one call of `Cache::write`.
 pub(crate) const WRITTEN_KEYS: usize = 64;
-/// How long `Cache::write` keeps its keys uncached by default: first if its node dies, second if the write never ends.
+/// How long `Cache::write` keeps its keys uncached by default: `[if its node dies, if the write never ends]`.
 pub(crate) const WRITE_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The replay window of a session.
+//! The sliding window that detects replayed datagrams of one sender, by their sequence numbers.
 
 /// How far a sequence number may lag behind the highest one.
 pub(crate) const WINDOW: u64 = 1024;

@@ -20,7 +20,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The wait after a 429 that does not say when to try again.
 const DEFAULT_RATE_LIMIT_DELAY: Duration = Duration::from_secs(1);
 
-/// A provider's management API, and the credentials for it.
+/// A provider's management API. `access` supplies the credentials.
 #[derive(Debug)]
 pub(super) struct Api {
     pub(super) http: HttpClient,
@@ -37,7 +37,6 @@ pub(super) struct Call<'a> {
     pub(super) body: Option<&'a Value>,
 }
 
-/// One failed attempt of a call.
 struct FailedAttempt {
     error: UpstreamError,
     recovery: Recovery,
@@ -114,7 +113,7 @@ fn transport_failure(error: &reqwest::Error, template: &Request) -> FailedAttemp
 }
 
 fn status_failure(response: &Response, template: &Request) -> FailedAttempt {
-    use UpstreamFault::{Answer, Configuration};
+    use UpstreamFault::{Answer as BadResponse, Configuration};
 
     let status = response.status();
     let retry_after = headers::retry_delay(status, response.headers(), SystemTime::now())
@@ -137,10 +136,10 @@ fn status_failure(response: &Response, template: &Request) -> FailedAttempt {
             Configuration,
             Recovery::None,
         ),
-        StatusCode::TOO_MANY_REQUESTS => (", the provider's rate limit is reached", Answer, Recovery::Retry),
-        _ if status.is_redirection() => (", a redirect: configure the final address", Answer, Recovery::None),
-        _ if status.is_server_error() => ("", Answer, Recovery::Retry),
-        _ => ("", Answer, Recovery::None),
+        StatusCode::TOO_MANY_REQUESTS => (", the provider's rate limit is reached", BadResponse, Recovery::Retry),
+        _ if status.is_redirection() => (", a redirect: configure the final address", BadResponse, Recovery::None),
+        _ if status.is_server_error() => ("", BadResponse, Recovery::Retry),
+        _ => ("", BadResponse, Recovery::None),
     };
     let advice = retry_after.filter(|delay| *delay > MAX_RETRY_DELAY);
     let advice = advice.map(|delay| format!(". Try again in {} s", delay.as_secs()));

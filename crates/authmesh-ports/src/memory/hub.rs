@@ -1,4 +1,5 @@
-//! In-memory gossip between the nodes of one process. An `Origin` is the ID of one run of a node.
+//! In-memory gossip between the nodes of one process. An `Origin` is the ID of one run of a node, from start to stop.
+//! `ask` sends a small request, like a datagram, and `pull` a large one, like a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -109,6 +110,7 @@ impl HubState {
         let (Some(sender), Some(receiver)) = (self.nodes.get(&from), self.nodes.get(&to)) else {
             return false;
         };
+        // Only nodes with the same key ring and cluster name can decrypt (`open`) each other's messages.
         from != to
             && !sender.has_left
             && !receiver.has_left
@@ -211,14 +213,12 @@ impl HubGossip {
             );
             return Err(PortError::Refused(problem));
         }
-        let (answer, response) = oneshot::channel();
+        let (reply_sender, response) = oneshot::channel();
         let timed_out = || PortError::Unknown("no response arrived in time".into());
         {
             let state = self.hub.state();
-            let target = state
-                .nodes
-                .get(&to.address)
-                .filter(|node| node.info.origin == to.origin);
+            let target = state.nodes.get(&to.address);
+            let target = target.filter(|node| node.info.origin == to.origin);
             let sender = state.nodes.get(&self.address);
             let (Some(target), Some(sender), true) = (target, sender, state.can_reach(self.address, to.address)) else {
                 // A stream notices that it cannot connect, but a datagram is simply lost.
@@ -228,16 +228,13 @@ impl HubGossip {
                 });
             };
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
-            let asked = Asked {
+            let event = GossipEvent::Asked(Asked {
                 from: peer(&sender.info, self.address),
                 request,
                 limit: max_bytes,
-                answer,
-            };
-            target
-                .events
-                .try_send(GossipEvent::Asked(asked))
-                .map_err(|_| timed_out())?;
+                answer: reply_sender,
+            });
+            target.events.try_send(event).map_err(|_| timed_out())?;
         }
         match timeout(time_limit, response).await {
             Ok(Ok(answer)) if answer.len() <= max_bytes => {

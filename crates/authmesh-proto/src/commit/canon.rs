@@ -1,4 +1,6 @@
-//! Hashes [`Commits`] for the model checker, so that states that will behave alike get the same hash.
+//! Hashes [`Commits`], the writes to Redis that a node has pending, for the model checker. States that will behave
+//! alike get the same (*canonical*) hash. The fields are documented where they are declared, and need only be listed
+//! here. Times are hashed relative to `now`, and `age` is `None` beyond the limit after which an age stops mattering.
 
 use core::hash::{Hash, Hasher};
 
@@ -9,7 +11,7 @@ use crate::time::Moment;
 impl Commits {
     /// Hashes all state that affects behavior from `now` on. Pending commits are hashed by `name`, their unique ID.
     pub(crate) fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
-        // The pattern is exhaustive, so that a new field causes a compile error here.
+        // The pattern is exhaustive, so that a new field causes a compile error here. Ignored fields are redundant.
         let Self {
             config,
             pending,
@@ -41,6 +43,7 @@ impl Commits {
             (name, replicas, passed, is_stored, announced).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
             (foreign, needs_search, due_in, in_flight, attempts).hash(hasher);
+            // Only the commit of another node's statement is deferred, while that node (its origin) is active.
             if *foreign {
                 (deferrals, age(now, last_seen.get(&name.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
             }

@@ -1,7 +1,8 @@
 //! Inputs and actions of gossip. A *statement* carries one revocation or invalidation, and has a *position* once this
 //! node has read it from the log. An *origin* identifies a run of a node. The *view* is the set of known members. A
 //! *Redis proof* shows that the node had read all logs at some instant, and *evidence* shows that it has everything
-//! that a member had applied. A new *epoch* of a log invalidates its channel.
+//! that a member (another node) had applied. A new *epoch* of a log invalidates its channel. The *follower* is the part
+//! of a node that reads the logs, and a *registration* is the record that each node keeps renewing in Redis.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,14 +20,14 @@ pub struct GossipConfig {
     pub period: Duration,
     /// How many members it polls each time. Default: 3.
     pub fanout: usize,
-    /// A new statement is sent directly to all members, up to 64 times this many datagrams in one `period`. Beyond
-    /// that, it goes directly to only this many members. Default: 16.
+    /// How many members a new statement is sent to under load: once this node has sent 64 times this many datagrams in
+    /// one `period`. Until then, a statement is sent to all members. Default: 16.
     pub push_to: usize,
     /// How long evidence keeps a node coherent. Default: 3 s.
     pub lease: Duration,
-    /// How long applied statements are kept for other members. Default: 10 min.
+    /// How long applied statements stay in the ring buffer from which members fetch them. Default: 10 min.
     pub ring_life: Duration,
-    /// How many statements, and how many entries of the list of applied changes, are kept. Default: 32,768.
+    /// How many statements, and how many entries of the list of recent changes, are kept for members. Default: 32,768.
     pub ring_cap: usize,
     /// For how long after the newest Redis proof a lease can be renewed by gossip alone. Default: 1 h.
     pub redis_limit: Duration,
@@ -80,7 +81,7 @@ pub struct Registered {
     pub peer: Peer,
     /// For how long the record has not changed, by this node's clock.
     pub still_for: Duration,
-    /// Whether this node has seen the record change, and not only found it at the first read.
+    /// Whether this node has seen the member renew the record. A record that was only read once may be a dead node's.
     pub moves: bool,
     /// Whether the record lists this node as a member.
     pub knows_me: bool,
@@ -116,13 +117,13 @@ pub enum Input {
     Confirmed(Origin, Vec<StatementName>),
     /// The follower has applied a statement, so it has a position.
     Logged(Statement),
-    /// A whole channel was invalidated here, for this reason.
+    /// All cached entries of a channel were invalidated here. The ID identifies this invalidation.
     Voided(ChannelId, VoidId),
     /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
     /// The channels that wait for a new epoch.
     Dirty(Vec<ChannelId>),
-    /// A broadcast item.
+    /// A message that a member has sent with [`Action::Broadcast`].
     Item(Vec<u8>),
     /// A request of a member.
     Asked {
@@ -158,7 +159,7 @@ pub enum Action {
         /// The request.
         request: Vec<u8>,
     },
-    /// Ask a member by stream; respond with [`Input::Answered`].
+    /// Ask a member by stream, for a large response; respond with [`Input::Answered`].
     Pull {
         /// The ID of the exchange.
         exchange: u64,

@@ -1,10 +1,11 @@
 //! Lapsed registrations. A member that stops renewing its registration in Redis is *dropped* from the *view* (the set
 //! of known members), and the same can happen to this node. A member *confirms* a node by saying that its view has it.
+//! `knows_me` records that for one member, and `vouched` for all of them.
 //!
 //! Two partitioned groups of nodes may drop each other: one group while it has Redis, and the other when it reaches
 //! Redis later. Both would then be coherent, because gossip alone renews the first group's leases for up to
-//! `redis_limit` (1 h). A node that returns to Redis would have to wait that long for every member that crashed in the
-//! meantime. Instead, only the larger group continues:
+//! `redis_limit` (1 h). To rule that out, a node that returns to Redis would have to wait that long before it drops a
+//! member, even one that has crashed. Instead, only the larger group continues:
 //!
 //! - A group that has dropped at least as many members as it keeps loses its gossip lease soon after it loses Redis.
 //! - So if a node whose registration lapsed is in the larger group (it and the members that have confirmed it again),
@@ -21,8 +22,8 @@ use crate::ident::Origin;
 use crate::time::Moment;
 
 impl View {
-    /// Drops members that cannot hold a lease any more. They have no Redis lease, since their registration has lapsed.
-    /// Gossip alone renews their lease only with this node, if they know it, and otherwise until `redis_limit`.
+    /// Drops unregistered members once their leases must have ended. A member that knows this node needs its responses
+    /// to renew a lease by gossip, so a short wait is enough. Any other member can renew until `redis_limit`.
     pub(super) fn drop_lapsed(&mut self, now: Moment, registered: &BTreeSet<Origin>, config: &GossipConfig) {
         let (grace, max_wait) = (config.gone_after, config.redis_limit.max(config.gone_after));
         let outnumbers = self.outnumbers_silent(now, config);
@@ -92,6 +93,7 @@ impl View {
             self.reregistered_at = Some(now);
             self.vouched = false;
             for member in self.members.values_mut() {
+                // A member without a gossip address cannot confirm, so it is not awaited.
                 member.knows_me = member.address.is_empty();
             }
         }

@@ -1,12 +1,14 @@
-//! The node's state machine, which handles all input from Redis, from members and from the node's own callers.
+//! The node's state machine, which handles all input from Redis, members (other nodes) and its own callers.
 //!
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
 //! A *statement* carries one revocation or invalidation, and is appended to the Redis log of one of the 64 *channels*.
-//! A *run* lasts from a node's start until it stops, and its ID is its *origin*. The *follower* applies the logs, and a
-//! *proof* is a read that shows that it has missed nothing. A *mark* is a stored revocation, and a new *epoch* of a log
-//! invalidates its channel.
+//! A *mark* is a stored revocation. A *run* lasts from a node's start until it stops, and its ID is its *origin*. Each
+//! run keeps a *registration* in Redis. The *follower* applies the logs, and its *watermark* is the last entry that it
+//! has applied. A *proof* is a read that shows that it has missed nothing. A log gets a new *epoch* (`incarnation`)
+//! when it has lost writes, which invalidates (*voids*) the channel's cached entries. `now.boot` is the monotonic
+//! clock, and `Moment::ORIGIN` is its zero. *Rules* are safety rules that only tests switch off.
 //!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
@@ -70,7 +72,7 @@ use tables::Tables;
 /// How long an earlier run must be silent in gossip before it is removed.
 const OLD_RUN_SILENCE: Duration = Duration::from_secs(5);
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long members get to show that a log's loss of writes needs no invalidation. Less than a lease.
+/// After a log has lost writes, how long members get to show that this node has missed none. Less than a lease.
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Periods and limits of a node.
@@ -132,6 +134,7 @@ pub struct NodeMachine<S = AllOn> {
     tables: Tables,
     registration: Registration,
     next_run_removal: Moment,
+    /// Acknowledgements of other nodes' revocations that wait to be sent through Redis.
     notices: PendingNotices,
     has_left: bool,
     deferred: Option<DeferredInvalidations>,
@@ -151,6 +154,7 @@ pub struct NodeMachine<S = AllOn> {
     /// When to remove expired revocations next, and from which channel.
     next_collect: Moment,
     collect_cursor: usize,
+    /// When to compare the next channel's table in Redis with this node's revocations.
     next_audit: Moment,
     work: VecDeque<Work>,
     actions: VecDeque<Action>,
@@ -196,6 +200,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Adds gossip. Call it before the first [`NodeMachine::tick`].
     pub fn join(&mut self, mut config: GossipConfig, me: Peer) {
+        // The list of supported statement kinds also carries this node's maximum token lifetime.
         if !config.speaks.kinds.is_empty() {
             config.speaks.kinds.extend(self.announced_lifetime());
         }
@@ -217,7 +222,7 @@ impl<S: Rules> NodeMachine<S> {
         self.origin
     }
 
-    /// The periods and limits.
+    /// The node's configuration.
     #[must_use]
     pub const fn config(&self) -> &NodeConfig {
         &self.config
@@ -260,17 +265,16 @@ impl<S: Rules> NodeMachine<S> {
         self.commits.len()
     }
 
-    /// How many entries and tags were invalidated by statements that this node has not read from the log yet.
+    /// How many cache entries and tags were invalidated by statements that this node has not read from the log yet.
     #[must_use]
     pub fn unpositioned(&self) -> usize {
         self.unpositioned.len()
     }
 
-    /// Whether all statements are committed.
+    /// Whether all statements are committed. If only gossip reaches the members, no caller may be waiting either.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        let by_gossip = self.log_covers_all() || self.unconfirmed() == 0;
-        self.commits.is_empty() && by_gossip
+        self.commits.is_empty() && (self.log_covers_all() || self.unconfirmed() == 0)
     }
 
     /// Tells gossip which addresses the seeds resolve to. See [`Gossip::set_seeds`].
@@ -323,8 +327,8 @@ impl<S: Rules> NodeMachine<S> {
                 self.drain_work(now, shared);
                 // If a channel is up to date and the follower has not read a committed statement, it never will: a load
                 // of the table has skipped that log entry, or the log has lost it.
-                let unpassed = self.commits.unpassed();
-                let channels = unpassed.filter(|channel| self.follower.settled(*channel).is_some());
+                let channels_with_unread = self.commits.unpassed();
+                let channels = channels_with_unread.filter(|channel| self.follower.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
                 self.work.extend(channels);
             }
@@ -370,9 +374,11 @@ impl<S: Rules> NodeMachine<S> {
     fn invalidate_channel(&mut self, channel: ChannelId, shared: &impl SharedState) {
         shared.invalidate(Invalidation::Channel(channel));
         self.follower.invalidate_channel(channel);
-        let reason = VoidId(shared.random());
-        self.work
-            .extend([Work::Follow(None), Work::Gossip(gossip::Input::Voided(channel, reason))]);
+        let invalidation_id = VoidId(shared.random());
+        self.work.extend([
+            Work::Follow(None),
+            Work::Gossip(gossip::Input::Voided(channel, invalidation_id)),
+        ]);
     }
 
     /// Whether a commit to the log reaches all other nodes: they share the log, or there are none.
@@ -414,6 +420,7 @@ impl<S: Rules> NodeMachine<S> {
             Some(input) => self.follower.handle(now.boot, input),
             None => self.follower.tick(now.boot),
         }
+        // A statement whose commit reached the log, but not the table. The next action applies it.
         let mut log_only_name = None;
         while let Some(action) = self.follower.poll() {
             match action {
@@ -447,8 +454,8 @@ impl<S: Rules> NodeMachine<S> {
             follower::Event::Reloaded(channel) => head(channel).map(|head| (channel, *head.position.nonce.as_bytes())),
             _ => None,
         };
-        if let Some((channel, reason)) = log_switch {
-            self.tell_gossip(gossip::Input::Voided(channel, VoidId(reason)));
+        if let Some((channel, invalidation_id)) = log_switch {
+            self.tell_gossip(gossip::Input::Voided(channel, VoidId(invalidation_id)));
             self.work.push_back(Work::Commit(commit::Input::Adopted(channel)));
         }
         self.actions.push_back(Action::Report(Report::Log(event)));
@@ -465,12 +472,14 @@ impl<S: Rules> NodeMachine<S> {
         shared: &impl SharedState,
     ) {
         let name = statement.name;
+        // A *restated* revocation is already in force, and was committed again because Redis lacked it.
+        let is_restated = name.counter == StatementName::RESTATED;
         let is_expired = self.is_expired(now, statement);
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
             || name.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&name));
         match &statement.body {
-            _ if name.counter > 0 => self.tell_gossip(gossip::Input::Logged(statement.clone())),
+            _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
             Body::Mark(mark) if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(mark)) => {
                 self.tell_gossip(gossip::Input::Merged(name.channel, bucket_of(mark.expires)));
             }
@@ -478,7 +487,6 @@ impl<S: Rules> NodeMachine<S> {
         }
         if should_apply && !is_expired {
             shared.applies(statement, Source::Log);
-            let is_restated = name.counter == StatementName::RESTATED;
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
@@ -596,6 +604,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.note_unchecked_marks();
                     let expiry_cutoff = self.past_before(now);
                     marks.retain(|mark| mark.expires >= expiry_cutoff);
+                    // A *bucket* is a part of a channel's table. Gossip must learn which buckets have changed.
                     let mut new_buckets = Vec::new();
                     let mut marks = shared::filter_new(&marks, shared).into_iter();
                     while !marks.as_slice().is_empty() {
@@ -604,9 +613,9 @@ impl<S: Rules> NodeMachine<S> {
                                 new_buckets.push((channel, bucket));
                             }
                         });
-                        invalidations
-                            .into_iter()
-                            .for_each(|invalidation| self.invalidate_if_missed(now, invalidation, shared));
+                        for invalidation in invalidations {
+                            self.invalidate_if_missed(now, invalidation, shared);
+                        }
                     }
                     let new_buckets = new_buckets.into_iter();
                     self.work.extend(
@@ -637,10 +646,10 @@ impl<S: Rules> NodeMachine<S> {
     /// Applies a statement from gossip. The log may not have it yet. If no other node commits it, this one does.
     fn apply_from_gossip(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
         let may_commit = self.rules.on(Rule::HoldUnpositioned);
-        if let Some(target) =
+        if let Some(entry_or_tag) =
             Voids::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
         {
-            self.unpositioned.add(target);
+            self.unpositioned.add(entry_or_tag);
         }
         if !self.is_expired(now, &statement) {
             shared.applies(&statement, Source::Gossip);
@@ -653,14 +662,15 @@ impl<S: Rules> NodeMachine<S> {
             true => commit_wait(shared.random()),
             false => Duration::ZERO,
         };
-        let behind = self.config.shares_log && now.boot.since(self.started) < self.config.commit.past;
+        let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.past;
         self.work.push_back(Work::Commit(commit::Input::Held {
             statement,
             wait,
-            behind,
+            behind: may_predate_start,
         }));
     }
 
+    /// Tells request threads the node's readiness and lease, and whether the cluster has removed (*forgotten*) it.
     fn publish(&mut self, now: Now, shared: &impl SharedState) {
         let old_lease_end = self.standing.coherent_until;
         let log_lease_end = match self.log_covers_all() {
@@ -683,8 +693,8 @@ impl<S: Rules> NodeMachine<S> {
     }
 }
 
-/// How long a node waits before it commits another node's statement. The origin gets time to commit first, and the
-/// jitter lets one of the other members go next.
+/// How long a node waits before it commits another node's statement: 2 to 6 s. The statement's origin gets time to
+/// commit first, and the jitter keeps the other members from committing all at once.
 fn commit_wait(random: [u8; 16]) -> Duration {
     let random = u64::from(u16::from_le_bytes([random[0], random[1]]));
     Duration::from_millis(2000 + random * 4000 / 65_536)
@@ -750,22 +760,22 @@ impl<S: Rules> NodeMachine<S> {
         self.work.push_back(Work::Gossip(gossip::Input::Forget(origin)));
     }
 
-    /// The members whose registrations must be removed: lapsed members, members that others have removed, and earlier
-    /// runs of this node. A member that was merely slow registers again.
+    /// The members whose registrations must be removed: members that have stopped renewing theirs, members that others
+    /// have removed, and earlier runs of this node. A member that was merely slow registers again.
     fn records_to_remove(&self, at: Moment, registered: &[Registered]) -> Vec<Origin> {
         let max_age = STALE_AFTER.saturating_add(self.config.follower.lease);
         let gossip = self.gossip.as_ref();
-        let opened = registered.iter().map(|member| {
+        let decrypted = registered.iter().map(|member| {
             let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.peer.name);
             let limit = if is_old_run { self.old_run_timeout() } else { max_age };
             (member.peer.origin, member.still_for > limit)
         });
-        // A live member rewrites its record, whether or not this node can decrypt it.
-        let sealed = self
+        // A live member rewrites its registration, whether or not this node can decrypt it.
+        let undecryptable = self
             .registration
             .sealed(at)
             .map(|(origin, unchanged_for)| (origin, unchanged_for > max_age));
-        let stale = opened.chain(sealed).filter(|(origin, has_lapsed)| {
+        let stale = decrypted.chain(undecryptable).filter(|(origin, has_lapsed)| {
             let is_removed = gossip.is_some_and(|gossip| gossip.has_removed(origin));
             // Keeps a live member that cannot write to Redis. If removed, it would have to rejoin through all members.
             let is_heard = gossip.is_some_and(|gossip| gossip.hears(origin));

@@ -1,5 +1,6 @@
 //! The state that a node's machine shares with the threads that serve requests. A *statement* carries one revocation
-//! (*mark*) or cache invalidation. A *scope* is what a revocation covers, such as a user or a cache tag.
+//! (*mark*) or cache invalidation. A *scope* is what a revocation covers, such as a user or a cache tag. A
+//! *bucket* is a part of a channel's revocation table, and a *position* is a statement's place in the channel's log.
 
 use alloc::vec::Vec;
 
@@ -60,7 +61,8 @@ pub enum Invalidation {
     /// Like `Channel`, but only because an invalidation may have been lost. Provider responses about tokens stay cached
     /// until their normal expiry, except on sensitive routes.
     LostChannel(ChannelId),
-    /// Like `LostChannel`, for all entries with a tag whose known invalidation was read from Redis again.
+    /// Like `LostChannel`, for all entries with a tag. Redis has delivered an invalidation of the tag that this node
+    /// already knew, so a newer one may have been lost.
     LostTag(ScopeId),
 }
 
@@ -101,7 +103,7 @@ pub(super) fn apply(
     shared: &impl SharedState,
 ) -> Option<Invalidation> {
     match body {
-        Body::Drop(name) => shared.invalidate(Invalidation::Entry(*name)),
+        Body::Drop(entry) => shared.invalidate(Invalidation::Entry(*entry)),
         Body::Mark(mark) => {
             let scope = mark.key.scope;
             let is_known = is_restated && shared.read(|table| table.covers(mark));
@@ -136,20 +138,20 @@ pub(super) fn merge(
     }
     marks.iter().for_each(|(mark, _)| shared.enforced(mark));
     shared.change(|table| {
-        for mark in marks {
-            let (kind, key, reach) = (mark.0.kind, mark.0.key, mark.0.reach());
+        for (mark, digest) in marks {
+            let (kind, key, affected_scope) = (mark.kind, mark.key, mark.reach());
             let scope = key.scope;
-            let is_known = table.covers(&mark.0);
+            let is_known = table.covers(&mark);
             if !is_known {
-                on_new(scope.slot().channel, bucket_of(mark.0.expires));
+                on_new(scope.slot().channel, bucket_of(mark.expires));
             }
-            let has_changed = table.apply_digested(now, mark, position, shared.namer());
+            let has_changed = table.apply_digested(now, (mark, digest), position, shared.namer());
             if kind == ScopeKind::Tag && is_known {
                 lost_tags.push(Invalidation::LostTag(scope));
             } else if kind == ScopeKind::Tag {
                 tags.push(scope);
             } else if has_changed {
-                scopes.push(reach);
+                scopes.push(affected_scope);
                 keys.push(key);
             }
         }

@@ -48,7 +48,7 @@ struct LinkState {
     /// Names this Redis in error messages.
     peer: String,
     servers: Mutex<BTreeMap<Address, RedisServer>>,
-    /// `None` until a server has reported the map.
+    /// Which server owns each slot. `None` until a server has reported it.
     map: watch::Sender<Option<Arc<SlotMap>>>,
     /// Incremented when the main command connection to any server is replaced.
     reconnections: Arc<watch::Sender<u64>>,
@@ -162,8 +162,8 @@ impl Link {
         let mut servers = self.0.servers.lock();
         servers.retain(|address, _| map.servers.contains(address) || self.0.config.seeds.contains(address));
         drop(servers);
-        for (address, name) in &map.names {
-            self.server(address).certificate_name().set_announced(name);
+        for (address, host_name) in &map.names {
+            self.server(address).certificate_name().set_announced(host_name);
         }
         let map = Arc::new(map);
         self.0.map.send_if_modified(|current_map| {
@@ -174,7 +174,7 @@ impl Link {
         map
     }
 
-    /// Connects to the primaries. Fails if any of them is unusable, or if none is reachable.
+    /// Connects to the primaries. Fails if any of them rejects this client, or if none is reachable.
     pub(crate) async fn connect(&self) -> Result<(), PortError> {
         let map = self.map().await?;
         let primaries: BTreeSet<&Address> = SlotId::all().filter_map(|slot| map.primary(slot)).collect();
@@ -227,16 +227,11 @@ impl Link {
                 is_importing,
                 probe_error,
             };
+            let plain_reply = |value| reply(value, 0, None);
             let read_reply = |(value, probe_error)| reply(value, 0, probe_error);
             let result = match request {
-                Request::Command(command) => server
-                    .command(command, is_importing)
-                    .await
-                    .map(|value| reply(value, 0, None)),
-                Request::Script(call) => server
-                    .script(call, is_importing)
-                    .await
-                    .map(|value| reply(value, 0, None)),
+                Request::Command(command) => server.command(command, is_importing).await.map(plain_reply),
+                Request::Script(call) => server.script(call, is_importing).await.map(plain_reply),
                 Request::Commit(call) => {
                     let result = server.commit(call, is_importing).await;
                     result.map(|(value, replicas)| reply(value, replicas, None))

@@ -41,7 +41,7 @@ impl DropCounts {
 pub(crate) trait Destination {
     /// Writes a newline-terminated line. May block indefinitely.
     fn write(&mut self, line: &[u8]) -> io::Result<()>;
-    /// Returns the line that reports a gap in the output.
+    /// Returns the line that reports dropped lines.
     fn notice(&self, drops: DropCounts) -> String;
     /// Handles a line that could not be written.
     fn failed(&mut self, kind: LineKind, line: &[u8], error: &io::Error);

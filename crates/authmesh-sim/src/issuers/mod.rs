@@ -62,6 +62,9 @@ pub fn simulate(seed: u64, rules: KeyRules) -> Outcome<IssuerTally> {
     }
 }
 
+/// A generation, and when its announcement expires. `(0, 0)` means none.
+type Announcement = (u64, Unix);
+
 #[derive(Debug)]
 enum KeyEvent {
     Planned(PlanEvent),
@@ -79,10 +82,10 @@ enum KeyEvent {
     Request(ActionId),
     /// The result of an action reaches its node.
     Finished(ActionId, ActionResult),
-    /// A request reaches a member.
+    /// A request reaches the member (node) with this index.
     MemberRequest(usize, ActionId, MemberRequest),
-    /// A node learns the newest generation. Holds its run's number, then the generation and the announcement's expiry.
-    Announcement(CacheId, u64, (u64, Unix)),
+    /// A node learns the newest generation. Holds the number of the node's run.
+    Announcement(CacheId, u64, Announcement),
     /// Nodes tell each other the newest generations again.
     Recommit,
     /// The hourly comparison of each node's JWKS with the issuer's.
@@ -94,7 +97,6 @@ struct KeyNode {
     is_up: bool,
     /// How often the node has started. Events of an earlier *run* (start to stop) are dropped.
     run: u64,
-    /// When the current run started.
     started: Nanos,
     clock: Clock,
     clock_error_secs: i64,
@@ -103,7 +105,6 @@ struct KeyNode {
     caches: Vec<JwksCache>,
 }
 
-/// The nodes, the issuers and Redis.
 #[derive(Debug)]
 struct KeyWorld {
     seed: u64,
@@ -119,17 +120,16 @@ struct KeyWorld {
     l2: Vec<L2State>,
     backup: Vec<L2State>,
     redis_down_until: Nanos,
-    /// The newest generation of each issuer in Redis, and when its announcement expires.
-    announced: Vec<(u64, Unix)>,
-    /// Until when users arrive at a high rate.
+    /// The newest generation of each issuer in Redis.
+    announced: Vec<Announcement>,
     busy_until: Nanos,
     checker: KeyChecker,
     queue: BTreeMap<(Nanos, u64), KeyEvent>,
+    /// Orders events that have the same time.
     sequence: u64,
 }
 
 impl KeyWorld {
-    /// With `keep_text`, the trace is also kept as text.
     fn new(seed: u64, plan: &KeyPlan, rules: KeyRules, keep_text: bool) -> Self {
         let mut rng = Rng::new(seed);
         let issuers: Vec<Issuer> = plan
@@ -168,13 +168,7 @@ impl KeyWorld {
             queue: BTreeMap::new(),
             sequence: 0,
         };
-        let KeyPlan {
-            nodes,
-            issuers,
-            has_redis,
-            has_gossip,
-            ..
-        } = plan;
+        let (nodes, issuers, has_redis, has_gossip) = (plan.nodes, &plan.issuers, plan.has_redis, plan.has_gossip);
         world.trace.record(0, &[Topic::World], 1, || {
             format!("{nodes} nodes; max-age {issuers:?}; Redis: {has_redis}, gossip: {has_gossip}")
         });
@@ -199,11 +193,8 @@ impl KeyWorld {
             self.now = at;
             self.step(event);
         }
-        let topics = self
-            .checker
-            .violation
-            .as_ref()
-            .map(|violation| violation.topics.clone());
+        let violation = self.checker.violation.as_ref();
+        let topics = violation.map(|violation| violation.topics.clone());
         Outcome {
             seed: self.seed,
             lines: topics.map(|topics| self.trace.lines_about(&topics)).unwrap_or_default(),
@@ -294,6 +285,7 @@ impl KeyWorld {
             return;
         }
         let wall = self.local_time(action_id.id.node).wall;
+        // `Gone` waits for another node's fetch lock (lease) to end. It is repeated until it gets a reply.
         let awaited_lease = match &op {
             KeyOp::Gone(nonce) => Some(*nonce),
             _ => None,
@@ -357,12 +349,12 @@ impl KeyWorld {
     }
 
     /// Announces a generation with its expiry. This node knows it at once, and the others after a delay.
-    fn announce(&mut self, id: CacheId, announced: (u64, Unix)) {
+    fn announce(&mut self, id: CacheId, announced: Announcement) {
         self.learn(id, announced);
         self.announce_to_all(id.issuer);
     }
 
-    fn learn(&mut self, id: CacheId, announced: (u64, Unix)) {
+    fn learn(&mut self, id: CacheId, announced: Announcement) {
         let merged = self.merge(self.cache(id).announced, announced);
         if core::mem::replace(&mut self.cache_mut(id).announced, merged) != merged {
             self.tick(id);
@@ -370,19 +362,19 @@ impl KeyWorld {
     }
 
     /// Merges two announcements by taking the greater generation and expiry. Ignores expired announcements.
-    fn merge(&self, a: (u64, Unix), b: (u64, Unix)) -> (u64, Unix) {
-        let is_unexpired = |announced: &(u64, Unix)| self.wall_time() < announced.1;
+    fn merge(&self, a: Announcement, b: Announcement) -> Announcement {
+        let is_unexpired = |announced: &Announcement| self.wall_time() < announced.1;
         let announcements = [a, b].into_iter().filter(is_unexpired);
         announcements.fold((0, 0), |a, b| (a.0.max(b.0), a.1.max(b.1)))
     }
 
-    /// The newest generation in Redis or, with `asks_nodes`, at any running node.
-    fn newest_announced(&self, issuer: usize, asks_nodes: bool) -> (u64, Unix) {
+    /// The newest generation in Redis or, with `include_nodes`, at any running node.
+    fn newest_announced(&self, issuer: usize, include_nodes: bool) -> Announcement {
         let redis = match self.has_redis && self.now >= self.redis_down_until {
             true => self.announced[issuer],
             false => (0, 0),
         };
-        let nodes = self.nodes.iter().filter(|node| node.is_up && asks_nodes);
+        let nodes = self.nodes.iter().filter(|node| node.is_up && include_nodes);
         let caches = nodes.filter_map(|node| node.caches.get(issuer));
         caches.fold(redis, |newest, cache| self.merge(newest, cache.announced))
     }

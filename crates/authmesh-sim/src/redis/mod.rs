@@ -5,7 +5,8 @@
 //! migrating slots, and lost data.
 //!
 //! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
-//! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry.
+//! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A
+//! lease's `nonce` identifies its holder. A [`Script`] holds the clocks and conditions under which a call runs.
 
 mod channel;
 
@@ -28,7 +29,6 @@ pub const READ_LIMIT: usize = 512;
 /// How many writes (runs of a Lua script) a replica may be behind.
 const MAX_REPLICA_LAG: usize = 64;
 
-/// A call to Redis.
 #[derive(Debug, Clone)]
 pub enum Op {
     /// Read the heads of all channels of one primary.
@@ -40,68 +40,48 @@ pub enum Op {
     /// Append a statement to the log, and apply it to the revocation table or L2.
     Commit {
         statement: Statement,
-        /// The attempt's nonce.
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
         first_epoch: Incarnation,
         /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
         /// table.
         announced: bool,
-        /// The caller's wall clock.
         wall: Unix,
-        /// The encryption key.
         key: SealingKey,
     },
     /// Re-encrypt elements of the revocation table.
     Reseal {
-        /// The channel.
         channel: ChannelId,
         /// The elements as the caller has read them. Those that have changed since are left alone.
         elements: Vec<Element>,
-        /// The new key.
         key: SealingKey,
     },
     /// Append a new epoch.
     StartEpoch {
-        /// The channel.
         channel: ChannelId,
         /// The epoch that the log must still have.
         expected: Option<Incarnation>,
         epoch: Incarnation,
-        /// The entry's nonce.
         nonce: Nonce,
     },
     /// Read an L2 value, and the head of its channel.
     Look(EntryName),
     /// Take a fill lease.
     Lease {
-        /// The cache entry.
         name: EntryName,
-        /// Identifies the holder of the lease.
         nonce: Nonce,
         /// An invalid L2 value that the lease may overwrite.
         over: Option<Vec<u8>>,
-        /// In nanoseconds.
-        ttl: u64,
+        ttl: Nanos,
     },
     /// Renew a fill lease.
-    Renew {
-        /// The cache entry.
-        name: EntryName,
-        /// Identifies the holder of the lease.
-        nonce: Nonce,
-        /// In nanoseconds.
-        ttl: u64,
-    },
+    Renew { name: EntryName, nonce: Nonce, ttl: Nanos },
     /// Replace a lease by a value.
     Store {
-        /// The cache entry.
         name: EntryName,
-        /// Identifies the holder of the lease.
         nonce: Nonce,
         value: Vec<u8>,
-        /// In nanoseconds.
-        ttl: u64,
+        ttl: Nanos,
     },
     /// Write a member's record.
     Register(Origin, MemberRecord),
@@ -112,12 +92,7 @@ pub enum Op {
     /// Remove a member's record.
     Forget(Origin),
     /// Release a fill lease.
-    Release {
-        /// The cache entry.
-        name: EntryName,
-        /// Identifies the holder of the lease.
-        nonce: Nonce,
-    },
+    Release { name: EntryName, nonce: Nonce },
 }
 
 impl Op {
@@ -143,7 +118,6 @@ impl Op {
 
 #[derive(Debug, Clone)]
 pub struct LogSlice {
-    /// The last entry.
     pub head: Option<Head>,
     /// The first entry.
     pub first: Option<Position>,
@@ -153,7 +127,6 @@ pub struct LogSlice {
 
 #[derive(Debug, Clone)]
 pub struct Table {
-    /// The channel.
     pub channel: ChannelId,
     pub head: Option<Head>,
     /// Whether the table's digest equals the one in the head. If not, revocations are missing.
@@ -164,7 +137,6 @@ pub struct Table {
     pub log_only: Vec<Rc<Entry>>,
 }
 
-/// The response to a call.
 #[derive(Debug, Clone)]
 pub enum Answer {
     /// The head of each channel of the primary.
@@ -175,7 +147,6 @@ pub enum Answer {
     Committed(Rc<Entry>),
     /// The channel's head, and the L2 value.
     Looked(Option<Head>, Option<Vec<u8>>),
-    /// Whether the fill lease was taken.
     Leased(LeaseOutcome),
     /// All members' records, and the ID of the server's replication history.
     Members(Vec<(Origin, MemberRecord)>, u32),
@@ -183,7 +154,6 @@ pub enum Answer {
     Listed(bool),
     /// Whether the member already had a record, and the primary's wall clock.
     Registered(bool, Unix),
-    /// Whether the new epoch was started.
     EpochStarted(bool),
     /// The call succeeded, and returns nothing.
     Done,
@@ -197,7 +167,7 @@ pub struct DeposedPrimary {
     pub until: Nanos,
     /// When it stops responding.
     pub answers_until: Nanos,
-    /// Whether it accepts writes until then.
+    /// Whether it accepts writes while it responds.
     pub writes: bool,
     /// Whether it is a replica now, which rejects writes and serves reads.
     pub demoted: bool,
@@ -212,9 +182,8 @@ pub struct CallError;
 pub struct Shard {
     states: Vec<State>,
     replica: Vec<State>,
-    /// The scripts that the replica has not applied yet.
-    stream: VecDeque<Vec<(ChannelId, Effect)>>,
-    /// The former primary.
+    /// The effects of each script that the replica has not applied yet.
+    replication_backlog: VecDeque<Vec<(ChannelId, Effect)>>,
     pub deposed: Option<DeposedPrimary>,
     /// How often the two servers have swapped their roles in a planned failover.
     pub swaps: u32,
@@ -234,7 +203,7 @@ impl Shard {
         Self {
             states: vec![State::default(); CHANNELS],
             replica: vec![State::default(); CHANNELS],
-            stream: VecDeque::new(),
+            replication_backlog: VecDeque::new(),
             deposed: None,
             swaps: 0,
             history_id: 0,
@@ -254,7 +223,7 @@ impl Shard {
         }
     }
 
-    /// The true state of a channel.
+    /// The state of a channel at the current primary.
     #[must_use]
     pub fn state(&self, channel: ChannelId) -> &State {
         &self.states[channel.index()]
@@ -267,9 +236,6 @@ impl Shard {
     }
 
     /// Runs a call about one channel, at the primary or the deposed one. Also returns the appended log entries.
-    ///
-    /// # Errors
-    /// If no server responds, or the call was rejected. Nothing was changed.
     pub fn run(
         &mut self,
         op: &Op,
@@ -313,9 +279,9 @@ impl Shard {
         if !effects.is_empty() {
             effects.iter().for_each(|effect| state.apply(effect, cap));
             let entries = appended_entries(&effects);
-            self.stream
+            self.replication_backlog
                 .push_back(effects.into_iter().map(|effect| (channel, effect)).collect());
-            while self.stream.len() > MAX_REPLICA_LAG {
+            while self.replication_backlog.len() > MAX_REPLICA_LAG {
                 self.replicate_one();
             }
             return Ok((answer, entries));
@@ -323,10 +289,6 @@ impl Shard {
         Ok((answer, Vec::new()))
     }
 
-    /// Reads the heads of some channels.
-    ///
-    /// # Errors
-    /// If no server responds.
     pub fn heads(&self, channels: &[ChannelId], at_deposed: bool, now: Nanos) -> Result<Answer, CallError> {
         let states = match (&self.deposed, at_deposed) {
             (Some(deposed), true) if now < deposed.answers_until => &deposed.states,
@@ -339,18 +301,18 @@ impl Shard {
     }
 
     fn replicate_one(&mut self) {
-        for (channel, effect) in self.stream.pop_front().unwrap_or_default() {
+        for (channel, effect) in self.replication_backlog.pop_front().unwrap_or_default() {
             self.replica[channel.index()].apply(&effect, self.cap);
         }
     }
 
     /// The replica takes over without the newest `lose` scripts. Returns the lost entries.
     pub fn fail_over(&mut self, lose: usize) -> Vec<Rc<Entry>> {
-        let lose = lose.min(self.stream.len());
-        while self.stream.len() > lose {
+        let lose = lose.min(self.replication_backlog.len());
+        while self.replication_backlog.len() > lose {
             self.replicate_one();
         }
-        let lost: Vec<_> = self.stream.drain(..).flatten().collect();
+        let lost: Vec<_> = self.replication_backlog.drain(..).flatten().collect();
         std::mem::swap(&mut self.states, &mut self.replica);
         self.replica = self.states.clone();
         self.history_id += 1;
@@ -361,7 +323,7 @@ impl Shard {
         entries.collect()
     }
 
-    /// The replica takes over, but the former primary keeps responding to its clients.
+    /// Like [`Shard::fail_over`], but the former primary keeps responding to its clients.
     pub fn take_over(&mut self, lose: usize, until: Nanos, writes: bool) -> Vec<Rc<Entry>> {
         let states = self.states.clone();
         let lost = self.fail_over(lose);
@@ -393,17 +355,16 @@ impl Shard {
     pub fn flush(&mut self) {
         self.states = vec![State::default(); CHANNELS];
         self.replica = vec![State::default(); CHANNELS];
-        self.stream.clear();
+        self.replication_backlog.clear();
     }
 
     /// Replicates all pending scripts.
     pub fn catch_up(&mut self) {
-        while !self.stream.is_empty() {
+        while !self.replication_backlog.is_empty() {
             self.replicate_one();
         }
     }
 
-    /// A copy of all data.
     #[must_use]
     pub fn back_up(&self) -> Vec<State> {
         self.states.clone()
@@ -413,11 +374,11 @@ impl Shard {
     pub fn start_with(&mut self, states: Vec<State>) {
         self.replica.clone_from(&states);
         self.states = states;
-        self.stream.clear();
+        self.replication_backlog.clear();
         self.history_id += 1;
     }
 
-    /// An operator removes a member.
+    /// An operator removes a member (a node). The members' records are stored with channel 0.
     pub fn remove_member(&mut self, origin: &Origin) {
         for state in [&mut self.states[0], &mut self.replica[0]] {
             state.remove_member(origin);

@@ -1,5 +1,6 @@
 //! Fast-forwarding by hours and days, and the checks of what must have expired afterwards.
-//! A `Mark` is a revocation. An `Excuse` is a documented limitation that explains a failed check.
+//! A `Mark` is a revocation. An `Excuse` is a documented limitation that explains a failed check. A *host* is the
+//! machine of a node, and a failure's name starts with the number of the violated invariant.
 
 use authmesh_proto::ident::{ChannelId, StatementName};
 use authmesh_proto::statement::Body;
@@ -13,9 +14,9 @@ use crate::redis::{Entry, Payload, Shard};
 use crate::trace::Topic;
 
 /// How long a node may keep an expired revocation: one hour for clock skew, and one hour for a node that just started.
-const FORGOTTEN_WITHIN: Unix = 2 * 3600;
+const MAX_RETENTION_SECS: Unix = 2 * 3600;
 /// How long nodes may continue work that they began before a fast-forward.
-const SETTLED_WITHIN: Nanos = 2 * SECOND;
+const FAST_FORWARD_GRACE: Nanos = 2 * SECOND;
 
 impl World {
     /// The exact Unix time, from which the nodes' clocks may differ.
@@ -31,8 +32,9 @@ impl World {
     /// Whether a token has expired by the true time or by the node's clock.
     pub(super) fn has_expired(&self, node: usize, token: &Token) -> bool {
         let now = self.wall_time().max(self.local_time(node).wall);
+        let lifetime_secs = u64::from(token.hours) * 3600;
         // Without a fast-forward no token expires, whatever the clock of its node says.
-        self.skipped_secs > 0 && token.iat + u64::from(token.hours) * 3600 <= now
+        self.skipped_secs > 0 && token.iat + lifetime_secs <= now
     }
 
     /// Advances all clocks together.
@@ -70,7 +72,7 @@ impl World {
             self.excuse(Excuse::ExpiryWithWrongClock);
         } else if !self.hosts[node].node.as_ref().is_some_and(Node::was_coherent) {
             self.excuse(Excuse::NoSecondClock);
-        } else if self.now <= self.last_skip_at + SETTLED_WITHIN {
+        } else if self.now <= self.last_skip_at + FAST_FORWARD_GRACE {
             self.excuse(Excuse::FastForward);
         } else {
             let message = format!(
@@ -92,11 +94,11 @@ impl World {
             drop(table);
             let Some((expires, scope)) = oldest else { continue };
             let expired_secs = self.wall_time().saturating_sub(expires);
-            if expired_secs > FORGOTTEN_WITHIN + self.expiry_lag(n) {
+            if expired_secs > MAX_RETENTION_SECS + self.expiry_lag(n) {
                 let message = format!("node {n} holds the revocation of {scope:?}, which expired {expired_secs} s ago");
                 let topics = vec![Topic::Node(n), Topic::Channel(scope.slot().channel)];
                 self.fail("5: expired revocations are forgotten", topics, message);
-            } else if expired_secs > FORGOTTEN_WITHIN {
+            } else if expired_secs > MAX_RETENTION_SECS {
                 self.excuse(Excuse::ExpiryWithWrongClock);
             }
         }

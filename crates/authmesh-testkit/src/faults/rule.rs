@@ -45,6 +45,7 @@ impl Action {
         Self::Alter(Alteration(Arc::new(change)))
     }
 
+    /// Whether the call fails without being executed.
     pub(super) const fn ends_call(&self) -> bool {
         matches!(self, Self::Fail(_) | Self::Lose)
     }
@@ -223,7 +224,7 @@ impl Rule {
             }
             state.remaining_hits -= 1;
         }
-        // Without the lock, because the closure may use the fault.
+        // The lock is released first, because the closure may call methods of the fault.
         let action = (self.decide)(call);
         self.hits.send_modify(|hits| *hits += 1);
         Some(action)

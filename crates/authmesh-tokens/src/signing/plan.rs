@@ -17,7 +17,7 @@ const MIN_PUBLISH_LEAD_TIME: Duration = Duration::from_secs(300 + 60);
 /// How long a key stays in the JWKS after its successor starts to sign: the longest token lifetime, plus an hour.
 const RETENTION: Duration = Duration::from_secs(DAY.as_secs() + HOUR.as_secs());
 
-/// A change to the keys that is due. `Add` creates a key, and `Remove` takes one out of the JWKS.
+/// A change to the JWKS that is due. A key's `signs_at` is when it starts to sign.
 #[derive(Debug)]
 pub(super) enum Step<'a> {
     Add { signs_at: Unix },
@@ -29,7 +29,6 @@ pub(super) fn live(keys: &[Key]) -> impl Iterator<Item = &Key> + Clone {
     keys.iter().filter(|key| key.row.ended_at.is_none())
 }
 
-/// Returns `None` if no change is due.
 pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
     if !live(keys).any(|key| key.is_decryptable) {
         // There is no key yet, or the key ring decrypts none. A new key signs immediately, unless this node still has a
@@ -46,8 +45,8 @@ pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
         });
     }
     let signer = signer(live(keys), now)?;
-    let is_due = signer.public.signs_at.saturating_add(RETENTION.as_secs()) <= now;
-    let retired_key = live(keys).find(|key| is_due && key.public.signs_at < signer.public.signs_at);
+    let is_retention_over = signer.public.signs_at.saturating_add(RETENTION.as_secs()) <= now;
+    let retired_key = live(keys).find(|key| is_retention_over && key.public.signs_at < signer.public.signs_at);
     retired_key.map(Step::Remove)
 }
 

@@ -15,7 +15,7 @@ use super::sql::{Pool, SqlStore, to_store_error};
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// The breaker's state, shared by all callers of a table.
+/// The breaker's state, shared by all callers of a store.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     /// Counts the database's responses, so that a caller can tell whether any arrived while it waited.
@@ -56,7 +56,7 @@ impl SqlStore {
                 Ok(connection) => connection,
                 Err(_) => {
                     let mut reason = format!("no connection within {:?}", self.timeout);
-                    // If all connections are merely busy, the database is not down.
+                    // If all connections are merely busy, the database is not down. Only our own pool can tell.
                     let mut is_unreachable = true;
                     if let Pool::Postgres(pool) = &self.pool {
                         is_unreachable = pool.is_unreachable();
@@ -107,7 +107,8 @@ impl SqlStore {
 }
 
 impl Pool {
-    /// Connects without sqlx's pool, which would back off exponentially. Fails only if the database is unavailable.
+    /// Connects to PostgreSQL directly, because sqlx's pool would back off exponentially. An `External` pool is the
+    /// application's. Fails only if the database is unavailable.
     async fn try_to_connect(&self) -> Result<(), String> {
         let result = match self {
             Self::Postgres(pool) => pool.try_to_connect().await,

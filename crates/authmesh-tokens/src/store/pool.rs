@@ -34,12 +34,12 @@ const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_LIFETIME: Duration = Duration::from_secs(30);
 /// The lifetime of a connection that rejects writes. It limits how often a read-only database causes new connections.
 const READ_ONLY_LIFETIME: Duration = Duration::from_millis(500);
-/// The lifetime of a connection while the server is out of connections (a shortage) and callers are waiting in this
-/// pool. Without a shortage, this is also how often idle connections are checked.
+/// The lifetime of a connection while the server is out of connections (a *shortage*) and callers are waiting.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(1);
-/// During a shortage: the idle timeout, and the lifetime of a connection if no caller is waiting. Also the minimum time
-/// between recycling two connections, except during a shortage with no caller waiting.
+/// During a shortage, how long a connection is kept while no caller needs it.
 const SHORTAGE_IDLE: Duration = Duration::from_millis(200);
+const MIN_RECYCLE_INTERVAL: Duration = Duration::from_millis(200);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a shortage lasts after the server has reported that it is out of connections.
 const SHORTAGE_DURATION: Duration = Duration::from_secs(60);
 
@@ -62,15 +62,11 @@ struct PoolInner {
 struct State {
     /// Ordered by last use, most recent last.
     idle: Vec<PooledConnection>,
-    /// The number of callers that are waiting for a connection.
     waiters: usize,
-    /// The number of running [`ConnectTask`]s.
     connect_tasks: usize,
     /// When `connect_tasks` last rose from zero.
     connect_start: Option<Instant>,
-    /// Whether the [`IdleReaper`] is running.
     has_reaper: bool,
-    /// Until when the server counts as out of connections.
     shortage_until: Option<Instant>,
     /// When a connection was last closed because of its age.
     recycled_at: Option<Instant>,
@@ -139,7 +135,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Waits for a working connection. Fails only if the pool has none, and waiting would not help.
+    /// Waits for a working connection. Fails only if the pool is closed, or has none and the server rejects new ones.
     pub(super) async fn acquire(&self) -> Result<Checkout, StoreError> {
         loop {
             let mut checkout = self.next_checkout().await?;
@@ -194,7 +190,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Whether there is a connection, idle or in use.
+    /// Whether there is a connection, idle or in use: a slot that is neither free nor held by a connect task.
     fn has_connection(&self) -> bool {
         let state = self.state();
         self.0.capacity as usize > self.0.slots.available_permits() + state.connect_tasks
@@ -252,9 +248,9 @@ impl ConnectionPool {
         entry.used_at = now;
         let mut state = self.state();
         let (lifetime, min_interval) = match (state.has_shortage(), state.waiters) {
-            (false, _) => (MAX_LIFETIME, SHORTAGE_IDLE),
+            (false, _) => (MAX_LIFETIME, MIN_RECYCLE_INTERVAL),
             (true, 0) => (SHORTAGE_IDLE, Duration::ZERO),
-            (true, _) => (SHORTAGE_LIFETIME, SHORTAGE_IDLE),
+            (true, _) => (SHORTAGE_LIFETIME, MIN_RECYCLE_INTERVAL),
         };
         let is_due =
             entry.opened_at.elapsed() > lifetime && state.recycled_at.is_none_or(|last| last.elapsed() >= min_interval);
@@ -375,6 +371,7 @@ impl ConnectTask {
                 _ => REJECTED_RECONNECT_DELAY,
             };
             pool.0.last_error.send_replace(Some(error));
+            // Only the last remaining task retries.
             if pool.state().connect_tasks == 1 {
                 sleep(pause).await;
                 if pool.state().waiters > 0 {
@@ -426,7 +423,7 @@ impl IdleReaper {
             }
             pause = match state.has_shortage() {
                 true => SHORTAGE_IDLE,
-                false => SHORTAGE_LIFETIME,
+                false => IDLE_CHECK_INTERVAL,
             };
         }
     }

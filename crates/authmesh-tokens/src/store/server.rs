@@ -100,7 +100,7 @@ impl Server {
         let host_count = self.url.host_count();
         let preferred_host = self.preferred_host.load(Ordering::Relaxed);
         let mut attempts = JoinSet::new();
-        let (mut attempt_count, mut read_only, mut last_error) = (0, None, None);
+        let (mut attempt_count, mut read_only_fallback, mut last_error) = (0, None, None);
         let mut is_slow = false;
         loop {
             if attempt_count < host_count || is_slow && attempt_count < MAX_ATTEMPTS {
@@ -116,15 +116,16 @@ impl Server {
                         self.preferred_host.store(host, Ordering::Relaxed);
                         return Ok(connection);
                     }
-                    read_only = Some(connection);
+                    read_only_fallback = Some(connection);
                 }
                 Ok(Some(Ok((_, Ok(Err(error)))))) => last_error = Some(error),
+                // An attempt timed out or panicked, or none is running.
                 Ok(_) => {}
                 Err(_) => continue,
             }
             if attempt_count >= host_count && attempts.is_empty() {
                 let timeout_error = || io::Error::new(io::ErrorKind::TimedOut, "the server does not respond").into();
-                return read_only.ok_or_else(|| last_error.unwrap_or_else(timeout_error));
+                return read_only_fallback.ok_or_else(|| last_error.unwrap_or_else(timeout_error));
             }
         }
     }
@@ -143,7 +144,8 @@ impl Server {
             result => result?,
         };
         let description = sqlx::raw_sql(DESCRIBE_SERVER).fetch_one(&mut connection).await?;
-        if description.try_get(0)? {
+        let is_standby: bool = description.try_get(0)?;
+        if is_standby {
             return Err(standby_error());
         }
         let is_direct: bool = description.try_get(1)?;

@@ -5,7 +5,7 @@ use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::net::IpAddr;
 
-/// Parameters that are passed to the driver unchanged.
+/// Parameters that are passed to the driver (sqlx) unchanged.
 const PASSED_THROUGH: [&str; 11] = [
     "application_name",
     "dbname",
@@ -25,8 +25,8 @@ const FILE_PARAMETERS: [&str; 3] = ["sslcert", "sslkey", "sslrootcert"];
 /// A URL such as `postgres://user@a.example.com:5432,b.example.com/db?sslmode=verify-full`. `Debug` shows no password.
 #[derive(Clone, Default)]
 pub struct PostgresUrl {
-    /// The raw user info, which may include a password.
-    user: String,
+    /// Raw, and may include a password.
+    user_info: String,
     hosts: Vec<Host>,
     /// Includes the leading slash.
     database: String,
@@ -34,7 +34,6 @@ pub struct PostgresUrl {
     parameters: Vec<String>,
     /// Certificate and key files, as pairs of parameter name and path.
     files: Vec<(String, String)>,
-    /// The names of the parameters that have no effect.
     ignored: Vec<String>,
     /// Whether `sslmode` is `verify-full`.
     verifies_host: bool,
@@ -65,7 +64,7 @@ impl PostgresUrl {
         let (authority, database) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let mut url = Self {
-            user: user.to_owned(),
+            user_info: user.to_owned(),
             hosts: hosts.split(',').map(Host::parse).collect(),
             database: database.to_owned(),
             ..Self::default()
@@ -88,7 +87,7 @@ impl PostgresUrl {
             "port" => self.set_per_host(value, |host, port| host.port = port),
             // Only the primary is ever used, because a replica may show a revoked token as valid.
             "target_session_attrs" if matches!(value, "any" | "primary" | "read-write") => {}
-            // The driver always trusts the public certificate authorities.
+            // Needs no parameter, because the driver always trusts the public certificate authorities.
             "sslrootcert" if value == "system" => {}
             "sslmode" | "ssl-mode" => {
                 self.verifies_host = value == "verify-full";
@@ -151,13 +150,13 @@ impl PostgresUrl {
         let mut authority = String::new();
         if name.is_empty() {
             // The driver rejects a user or a port without a host.
-            let (user, password) = self.user.split_once(':').unwrap_or((&self.user, ""));
+            let (user, password) = self.user_info.split_once(':').unwrap_or((&self.user_info, ""));
             add("port", &port);
             add("password", password);
             add("user", user);
         } else {
-            if !self.user.is_empty() {
-                authority = format!("{}@", self.user);
+            if !self.user_info.is_empty() {
+                authority = format!("{}@", self.user_info);
             }
             authority += &bracketed(&name);
             if !port.is_empty() {

@@ -1,4 +1,4 @@
-//! Background tasks: rotate signing keys on schedule, and sweep (delete) old rows.
+//! Background tasks: rotate signing keys on schedule, and sweep (delete) old rows of the token table.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) const KEY_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// How often old rows are deleted. Each time, only one node of the cluster does so.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 /// How long the row of a revoked or consumed token is kept.
-const ENDED_RETENTION: Duration = Duration::from_secs(35 * 86_400);
+const REVOKED_ROW_RETENTION: Duration = Duration::from_secs(35 * 86_400);
 
 impl Tokens {
     /// Reads the signing keys once, and spawns the background tasks, which run until the node shuts down.
@@ -29,6 +29,7 @@ impl Tokens {
         let (tokens, node_started_at) = (self.clone(), self.0.table.clock.boot());
         tokio::spawn(async move {
             let mesh = tokens.0.mesh.clone();
+            // `shutdown_overdue(Duration::ZERO)` resolves as soon as the node begins to shut down.
             let work = async { tokio::join!(tokens.run_maintenance(node_started_at), tokens.follow_revocations()) };
             tokio::select! {
                 _ = work => {}
@@ -42,10 +43,10 @@ impl Tokens {
         let issuer = self.0.signing.issuer();
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut next_read_at, mut next_sweep_at, mut next_announce_at) =
-            (Instant::now() + KEY_RELOAD_INTERVAL, Instant::now(), Instant::now());
-        // Without a database clock, nothing detects that this machine's clock is ahead. It may be corrected soon after
-        // startup, so the first sweep is delayed.
+        let mut next_read_at = Instant::now() + KEY_RELOAD_INTERVAL;
+        let (mut next_sweep_at, mut next_announce_at) = (Instant::now(), Instant::now());
+        // A clock that is ahead would delete rows too early, and without a database clock nothing detects that. The
+        // clock may be corrected soon after startup, so the first sweep is delayed.
         let clock = &self.0.table.clock;
         let has_only_local_clock = matches!(self.store().now().await, Ok(None));
         let mut tombstoned_at = None;
@@ -69,13 +70,14 @@ impl Tokens {
                 }
             }
             if now >= next_announce_at {
-                // Tells nodes without the table that this issuer has one.
+                // Tells nodes without database access that this issuer has a token table.
                 cache.announce(issuer, self.now()).await;
                 next_announce_at = now + KEY_RELOAD_INTERVAL;
             }
             if now < next_sweep_at || (has_only_local_clock && clock.boot().since(node_started_at) < SWEEP_INTERVAL) {
                 continue;
             }
+            // Each node tries more often than the interval, and the cluster-wide lock lets one of them sweep.
             next_sweep_at = now + SWEEP_INTERVAL / 10;
             if cache.claim_job("sweep", SWEEP_INTERVAL).await
                 && let Err(error) = self.sweep(&mut tombstoned_at).await
@@ -87,9 +89,8 @@ impl Tokens {
 
     async fn read_keys(&self) -> Result<(), Error> {
         let (cache, signing) = (&self.0.cache, &self.0.signing);
-        self.compare_clocks().await?;
-        // Cache the issuer's entry before reading the keys, so that a later change invalidates the entry and is
-        // noticed.
+        self.correct_clock_skew().await?;
+        // The issuer owns the rows of its signing keys. Cache them first, so that a later change invalidates them.
         cache.by_owner(signing.issuer()).await?;
         let (_, has_changed) = signing.load().await?;
         if has_changed {
@@ -107,7 +108,7 @@ impl Tokens {
         }
     }
 
-    async fn compare_clocks(&self) -> Result<(), Error> {
+    async fn correct_clock_skew(&self) -> Result<(), Error> {
         let Inner { table, mesh, .. } = &*self.0;
         if let (Some(database), Some(ahead_secs)) = (table.store.now().await?, mesh.stats().clock_ahead_seconds) {
             table.clock.compare(database, ahead_secs);
@@ -126,7 +127,7 @@ impl Tokens {
         let now = clock.earlier_of_local_and_database(&**self.store()).await?;
         let filter = Sweep::Old {
             life_before: now,
-            ended_before: now.saturating_sub(ENDED_RETENTION.as_secs()),
+            ended_before: now.saturating_sub(REVOKED_ROW_RETENTION.as_secs()),
         };
         // Delete in batches. After each batch, leave the database idle for as long as the batch took.
         loop {

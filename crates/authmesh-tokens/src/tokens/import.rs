@@ -116,8 +116,8 @@ impl Tokens {
 
     /// Turns revoked imported keys into tombstones, so that repeating an import does not revive them.
     ///
-    /// Nodes delete a row 35 days after its `ended_at`, or at the deletion time that its ID starts with. A tombstone is
-    /// an expired row without `ended_at`, and the ID of an imported key has no deletion time, so the row stays.
+    /// A row is deleted 35 days after its `ended_at` (revocation), or at the deletion time that its ID starts with. A
+    /// tombstone is an expired row without `ended_at`, and an imported key's ID has no deletion time, so it stays.
     pub(super) async fn tombstone_ended_imports(&self) -> Result<(), Error> {
         let store = self.store();
         let now = self.now();
@@ -134,9 +134,7 @@ impl Tokens {
                     store.swap(&tombstone(row, now)).await?;
                 }
             }
-            let Some(next) = next else {
-                return Ok(());
-            };
+            let Some(next) = next else { return Ok(()) };
             after = next;
             // Leave the database idle for as long as this page took.
             sleep(started_at.elapsed()).await;
@@ -250,6 +248,7 @@ impl Imported {
             created_at: self.created_at.unwrap_or(now).min(now),
             expires_at: self.expires_at.unwrap_or(NEVER).min(NEVER),
             secret: Secret::Digest(digest).to_bytes(),
+            // The zeros stand in for the random part of an ID, which `id` replaces.
             ..new.to_row(now, [0; 10])?
         })
     }

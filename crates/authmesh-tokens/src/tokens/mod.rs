@@ -1,4 +1,5 @@
-//! [`Tokens`], the API that services call to create, read and revoke the tokens of a table.
+//! [`Tokens`] lets services create, read and revoke the tokens of a [`Table`] in a database: API keys, sessions,
+//! single-use links and one-time codes.
 
 mod background;
 mod ends;
@@ -45,7 +46,7 @@ const REVOCATION_LEAD_SECS: Unix = 240;
 /// A node rejects a revocation that covers tokens issued 5 minutes or more ahead of the node's clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
 /// Limit on new single-use links and one-time codes for one owner (a user) and purpose (such as `reset`).
-const MAX_PER_HOUR: u32 = 5;
+const MAX_LINKS_PER_HOUR: u32 = 5;
 /// How many times to try a compare-and-swap that races with other writers.
 const MAX_SWAP_ATTEMPTS: usize = 16;
 const DELETE_BATCH_ROWS: u32 = 5000;
@@ -65,7 +66,7 @@ struct Inner {
     key_withdrawn: Notify,
 }
 
-/// A late-bound reference to [`Tokens`], for the API key source, which is created first.
+/// A reference to [`Tokens`] that is set later, because the code that verifies API keys has to be created first.
 #[derive(Debug, Default)]
 pub(crate) struct TokensHandle(RwLock<Weak<Inner>>);
 
@@ -174,7 +175,7 @@ impl Tokens {
         }
     }
 
-    /// The time, corrected for the skew of this node's clock.
+    /// The time, corrected for the skew of this node's clock against those of Redis and the database.
     fn now(&self) -> Unix {
         self.0.table.clock.now().wall
     }
@@ -225,7 +226,7 @@ impl Tokens {
         }
         let is_rate_limited = matches!(new.token_type, TokenType::Link | TokenType::Code);
         if is_rate_limited {
-            self.check_rate(&row, now).await?;
+            self.check_link_rate_limit(&row, now).await?;
         }
         let (id, record) = (row.id, Record::from(row.clone()));
         let (writer, new_row) = (Arc::clone(store), row.clone());
@@ -236,13 +237,13 @@ impl Tokens {
             ));
         }
         // Check again, because concurrent calls may have passed the first check too.
-        if is_rate_limited && let Err(error) = self.check_rate(&row, now).await {
-            let ended_row = Row {
+        if is_rate_limited && let Err(error) = self.check_link_rate_limit(&row, now).await {
+            let revoked_row = Row {
                 version: row.version + 1,
                 ended_at: Some(now),
                 ..row
             };
-            store.swap(&ended_row).await?;
+            store.swap(&revoked_row).await?;
             return Err(error);
         }
         Ok(Issued {
@@ -254,13 +255,11 @@ impl Tokens {
         })
     }
 
-    /// Checks that fewer than [`MAX_PER_HOUR`] other links or codes were created for this owner and purpose in the last
-    /// hour.
-    async fn check_rate(&self, row: &Row, now: Unix) -> Result<(), Error> {
+    async fn check_link_rate_limit(&self, row: &Row, now: Unix) -> Result<(), Error> {
         let (store, hour) = (self.store(), HOUR.as_secs());
-        let mut rows = store.list(&row.owner, Some(&row.kind), MAX_PER_HOUR + 1).await?;
+        let mut rows = store.list(&row.owner, Some(&row.kind), MAX_LINKS_PER_HOUR + 1).await?;
         rows.retain(|other| other.id != row.id && now < other.created_at.saturating_add(hour));
-        if rows.len() < MAX_PER_HOUR as usize {
+        if rows.len() < MAX_LINKS_PER_HOUR as usize {
             return Ok(());
         }
         let oldest_at = rows.iter().map(|other| other.created_at).min().unwrap_or(now);
@@ -268,11 +267,11 @@ impl Tokens {
         Err(Error::TooMany { retry_after })
     }
 
-    /// Generates a token's value. Also returns the secret to store, and the ID of the ring key if one was used.
+    /// Generates a token's value. Also returns the secret to store, and the ID of the key that made a MAC, if any.
     fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
-        let brand = &self.0.table.brand;
+        let value_format = &self.0.table.brand;
         let with_digest = |kind| {
-            let value = brand.encode_secret(kind, id, &random()?);
+            let value = value_format.encode_secret(kind, id, &random()?);
             let digest = digest(&value);
             Ok((value, Secret::Digest(digest), None))
         };
@@ -284,11 +283,12 @@ impl Tokens {
                 Ok((value, secret, Some(key_id)))
             }
             TokenType::Session => {
+                // Each refresh token has a random *tag*, and contains that of its predecessor, if it has one.
                 let tags = Tags {
                     parent: [0; 8],
                     own: random()?,
                 };
-                // `Chain::retry_for` uses 0 for no limit, so a limit is at least 1 s.
+                // `retry_for` limits how long a refresh can be retried. It is stored as 0 for no limit.
                 let to_seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1);
                 let retry_for = new.retry_for.map_or(0, to_seconds);
                 let (value, key_id) = self.build_refresh_token(id, tags)?;

@@ -10,7 +10,6 @@ pub(crate) const KEY_SET_REFUSED: &str = "the issuer responded with an invalid J
 const NOT_A_JWKS: &str = "the issuer's response is not a JWKS";
 const INVALID_TOKEN_RESPONSE: &str = "the issuer's response about the token is invalid";
 
-/// The beginning of the message, without the cause.
 pub(super) fn headline(message: &str) -> &'static str {
     let headlines = [KEY_SET_REFUSED, NOT_A_JWKS, INVALID_TOKEN_RESPONSE];
     headlines
@@ -31,7 +30,6 @@ pub(crate) fn full_message(message: &str) -> String {
     }
 }
 
-/// Prefixes the error of a JWKS fetch with a headline, if the issuer responded.
 pub(crate) fn describe_jwks_error(error: UpstreamError) -> UpstreamError {
     prepend_headline(error, NOT_A_JWKS)
 }
@@ -40,6 +38,7 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
     prepend_headline(error, INVALID_TOKEN_RESPONSE)
 }
 
+/// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once. `what` is the message.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
     if error.fault == UpstreamFault::Answer && !is_invalid_response(&error.what) {
         error.what = format!("{headline}: {}", error.what);

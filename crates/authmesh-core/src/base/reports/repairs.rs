@@ -27,8 +27,7 @@ pub(crate) enum ChannelEvent {
     Damaged,
     /// A log entry could not be decrypted or parsed.
     Refused,
-    /// The channel has data that is encrypted with a key that this node lacks, or in a wire version that it cannot
-    /// read.
+    /// This node lacks the key, or does not know the wire version, of some of the channel's data.
     Foreign,
     /// The table has entries that were not written with the cluster's keys.
     Garbage,
@@ -75,6 +74,9 @@ impl ChannelEvent {
     }
 }
 
+/// For each event, a bitmap of the affected channels and the number of occurrences.
+type EventCounts = BTreeMap<ChannelEvent, (u64, u64)>;
+
 /// Events that wait for their summary.
 #[derive(Debug, Default)]
 pub(super) struct RepairSummaries(BTreeMap<SummaryKind, PendingSummary>);
@@ -85,14 +87,13 @@ struct PendingSummary {
     first_event_at: Option<Moment>,
     last_event_at: Moment,
     next_summary_at: Moment,
-    /// For each event, a bitmap of the affected channels and the number of occurrences.
-    counts: BTreeMap<ChannelEvent, (u64, u64)>,
+    counts: EventCounts,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Summary {
     kind: SummaryKind,
-    counts: BTreeMap<ChannelEvent, (u64, u64)>,
+    counts: EventCounts,
 }
 
 impl RepairSummaries {

@@ -1,4 +1,4 @@
-//! An entry of the generic cache in L1.
+//! An L1 entry of the generic cache, which holds the user's own data. To L1's store, every entry is a [`Row`].
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,6 +22,7 @@ pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 /// A hit reads the fields from `state` to `summary.renews`. `repr(C)` keeps them together on few CPU cache lines.
 #[repr(C)]
 pub(crate) struct Entry {
+    /// The bookkeeping of L1's store.
     pub(crate) state: RowState,
     /// A hash of the entry's key that is faster to compute than `name`. Set at the first lookup by key.
     pub(crate) alias: OnceLock<RowKey>,
@@ -44,10 +45,9 @@ impl Row for Entry {
     }
 
     fn bytes(&self) -> usize {
-        let heap_stamp_bytes = if self.stamps.spilled() {
-            allocated(size_of_val(&*self.stamps))
-        } else {
-            0
+        let heap_stamp_bytes = match self.stamps.spilled() {
+            true => allocated(size_of_val(&*self.stamps)),
+            false => 0,
         };
         allocated(ARC_BYTES + size_of::<Self>()) + heap_stamp_bytes + allocated(self.bytes)
     }

@@ -1,4 +1,5 @@
-//! Reads and writes cache entries in L2. Every failure counts as a miss. A *record* is the encrypted form of an entry.
+//! Reads and writes cache entries in L2. Every failure counts as a miss. A *record* is an entry as L2 stores it.
+//! To *seal* is to encrypt, and to *open* is to decrypt. An entry's *name* is the keyed hash of its key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,9 +70,9 @@ pub(super) enum L2Lookup<T> {
 }
 
 impl CacheState {
-    /// Reads a record. It is valid if the node has applied the whole revocation log, and the record has the log's
-    /// current *place*, can be decrypted, has not expired, and has no tag that was invalidated since the fill. The
-    /// place (epoch and generation) changes whenever all L2 values of a shard become invalid.
+    /// Reads a record, with its remaining lifetime and stored bytes. It is valid if the node has applied the whole
+    /// revocation log, and the record has the log's current *place*, can be decrypted, has not expired, and has no
+    /// invalidated tag. The place is a version that changes whenever all L2 values of a channel become invalid.
     pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Duration, Vec<u8>)> {
         let node = &*self.node;
         let read = node.machine().begin_read(node.now(), *name);
@@ -100,15 +101,8 @@ impl CacheState {
             })
         };
         let now = node.now();
-        match node::judge(
-            || node.machine(),
-            now,
-            &read,
-            (&head, &value),
-            self.namespace_tag,
-            open,
-            node,
-        ) {
+        let machine = || node.machine();
+        match node::judge(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
             Judgement::Counts(record, expires) => {
                 let ttl = Duration::from_secs(expires.saturating_sub(now.wall));
                 L2Lookup::Valid((record, ttl.min(self.namespace.lifetime), value))
@@ -124,7 +118,8 @@ impl CacheState {
         }
     }
 
-    /// Tries to take the *lease*, the lock of the one node that loads the entry. `None`: L2 is unavailable or disabled.
+    /// Tries to take the *lease*, the lock of the one node that loads the entry. It may replace the `stale` bytes.
+    /// `None`: L2 is unavailable or disabled.
     pub(super) async fn lease(&self, name: &EntryName, nonce: Nonce, stale: Option<Vec<u8>>) -> Option<LeaseOutcome> {
         if !self.namespace.l2 {
             return None;
@@ -177,6 +172,8 @@ impl CacheState {
         store.insert_if_absent(*name, sealed, stale, value.lifetime).await
     }
 
+    /// `applied` returns the log position that this node had applied for a tag, so readers can spot later
+    /// invalidations.
     fn seal(
         &self,
         name: &EntryName,
@@ -185,16 +182,13 @@ impl CacheState {
         prepared: &PreparedValue,
     ) -> Vec<u8> {
         let now = self.node.now().wall;
+        let tags = prepared.tags.iter().map(|tag| TagPosition {
+            tag: *tag,
+            applied: applied(*tag),
+        });
         let record = Record {
             filled_at: now,
-            tags: prepared
-                .tags
-                .iter()
-                .map(|tag| TagPosition {
-                    tag: *tag,
-                    applied: applied(*tag),
-                })
-                .collect(),
+            tags: tags.collect(),
             value: prepared.encoded.clone(),
         };
         // Rounded down, so that it never lives too long.

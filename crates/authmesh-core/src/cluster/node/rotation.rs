@@ -98,7 +98,8 @@ impl Node {
         let mut state = self.rotation.state.lock();
         state.unreadable.remove(&channel);
         let ring_keys: Vec<SealKeyId> = self.codec.sealer().key_ids().collect();
-        // Another node may be a step ahead in a rotation. Its elements stay as they are.
+        // A key that is in the ring and not retired may be the new first key of a node that is ahead in a rotation, so
+        // its elements stay. A starting node has seen no key retire, so it treats all other keys as old.
         let is_old =
             |id: &SealKeyId| !self.was_coherent() || state.retired_keys.contains(id) || !ring_keys.contains(id);
         if other_keys.iter().any(is_old) && state.outdated.insert(channel) {
@@ -126,10 +127,7 @@ impl Node {
         })
     }
 
-    /// Reads an element of a channel's table.
-    ///
-    /// # Errors
-    /// As [`Codec::open_mark`](super::Codec::open_mark), unless this node has the revocation of the element.
+    /// Decrypts an element of a channel's table. `Foreign` means an unknown key or version, and `Garbage` a forgery.
     pub(super) fn read_mark(&self, channel: ChannelId, stored: &StoredMark) -> Result<Mark, UnreadableMark> {
         let opened = self.codec.open_mark(channel, stored);
         opened.or_else(|error| match error {
@@ -141,6 +139,7 @@ impl Node {
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
     /// needs the naming key, confirms everything but the note of who revoked and why.
     fn reconstruct_mark(&self, channel: ChannelId, stored: &StoredMark) -> Option<Mark> {
+        // In clear text, `field` says what is revoked, `rank` is its `not_before`, and `hour` is its expiry.
         let key = MarkKey::from_field(&stored.field).filter(|key| key.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
         let local_mark = self.revocations().of_scope(key.scope).find(|mark| mark.key == key)?;
@@ -223,12 +222,10 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     if count > 0 {
         tracing::debug!(target: "authmesh::node::rotation", %channel, count, "re-encrypted revocations with the current key");
     }
-    if table
-        .bare
-        .iter()
-        .any(|entry| key_of_log_only(entry).is_some_and(|key| Some(key) != current_key))
-    {
-        outdate_log_only(node, channel, table.bare);
+    let log_only = table.bare;
+    let has_old_key = |entry: &LogEntry| key_of_log_only(entry).is_some_and(|key| Some(key) != current_key);
+    if log_only.iter().any(has_old_key) {
+        retire_log_only_entries(node, channel, log_only);
     }
     (!needs_retry).then_some(table_len)
 }
@@ -241,9 +238,9 @@ pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
     }
 }
 
-/// Starts a new epoch, after which no node reads these entries again. If the entries are too recent, the next audit
-/// retries.
-fn outdate_log_only(node: &Node, channel: ChannelId, entries: Vec<LogEntry>) {
+/// Invalidates the channel, which starts a new epoch. No node then reads these entries, or needs their key. If the
+/// entries are too recent, the next audit retries.
+fn retire_log_only_entries(node: &Node, channel: ChannelId, entries: Vec<LogEntry>) {
     let newest = entries.iter().map(|entry| entry.head.position.id.millis).max();
     let age = newest.map(|at| Duration::from_secs(node.now().wall).saturating_sub(Duration::from_millis(at)));
     // An epoch must not start until all entries can be decrypted.

@@ -18,7 +18,7 @@ const SHARDS: usize = 512;
 #[derive(Debug)]
 pub(crate) struct Wakes {
     shards: Box<[Notify]>,
-    /// Whether the node could prove that it has every revocation, at the last step of its event loop.
+    /// Whether the node was coherent at the last step of its event loop.
     coherent: watch::Sender<bool>,
 }
 

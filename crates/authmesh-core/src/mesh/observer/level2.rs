@@ -1,9 +1,9 @@
-//! Compares a sample of the generic cache's L1 entries with L2, for the consistency check.
+//! Compares a sample of the L1 entries of the user's own cached data with L2, for the background consistency check.
 
 use std::sync::Arc;
 
 use authmesh_proto::ident::EntryName;
-use authmesh_proto::observe::Held;
+use authmesh_proto::observe::Held as ValueSummary;
 use tokio::task::JoinSet;
 
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
@@ -18,7 +18,7 @@ pub(super) struct L2Mismatch {
     name: EntryName,
     entry: Arc<Entry>,
     /// The digest and fill time of the value in L2.
-    l2_value: Held,
+    l2_value: ValueSummary,
 }
 
 enum Comparison {
@@ -27,7 +27,7 @@ enum Comparison {
     /// L2 has no valid value.
     NotInL2,
     Same,
-    Different(Held),
+    Different(ValueSummary),
 }
 
 pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
@@ -41,7 +41,7 @@ pub(super) fn is_still_served(shared: &VerifierState, name: &EntryName, entry: &
 }
 
 /// A lower bound for how long the values have differed.
-pub(super) fn seconds_different(node: &Node, entry: &Entry, other_value: &Held) -> u64 {
+pub(super) fn seconds_different(node: &Node, entry: &Entry, other_value: &ValueSummary) -> u64 {
     node.now()
         .wall
         .saturating_sub(entry.summary.filled_at.max(other_value.filled_at))
@@ -118,6 +118,7 @@ async fn compare_entry(shared: &VerifierState, name: &EntryName, entry: &Arc<Ent
 }
 
 impl L2Mismatch {
+    /// Builds the report. `seconds_tracked` is how long the check has been watching this mismatch.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let wall = node.now().wall;
         let ago = |filled_at| wall.saturating_sub(filled_at);

@@ -52,18 +52,18 @@ pub struct Follower {
     lease_due: Instant,
     /// A pending lease, and the state up to which revocations must be sent before it.
     lease: Option<(Moment, Checkpoint)>,
-    /// The feed position of the next revocation to send.
-    feed_at: u64,
+    feed_position: u64,
     /// `Some(after)` while the table is being sent: the next page starts after that key, or at the start for `None`.
-    page: Option<Option<MarkKey>>,
+    pending_page: Option<Option<MarkKey>>,
     /// The channels of the table that the follower already has.
     skipped_channels: Vec<ChannelId>,
     /// The digest of each channel of the table when the last cursor was sent.
-    sent_roots: Vec<Digest>,
+    sent_digests: Vec<Digest>,
     /// The JSON pointers of revoked claims that the follower already knows.
     sent_claims: BTreeSet<String>,
+    /// Revoked signing keys. The follower is told which of them have left the JWKS.
     key_revocations: KeyRevocations,
-    /// The maximum token lifetimes that were sent last.
+    /// The maximum token lifetimes that were sent last: the first `iat` that each applies to, and its seconds.
     sent_lifetimes: Vec<(Unix, u64)>,
     blind_since: Option<Instant>,
     has_sent_header: bool,
@@ -94,10 +94,10 @@ impl Follower {
             ends_at: now + MIN_STREAM_LIFETIME + STREAM_LIFETIME_JITTER.mul_f64(random),
             lease_due: now,
             lease: None,
-            feed_at: node.feed.end(),
-            page: Some(None),
+            feed_position: node.feed.end(),
+            pending_page: Some(None),
             skipped_channels: Vec::new(),
-            sent_roots: Vec::new(),
+            sent_digests: Vec::new(),
             sent_claims: BTreeSet::new(),
             key_revocations: KeyRevocations::default(),
             sent_lifetimes: Vec::new(),
@@ -125,7 +125,7 @@ impl Follower {
             if let Some(message) = self.poll_message() {
                 return Some(message.to_string());
             }
-            if self.page.is_some() {
+            if self.pending_page.is_some() {
                 // There was nothing to send. Scanning a large table must not block other tasks.
                 tokio::task::yield_now().await;
                 continue;
@@ -145,21 +145,22 @@ impl Follower {
     fn poll_message(&mut self) -> Option<Value> {
         let node = Arc::clone(&self.verifier.shared.node);
         if !std::mem::replace(&mut self.has_sent_header, true) {
-            let key = base64url::encode(node.codec.namer.scope_key());
-            return Some(json!({ "key": key, "issuers": self.issuers(), "past": node.past() }));
+            // Revocations name their *scope* (a user, a session...) by a keyed hash, which the follower must compute.
+            let (hash_key, expiry_cutoff) = (base64url::encode(node.codec.namer.scope_key()), node.past());
+            return Some(json!({ "key": hash_key, "issuers": self.issuers(), "past": expiry_cutoff }));
         }
-        if self.page.is_some() {
+        if self.pending_page.is_some() {
             return self.next_page();
         }
         if self.lease.is_none() && Instant::now() >= self.lease_due {
             let lease = node.validity.coherent_until();
             self.lease = Some((lease, Checkpoint::take(&node)));
         }
-        let is_lease_next = matches!(&self.lease, Some((_, checkpoint)) if self.feed_at >= checkpoint.feed_end);
+        let is_lease_next = matches!(&self.lease, Some((_, checkpoint)) if self.feed_position >= checkpoint.feed_end);
         if !is_lease_next {
             return self.next_from_feed();
         }
-        // The feed reports neither changed lifetimes nor changed keys, so they are sent just before the lease.
+        // The feed reports neither changed lifetimes nor JWKS changes, so they are sent just before the lease.
         self.changed_lifetimes()
             .or_else(|| self.key_revocations.update(&self.verifier))
             .or_else(|| self.take_lease())
@@ -180,15 +181,15 @@ impl Follower {
             lease.min(now.plus(MAX_LEASE))
         };
         let until = u64::try_from(until.since(self.received_at).as_millis()).unwrap_or(0);
-        if checkpoint.roots == self.sent_roots {
+        if checkpoint.roots == self.sent_digests {
             return Some(json!({ "until": until }));
         }
         let cursor = checkpoint.to_cursor(node);
-        self.sent_roots = checkpoint.roots;
+        self.sent_digests = checkpoint.roots;
         Some(json!({ "until": until, "cursor": cursor }))
     }
 
-    /// The accepted issuers. The follower uses the first entry that matches.
+    /// The accepted issuers: a regex for `iss`, and the claims that hold revocable IDs. The first match applies.
     fn issuers(&self) -> Vec<Value> {
         let shared = &self.verifier.shared;
         let issuers = &self.verifier.policy().issuers;
@@ -220,7 +221,6 @@ impl Follower {
         configured.chain(patterns).collect()
     }
 
-    /// A message with the maximum token lifetimes, if they have changed.
     fn changed_lifetimes(&mut self) -> Option<Value> {
         let limits = self.verifier.shared.node.lifetime_limits();
         if limits == self.sent_lifetimes {
@@ -232,12 +232,12 @@ impl Follower {
 
     /// A message with the next page of the table, unless the follower has all of that page.
     fn next_page(&mut self) -> Option<Value> {
-        let (node, after) = (&self.verifier.shared.node, self.page?);
+        let (node, after) = (&self.verifier.shared.node, self.pending_page?);
         let mut page = node
             .revocations()
             .page(after, MAX_PER_MESSAGE, MAX_SCANNED, ScopeKind::is_about_tokens);
-        self.page = page.next.map(Some);
-        // Revocations of keys are never skipped, because this stream has to compare them with the JWKS.
+        self.pending_page = page.next.map(Some);
+        // Revocations of signing keys are never skipped, because this stream has to compare them with the JWKS.
         page.marks.retain(|mark| {
             mark.kind == ScopeKind::SigningKey || !self.skipped_channels.contains(&mark.key.scope.slot().channel)
         });
@@ -248,16 +248,16 @@ impl Follower {
     fn next_from_feed(&mut self) -> Option<Value> {
         let node = Arc::clone(&self.verifier.shared.node);
         loop {
-            let Some(keys) = node.feed.from(self.feed_at, MAX_PER_MESSAGE) else {
-                self.feed_at = node.feed.end();
-                self.page = Some(None);
+            let Some(keys) = node.feed.from(self.feed_position, MAX_PER_MESSAGE) else {
+                self.feed_position = node.feed.end();
+                self.pending_page = Some(None);
                 self.skipped_channels.clear();
                 return None;
             };
             if keys.is_empty() {
                 return None;
             }
-            self.feed_at += keys.len() as u64;
+            self.feed_position += keys.len() as u64;
             let table = node.revocations();
             let marks = keys
                 .iter()

@@ -12,7 +12,7 @@ use crate::cluster::l1::FirstWordHasher;
 
 pub(crate) struct InactiveTokens {
     lifetime: Duration,
-    /// For each token, when the provider reported it as inactive, and its invalidation counter at that time.
+    /// By the token's keyed hash: when the provider was called, and the token's invalidation version at that time.
     tokens: Cache<EntryName, (Moment, Stamp), FirstWordHasher>,
 }
 
@@ -45,8 +45,7 @@ impl InactiveTokens {
         self.tokens.get(name).map(|(asked_at, _)| asked_at)
     }
 
-    /// `stamp` is the current value of a counter that each invalidation of the token increments. The cached result is
-    /// ignored once the counter has changed.
+    /// `stamp` is the token's invalidation version. The cached result is ignored once that version has changed.
     pub(crate) fn add(&self, name: EntryName, asked_at: Moment, stamp: Stamp) {
         if !self.lifetime.is_zero() {
             self.tokens.insert(name, (asked_at, stamp));

@@ -49,6 +49,7 @@ impl Registry {
     }
 }
 
+/// The node passes each gossip request to the extension that `answers` (handles) its kind.
 impl Extension for Registry {
     fn answers(&self, request: &[u8]) -> bool {
         KeyQuestion::is_one(request)
@@ -87,6 +88,7 @@ impl Extension for Registry {
         });
     }
 
+    /// The node now knows each issuer's newest JWKS version, so it stops trusting an older JWKS from L2 or a member.
     fn before_first_coherence(&self, node: &Node) {
         let issuers: Vec<_> = self.issuers.read().values().filter_map(Weak::upgrade).collect();
         for issuer in issuers {

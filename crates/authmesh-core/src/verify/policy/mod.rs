@@ -83,6 +83,7 @@ pub struct Rules {
     pub(crate) audience_claim: String,
     /// The claims that must equal one of the given strings.
     pub(crate) exact_claims: BTreeMap<String, BTreeSet<String>>,
+    /// See [`Rules::named_claim`].
     pub(crate) claims: ClaimNames,
     /// A JSON pointer to a second user ID.
     pub(crate) also_subject: Option<String>,
@@ -171,7 +172,8 @@ impl Rules {
     /// The names `subject`, `client` and `session` replace the standard claims if a token has the named claim. For
     /// example, `Verdict::session` and revocations of a session then use the claim named `session`.
     ///
-    /// The names belong to the issuer: set them in the rules for the builder. Default: none, or those of the preset.
+    /// The names belong to the issuer: set them in the rules that you pass to the node's builder.
+    /// Default: none, or those of the preset.
     #[must_use]
     pub fn named_claim(mut self, name: impl Into<String>, pointer: impl Into<String>) -> Self {
         self.claims.insert(name.into(), pointer.into(), false);
@@ -259,7 +261,6 @@ impl Rules {
         self
     }
 
-    /// Whether the issuer has opaque tokens, which only a provider can validate.
     pub(crate) const fn has_opaque(&self) -> bool {
         self.opaque || self.opaque_prefix.is_some()
     }
@@ -287,7 +288,7 @@ pub(crate) struct CompiledPolicy {
     pub(crate) policy: Policy,
     pub(crate) fingerprint: [u8; 32],
     /// The issuer of opaque tokens without a known prefix.
-    opaque: Option<String>,
+    default_opaque_issuer: Option<String>,
     /// The prefixes of opaque tokens, and their issuers.
     opaque_prefixes: Vec<(String, String)>,
 }
@@ -304,7 +305,7 @@ impl CompiledPolicy {
             opaque_prefixes: issuers.collect(),
             policy,
             fingerprint,
-            opaque,
+            default_opaque_issuer: opaque,
         })
     }
 
@@ -318,7 +319,9 @@ impl CompiledPolicy {
         let mut issuers = self.policy.issuers.iter();
         let by_format =
             issuers.find(|(_, rules)| rules.opaque_form.is_some_and(|TokenMatcher(is_ours)| is_ours(token)));
-        by_format.map(|(issuer, _)| &**issuer).or(self.opaque.as_deref())
+        by_format
+            .map(|(issuer, _)| &**issuer)
+            .or(self.default_opaque_issuer.as_deref())
     }
 }
 

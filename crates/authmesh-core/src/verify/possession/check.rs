@@ -24,6 +24,7 @@ impl Presentation<'_> {
         dpop: &DpopRules,
         replays: &ReplayCache,
     ) -> Result<(), VerifyError> {
+        // `jkt` is the thumbprint of the token's DPoP key, and `x5t_s256` that of its client certificate.
         match binding.jkt() {
             Some(_) if !dpop.accepted || self.scheme == Scheme::Bearer => return Err(VerifyError::Bound),
             None if self.scheme == Scheme::Dpop => return Err(VerifyError::NotBound),
@@ -66,6 +67,7 @@ impl Presentation<'_> {
                 }
                 Ok(())
             }
+            // Another layer has already checked this proof for the same request, which is not a replay.
             Err(ReplayError::Replayed) if self.used_proof.is_some_and(|used| used.has_recorded(&proof.id)) => Ok(()),
             Err(ReplayError::Replayed) => Err(ProofError::Replayed.into()),
             Err(ReplayError::Full { retry_after }) => Err(VerifyError::TooManyProofs { retry_after }),

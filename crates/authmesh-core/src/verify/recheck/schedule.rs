@@ -55,7 +55,7 @@ impl Schedule {
         }
     }
 
-    /// The first time at which a request has to wait for a recheck, or to start one.
+    /// The earliest time at which a request has to start a recheck, or wait for one.
     pub(crate) fn next_action_at(&self) -> Moment {
         self.confirmed_until.min(self.refresh_at)
     }
@@ -80,6 +80,7 @@ impl Schedule {
         let is_due = now >= self.refresh_at;
         if is_due {
             self.refresh_at = Moment::NEVER;
+            // By then the call to the provider has either ended or timed out.
             self.overdue_until = now.plus(rules.hard_timeout + FIRST_RETRY_DELAY);
         }
         is_due

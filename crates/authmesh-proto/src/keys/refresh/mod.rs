@@ -1,7 +1,7 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! look (read the issuer's JWKS, the "set", and its ticket, explained below, from L2)
+//! look: read the issuer's JWKS (the "set") and its ticket (explained below) from L2
 //!   -> the set satisfies this refresh: use it
 //!   -> another node is fetching: wait until its lease has ended -> look
 //!   -> another node has just fetched: take its set, or wait for the minimum interval -> look
@@ -14,8 +14,8 @@
 //! ```
 //!
 //! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a **lease**: a short
-//! lock. Afterwards it briefly holds the result of the fetch. A failed fetch therefore does not replace the last good
-//! JWKS, and the whole cluster observes the minimum interval and the backoff.
+//! lock, not the coherence lease. Afterwards it briefly holds the result of the fetch. A failed fetch therefore does
+//! not replace the last good JWKS, and the whole cluster observes the minimum interval and the backoff.
 //!
 //! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
 //! exist. No clock is needed to recognize such a fetch, because its lease was absent at the first look. For the proof
@@ -39,7 +39,7 @@ pub struct KeyRefresh {
     request: RefreshRequest,
     nonce: Nonce,
     /// How many owners come before this node, and are therefore asked before it fetches the JWKS itself.
-    owners: usize,
+    preceding_owners: usize,
     has_l2: bool,
     /// How many *searches* are left. In a search, a node without a JWKS asks arbitrary members for theirs.
     searches_left: u8,
@@ -53,15 +53,15 @@ pub struct KeyRefresh {
     has_waited_min_interval: bool,
     awaited_lease: Option<Nonce>,
     has_lease: bool,
-    has_drawn_budget: bool,
+    has_checked_rate_limit: bool,
     attempts_made: u32,
     /// Whether a first fetch lacked known keys, so that the JWKS is being fetched a second time.
     is_confirming_removal: bool,
     bypasses_caches: bool,
-    /// The fetch result, kept until this node knows whether it still has the lease.
+    /// Kept until this node knows whether it still has the lease.
     fetched: Option<FetchedSet>,
     /// The shortest retry delay reported by the owners that may not call the issuer now.
-    owner_wait: Option<Duration>,
+    owner_retry_after: Option<Duration>,
     fetch_deadline: Moment,
     renew_lease_at: Moment,
     actions: VecDeque<Action>,
@@ -70,6 +70,7 @@ pub struct KeyRefresh {
 /// The fields of [`FetchEnd::Brought`] that are needed after the fetch.
 #[derive(Debug, Clone, Copy)]
 struct FetchedSet {
+    /// When the request to the issuer was sent.
     asked: Moment,
     max_age: Option<Duration>,
     changed: bool,
@@ -79,7 +80,7 @@ struct FetchedSet {
 enum RefreshState {
     ReadingL2,
     Leasing,
-    DrawingBudget,
+    CheckingRateLimit,
     WaitingForLease { until: Moment },
     WaitingMinInterval { until: Moment },
     AskingOwner(usize),
@@ -91,7 +92,8 @@ enum RefreshState {
     Over,
 }
 
-/// What to do if no member has a JWKS. `Refuse` and `Fail` carry the fields of [`End::Refused`] and [`End::Failed`].
+/// What to do if no member has a JWKS. `Refuse` ends without calling the issuer, because of the rate limit
+/// (`by_budget`) or a backoff. `Fail` follows a failed fetch, and holds the issuer's `Retry-After`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fallback {
     Fetch,
@@ -100,18 +102,18 @@ enum Fallback {
 }
 
 impl KeyRefresh {
-    /// A refresh with its own random nonce. Without L2, members are asked for the JWKS in a fixed order, and `owners`
-    /// is the number of members that precede this node. `has_l2`: whether L2 is configured.
+    /// A refresh with its own random nonce. Without L2, owners are asked for the JWKS in a fixed order, and
+    /// `preceding_owners` of them come before this node. `has_l2`: whether L2 is configured.
     #[must_use]
     pub fn new(
         config: RefreshConfig,
         request: RefreshRequest,
         nonce: Nonce,
-        owners: usize,
+        preceding_owners: usize,
         has_l2: bool,
         now: Moment,
     ) -> Self {
-        Self::among(config, request, nonce, owners, false, has_l2, now)
+        Self::among(config, request, nonce, preceding_owners, false, has_l2, now)
     }
 
     /// [`KeyRefresh::new`] with one more argument, `can_search`: whether this node has no trusted JWKS, and may ask
@@ -121,7 +123,7 @@ impl KeyRefresh {
         config: RefreshConfig,
         request: RefreshRequest,
         nonce: Nonce,
-        owners: usize,
+        preceding_owners: usize,
         can_search: bool,
         has_l2: bool,
         now: Moment,
@@ -131,7 +133,7 @@ impl KeyRefresh {
             config,
             request,
             nonce,
-            owners,
+            preceding_owners,
             has_l2,
             // One search before the fetch, and one after it has failed.
             searches_left: if may_search { 2 } else { 0 },
@@ -143,12 +145,12 @@ impl KeyRefresh {
             has_waited_min_interval: false,
             awaited_lease: None,
             has_lease: false,
-            has_drawn_budget: false,
+            has_checked_rate_limit: false,
             attempts_made: 0,
             is_confirming_removal: false,
             bypasses_caches: false,
             fetched: None,
-            owner_wait: None,
+            owner_retry_after: None,
             fetch_deadline: Moment::NEVER,
             renew_lease_at: Moment::NEVER,
             actions: VecDeque::new(),
@@ -220,19 +222,19 @@ impl KeyRefresh {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::Looked { set, ticket }) => self.on_l2_read(now, set, ticket),
             (RefreshState::Leasing, Input::Leased(end)) => self.on_lease(now, end),
-            (RefreshState::DrawingBudget, Input::Drawn(None)) => self.search_or_fetch(now),
-            (RefreshState::DrawingBudget, Input::Drawn(Some(retry_after))) => {
+            (RefreshState::CheckingRateLimit, Input::Drawn(None)) => self.search_or_fetch(now),
+            (RefreshState::CheckingRateLimit, Input::Drawn(Some(retry_after))) => {
                 let by_budget = true;
                 self.end(End::Refused { retry_after, by_budget }, false);
                 if self.has_lease {
-                    // Only unknown kids use the budget. Scheduled refreshes must be able to take the lease.
+                    // The rate limit applies only to unknown kids. Scheduled refreshes must be able to take the lease.
                     self.actions.push_back(Action::Release);
                 }
             }
             (RefreshState::WaitingForLease { .. }, Input::Gone) => self.read_l2(),
-            (RefreshState::AskingOwner(owner), Input::Answered(answer)) => self.on_answer(now, owner, answer),
+            (RefreshState::AskingOwner(owner), Input::Answered(answer)) => self.on_owner_response(now, owner, answer),
             (RefreshState::AskingAnyMember(_), Input::Answered(Ok(set))) if self.is_sufficient(&set, false) => {
-                self.take_from_search(now, &set)
+                self.use_search_result(now, &set)
             }
             (RefreshState::AskingAnyMember(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
@@ -257,7 +259,7 @@ impl KeyRefresh {
 
     fn on_l2_read(&mut self, now: Moment, set: Option<SharedSet>, ticket: TicketState) {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
-        // A fetch under a lease that came after the first look began after this refresh did.
+        // `Ticket(nonce, None)` reports a successful fetch. It is a proof if its lease was absent at the first look.
         let proof = match &ticket {
             TicketState::Ticket(nonce, None) => !is_first_read && self.initial_lease != Some(*nonce),
             _ => false,
@@ -269,10 +271,11 @@ impl KeyRefresh {
             };
         }
         if let Some(set) = set.filter(|set| self.is_sufficient(set, proof)) {
-            return self.take_set(now, Source::L2, &set, proof);
+            return self.use_shared_set(now, Source::L2, &set, proof);
         }
         match ticket {
-            TicketState::By(nonce) => self.wait_for(now, nonce),
+            TicketState::By(lease_nonce) => self.wait_for_lease(now, lease_nonce),
+            // This node has already fetched, but lost its lease meanwhile.
             _ if self.fetched.is_some() => self.use_fetched(),
             TicketState::Unknown => self.ask_owner(now, 0),
             TicketState::Nothing(stale_bytes) => {
@@ -280,7 +283,7 @@ impl KeyRefresh {
                 self.actions.push_back(Action::Lease(stale_bytes));
             }
             // An operator's request ignores the backoff, because the issuer may be back.
-            TicketState::Ticket(_, Some(_)) if self.request.why == Why::Operator => self.search_or_fetch(now),
+            TicketState::Ticket(_, Some(_backoff)) if self.request.why == Why::Operator => self.search_or_fetch(now),
             TicketState::Ticket(_, Some(retry_after)) => {
                 let by_budget = false;
                 self.search_or(now, Fallback::Refuse { retry_after, by_budget });
@@ -297,7 +300,8 @@ impl KeyRefresh {
                 self.renew_lease_at = now.plus(self.config.lease / 3);
                 self.search_or_fetch(now);
             }
-            LeaseEnd::Held(nonce) => self.wait_for(now, nonce),
+            LeaseEnd::Held(nonce) => self.wait_for_lease(now, nonce),
+            // `Present`: another node has left a ticket since the last look. `Unknown`: L2 is unavailable.
             LeaseEnd::Present if self.wait_count < self.config.patience => {
                 self.wait_count += 1;
                 self.read_l2();
@@ -306,12 +310,12 @@ impl KeyRefresh {
         }
     }
 
-    fn on_answer(&mut self, now: Moment, owner: usize, answer: Result<SharedSet, Option<Duration>>) {
+    fn on_owner_response(&mut self, now: Moment, owner: usize, answer: Result<SharedSet, Option<Duration>>) {
         match answer {
-            Ok(set) if self.is_sufficient(&set, set.proof) => self.take_set(now, Source::Member, &set, set.proof),
+            Ok(set) if self.is_sufficient(&set, set.proof) => self.use_shared_set(now, Source::Member, &set, set.proof),
             Err(Some(retry_after)) => {
                 // This owner may be the only node that cannot reach the issuer.
-                self.owner_wait = Some(self.owner_wait.map_or(retry_after, |wait| wait.min(retry_after)));
+                self.owner_retry_after = Some(self.owner_retry_after.map_or(retry_after, |wait| wait.min(retry_after)));
                 self.ask_owner(now, owner + 1);
             }
             Ok(_) | Err(None) => self.ask_owner(now, owner + 1),
@@ -352,7 +356,8 @@ impl KeyRefresh {
         }
     }
 
-    /// Whether another node's JWKS satisfies this refresh.
+    /// Whether another node's JWKS satisfies this refresh. `set.holds`: it has the wanted kid. `Why::Asked`: another
+    /// node requested the refresh.
     fn is_sufficient(&self, set: &SharedSet, proof: bool) -> bool {
         match self.request.why {
             Why::Cold => true,
@@ -363,7 +368,7 @@ impl KeyRefresh {
         }
     }
 
-    fn take_set(&mut self, now: Moment, source: Source, set: &SharedSet, proof: bool) {
+    fn use_shared_set(&mut self, now: Moment, source: Source, set: &SharedSet, proof: bool) {
         self.actions.push_back(Action::Take(source));
         // With a proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
         // skew would make the JWKS due again immediately, in a loop.
@@ -391,7 +396,7 @@ impl KeyRefresh {
 
     /// Waits for another node's lease for as long as a fetch can take. A holder that still renews its lease after that
     /// is stuck, so this node fetches without a lease.
-    fn wait_for(&mut self, now: Moment, nonce: Nonce) {
+    fn wait_for_lease(&mut self, now: Moment, nonce: Nonce) {
         if self.awaited_lease == Some(nonce) || self.wait_count >= self.config.patience {
             return match self.fetched {
                 Some(_) => self.use_fetched(),
@@ -415,14 +420,15 @@ impl KeyRefresh {
     }
 
     fn ask_owner(&mut self, now: Moment, owner: usize) {
-        if owner < self.owners {
+        let is_owner = self.preceding_owners < self.config.owners;
+        if owner < self.preceding_owners {
             self.state = RefreshState::AskingOwner(owner);
             self.actions.push_back(Action::Ask(owner));
-        } else if let Some(retry_after) = self.owner_wait.filter(|_| self.owners >= self.config.owners) {
+        } else if let Some(retry_after) = self.owner_retry_after.filter(|_| !is_owner) {
             let by_budget = self.request.why == Why::UnknownKid;
             self.search_or(now, Fallback::Refuse { retry_after, by_budget });
         } else {
-            // There is no one to ask, or this node is an owner itself.
+            // No owner has told this node to back off, or this node is an owner itself.
             self.search_or_fetch(now);
         }
     }
@@ -449,8 +455,8 @@ impl KeyRefresh {
     }
 
     /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no ticket, since the issuer was not called.
-    fn take_from_search(&mut self, now: Moment, set: &SharedSet) {
-        self.take_set(now, Source::Member, set, false);
+    fn use_search_result(&mut self, now: Moment, set: &SharedSet) {
+        self.use_shared_set(now, Source::Member, set, false);
         if self.has_l2 {
             self.state = RefreshState::Publishing { is_own_fetch: false };
             self.actions.push_back(Action::Publish { changed: false });
@@ -461,11 +467,14 @@ impl KeyRefresh {
         self.search_or(now, Fallback::Fetch);
     }
 
-    /// A refresh for an unknown kid first draws from the cluster's budget (its rate limit), even without a lease.
+    /// A refresh for an unknown kid first checks the cluster's rate limit (its *budget*), even without a lease.
     /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lease.
     fn begin_fetch(&mut self, now: Moment) {
-        if self.request.why == Why::UnknownKid && self.has_l2 && !core::mem::replace(&mut self.has_drawn_budget, true) {
-            self.state = RefreshState::DrawingBudget;
+        if self.request.why == Why::UnknownKid
+            && self.has_l2
+            && !core::mem::replace(&mut self.has_checked_rate_limit, true)
+        {
+            self.state = RefreshState::CheckingRateLimit;
             self.actions.push_back(Action::Draw);
             return;
         }
@@ -484,17 +493,19 @@ impl KeyRefresh {
     /// Uses the fetched JWKS on this node, and then shares it.
     fn use_fetched(&mut self) {
         let Some(fetched) = self.fetched.take() else { return };
-        let (asked, max_age, changed) = (fetched.asked, fetched.max_age, fetched.changed);
         self.actions.push_back(Action::Take(Source::Issuer));
-        // The code that executes the actions fills in the generation, which it knows once it has installed the JWKS.
+        // The caller fills in the generation (the JWKS's version), which it knows once it has installed the JWKS.
         let end = End::Fetched {
-            asked,
-            max_age,
+            asked: fetched.asked,
+            max_age: fetched.max_age,
             generation: 0,
         };
-        self.end(end, self.bypasses_caches);
+        let is_proof = self.bypasses_caches;
+        self.end(end, is_proof);
         self.state = RefreshState::Publishing { is_own_fetch: true };
-        self.actions.push_back(Action::Publish { changed });
+        self.actions.push_back(Action::Publish {
+            changed: fetched.changed,
+        });
     }
 
     fn leave_ticket(&mut self, failed: bool) {

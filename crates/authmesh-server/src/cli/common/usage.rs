@@ -33,7 +33,7 @@ impl UsageOutput {
     }
 }
 
-/// Parses the command line, including the program name.
+/// `args` includes the program name. A *bare config* is a configuration file that is given without `--config`.
 pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageOutput> {
     let args: Vec<OsString> = args.into_iter().collect();
     let error = match parse_with_bare_config(&attach_hyphen_values(&args), |args| Cli::try_parse_from(args)) {
@@ -43,6 +43,7 @@ pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<
     let text = error.render().to_string();
     Err(match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => UsageOutput { text, exit: Exit::Yes },
+        // `Exit::Unknown` is exit code 2, and `Exit::Yes` is 0.
         _ => UsageOutput {
             text: redact(text, &args),
             exit: Exit::Unknown,

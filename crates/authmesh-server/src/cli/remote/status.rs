@@ -134,7 +134,7 @@ struct GossipStats {
     lost_statements: u64,
 }
 
-/// Token checks since the node started, by result. The `blind_` fields count tokens accepted while the node was blind.
+/// Token checks since the node started. Accepted tokens were cache `hits`, or `verified` after a miss.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Counts {
@@ -196,7 +196,7 @@ impl FileHealth {
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct GossipHealth {
-    /// Whether all other members have admitted this node. `waits_for` names those that have not.
+    /// Whether all other members have added this node to their member lists. `waits_for` names those that have not.
     joined: bool,
     /// Whether this node was removed from the cluster.
     forgotten: bool,
@@ -205,7 +205,8 @@ struct GossipHealth {
     /// Number of other members.
     members: u64,
     waits_for: Vec<String>,
-    /// Age of the oldest proof that the node has a member's revocations. `None` if the node is alone or lacks a proof.
+    /// Age of the oldest of the node's proofs, one per member, that it has that member's revocations. `None` if the
+    /// node is alone or lacks a proof.
     evidence_age_ms: Option<u64>,
     /// Age of the newest proof from Redis that the node has every revocation. Another member may have relayed it.
     redis_proof_age_seconds: Option<u64>,
@@ -328,15 +329,10 @@ fn print(
     row(out, "requests", &requests)?;
     row(out, "memory", &memory)?;
     if let Some(limit) = &stats.verdict_age_limit {
-        let (time_left, effect) = (
-            format_duration(limit.ends_in_seconds),
-            describe_limit(limit.max_age_seconds),
-        );
-        row(
-            out,
-            "cache",
-            &format!("for the next {time_left}, {effect}. Run `authmesh cache on` to cancel"),
-        )?;
+        let time_left = format_duration(limit.ends_in_seconds);
+        let effect = describe_limit(limit.max_age_seconds);
+        let message = format!("for the next {time_left}, {effect}. Run `authmesh cache on` to cancel");
+        row(out, "cache", &message)?;
     }
     if let Some(until) = stats.claim_revocations_until {
         let message = format!(
@@ -405,8 +401,6 @@ fn print(
     Ok(())
 }
 
-/// Prints whether Redis or gossip renews the node's lease (the time for which it counts as coherent), which members the
-/// node depends on, and how many recent updates it keeps.
 fn print_gossip(out: &mut dyn Write, health: &GossipHealth, stats: &GossipStats) -> io::Result<()> {
     if health.forgotten {
         let message = "this node was removed from the cluster and stays blind until you restart it";
@@ -427,10 +421,9 @@ fn print_gossip(out: &mut dyn Write, health: &GossipHealth, stats: &GossipStats)
         None if health.members > 0 => ", evidence incomplete".to_owned(),
         None => String::new(),
     };
-    let admission = if health.joined {
-        ""
-    } else {
-        ", this node is not admitted yet"
+    let admission = match health.joined {
+        true => "",
+        false => ", this node is not admitted yet",
     };
     let members = count(health.members, "other member", "other members");
     let view = format!("{members}, {} reachable{evidence}{admission}", thousands(stats.up));
@@ -476,16 +469,11 @@ fn issuers_table(issuers: &[IssuerHealth]) -> TextTable<10> {
         "failures",
     ]);
     for issuer in issuers {
+        let trusted_seconds = issuer.trusted_seconds.filter(|_| issuer.trusted);
         table.row([
             issuer.issuer.clone(),
             yes_or_no(issuer.trusted),
-            or_dash(
-                issuer
-                    .trusted_seconds
-                    .filter(|_| issuer.trusted)
-                    .map(format_duration)
-                    .as_ref(),
-            ),
+            or_dash(trusted_seconds.map(format_duration).as_ref()),
             thousands(issuer.keys),
             thousands(issuer.skipped.len() as u64),
             or_dash(issuer.age_seconds.map(format_duration).as_ref()),

@@ -1,7 +1,8 @@
 //! Checks the settings of issuers. The SDK detects conflicts within the sections `keys` and `upstream` (the calls to
 //! the introspection or userinfo endpoint). With `recheck`, the provider also confirms tokens with a valid signature.
 //!
-//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`.
+//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`. A
+//! *preset* supplies the settings for a known provider. Each message is printed after the path of its setting.
 
 use std::path::Path;
 
@@ -44,7 +45,8 @@ pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostic
         report_conflict(settings, &path("upstream"), conflict.setting, problem, problems);
     }
     check_sign_out(index, &path, settings, problems, warnings);
-    if mode_path(&path, settings) == path("validate") && has_recheck(&path, settings) {
+    let is_recheck_ignored = mode_path(&path, settings) == path("validate") && has_recheck(&path, settings);
+    if is_recheck_ignored {
         let message = "requires validate = \"signature\": otherwise the provider already validates every token. Remove \
                        recheck or validate.";
         problems.report(settings, &path("recheck"), message);
@@ -90,7 +92,7 @@ fn report_conflict(settings: &ValueMap, section: &str, conflict_key: &str, probl
     problems.push(settings.location(&path(reported_key)), path(conflict_key), problem);
 }
 
-/// Warns about `upstream` settings, which have no effect if tokens are verified by signature.
+/// Warns about `upstream` settings without a default, which have no effect if tokens are verified by signature.
 fn warn_unused_upstream(section: &str, settings: &ValueMap, warnings: &mut Diagnostics) {
     let upstream = catalog::settings_in(Some("issuers")).filter(|setting| setting.section() == "issuers[].upstream");
     for setting in upstream.filter(|setting| matches!(setting.fallback, Fallback::Unset { .. })) {
@@ -113,15 +115,14 @@ pub(crate) fn has_sign_out(settings: &ValueMap, index: usize) -> bool {
         .iter()
         .any(|key| !settings.list(&path(key)).is_empty());
     let needs_no_credentials = || {
-        let plan = preset_provider(index, settings).and_then(|provider| provider.sign_out);
-        plan.is_some_and(|plan| plan.credentials_optional)
+        let sign_out = preset_provider(index, settings).and_then(|provider| provider.sign_out);
+        sign_out.is_some_and(|sign_out| sign_out.credentials_optional)
     };
     has_credentials
         || has_requests
         || (settings.is_set(&format!("issuers[{index}].preset.admin")) && needs_no_credentials())
 }
 
-/// The provider of an issuer's preset, if it has a valid one.
 fn preset_provider(index: usize, settings: &ValueMap) -> Option<Provider> {
     preset::from_settings(index, settings)?.provider(&[]).ok()
 }

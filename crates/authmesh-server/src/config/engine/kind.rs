@@ -228,7 +228,7 @@ impl ValueKind {
         }
     }
 
-    /// Converts a count, or a duration in milliseconds, to a value. `None` if it is out of range.
+    /// Converts a count, or a duration in milliseconds, to a value. `None` if it is out of range, or for other kinds.
     pub(crate) fn value_from_amount(self, amount: u64) -> Option<Value> {
         match self {
             Self::Count { min, max } => (min..=max).contains(&amount).then_some(Value::Count(amount)),

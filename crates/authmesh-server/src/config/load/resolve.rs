@@ -51,7 +51,6 @@ pub struct Effective {
     pub setting: String,
     /// The value as TOML. `None` if it is not set. Secrets are `"(redacted)"`.
     pub value: Option<String>,
-    /// Whether the value is a secret and therefore hidden.
     pub secret: bool,
     pub source: Source,
 }
@@ -73,10 +72,11 @@ pub(crate) fn resolve(
             counts: BTreeMap::new(),
         },
     };
-    // Repeated sections ("groups") come last, because `danger` affects which of their settings are required.
+    // Repeated sections ("groups") come last, because the section `danger` can make their settings optional.
     for setting in catalog::settings_in(None) {
         resolver.resolve_setting(setting, 0, &Location::Missing, None);
     }
+    // Some settings must not exceed others, so a default gives way to a value that the user has set.
     order::adjust_defaults(&mut resolver.resolved, None, 0);
     for group in GROUPS {
         let instances = inputs.instances.get(group.name).map_or(&[][..], Vec::as_slice);
@@ -114,6 +114,7 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
+    /// `index` is the number of the section within its group, and 0 outside of groups.
     fn resolve_setting(
         &mut self,
         setting: &'static Setting,
@@ -186,7 +187,7 @@ impl Resolver<'_> {
                 })
             }
             Fallback::Unset { .. } => return None,
-            // The setting is missing, but a `danger` option has made it optional.
+            // The setting is missing, but an option of the section `danger` has made it optional.
             Fallback::Required { .. } => String::new(),
         };
         let input = setting.kind.read(&text, Location::Missing);
@@ -215,7 +216,7 @@ impl Resolver<'_> {
 }
 
 impl ValueMap {
-    /// All settings with their sources, in the order of the table.
+    /// All settings with their sources, in the order of [`SETTINGS`].
     pub(crate) fn effective(&self) -> Vec<Effective> {
         let mut out = Vec::with_capacity(self.entries.len());
         let mut last_group: Option<&str> = None;
@@ -251,10 +252,8 @@ impl ValueMap {
                 None => Source::Default,
             },
         };
-        let value = entry.value.as_ref().map(|value| match value.to_toml() {
-            Some(toml) => toml,
-            None => "\"(redacted)\"".to_owned(),
-        });
+        let toml_or_redacted = |value: &Value| value.to_toml().unwrap_or_else(|| "\"(redacted)\"".to_owned());
+        let value = entry.value.as_ref().map(toml_or_redacted);
         Some(Effective {
             setting: path,
             value,

@@ -12,7 +12,7 @@ use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
 use crate::config::engine::schema::{Group, Section, Setting};
 
-/// The sections that can be repeated.
+/// The sections that can be repeated (*groups*). `advice` is the error message if there are fewer than `min`.
 pub(crate) static GROUPS: &[Group] = &[
     Group {
         name: "issuers",
@@ -83,26 +83,19 @@ pub(crate) fn group(name: &str) -> Option<&'static Group> {
 /// Whether there are settings below this path.
 pub(crate) fn is_section(path: &str) -> bool {
     let path = &*alias::preferred_path(path);
-    SETTINGS.iter().any(|setting| {
-        setting
-            .path
-            .strip_prefix(path)
-            .is_some_and(|rest| rest.starts_with('.'))
-    })
+    let mut remainders = SETTINGS.iter().filter_map(|setting| setting.path.strip_prefix(path));
+    remainders.any(|rest| rest.starts_with('.'))
 }
 
-/// The names allowed directly in a section (`""` is the top level), in the order of the table.
+/// The names allowed directly in a section (`""` is the top level), in the order of the file.
 pub(crate) fn names_in(section: &str) -> Vec<&'static str> {
     let section = &*alias::preferred_path(section);
     let mut names: Vec<&'static str> = Vec::new();
     for setting in SETTINGS.iter() {
-        let rest = if section.is_empty() {
-            Some(setting.path)
-        } else {
-            setting
-                .path
-                .strip_prefix(section)
-                .and_then(|rest| rest.strip_prefix('.'))
+        let path = setting.path;
+        let rest = match section.is_empty() {
+            true => Some(path),
+            false => path.strip_prefix(section).and_then(|rest| rest.strip_prefix('.')),
         };
         let name = rest
             .and_then(|rest| rest.split('.').next())

@@ -33,7 +33,6 @@ use keys::DevKeys;
 
 use crate::random;
 
-/// How a development token is signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum DevAlg {
     /// RSASSA-PKCS1-v1_5 with SHA-256, 2048 bits (RFC 7518 section 3.3).
@@ -179,7 +178,6 @@ impl DevIssuer {
         })
     }
 
-    /// The issuer identifier: the `iss` of every token.
     #[must_use]
     pub fn issuer(&self) -> &str {
         &self.inner.issuer
@@ -191,7 +189,6 @@ impl DevIssuer {
         self.keys().kids()
     }
 
-    /// Issues a token that is valid from now on.
     pub fn issue(&self, claims: &DevClaims, alg: DevAlg) -> Result<String, DevIssuerError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.issue_at(claims, alg, now.as_secs())

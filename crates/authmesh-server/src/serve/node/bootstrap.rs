@@ -16,7 +16,7 @@ use crate::serve::{Metrics, ServeError};
 /// A started node, with everything that its APIs use.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Also holds the node itself (`mesh`) and its token records.
+    /// Revokes tokens, also at their providers. It holds the SDK's node (`mesh`) and the token records.
     pub(crate) sign_out: SignOutService,
     pub(crate) metrics: Metrics,
     pub(crate) files: WatchedFiles,
@@ -29,6 +29,7 @@ pub(crate) struct NodeBuilder<'a> {
     files: &'a WatchedFiles,
     builder: Builder,
     ring: Option<KeyRing>,
+    /// The providers' management APIs, for signing users out.
     providers: Providers,
     /// A file that records which Redis has the revocations, so that the node notices if that Redis is replaced.
     redis_note: Option<RedisNote>,
@@ -84,6 +85,7 @@ impl<'a> NodeBuilder<'a> {
                     .map_err(|error| format!("cannot be used: {error}"))
             });
         }
+        // A node with a snapshot has its own copy of the revocations (`marks`).
         let needs_note = config.redis.is_some() && config.marks.snapshot.is_none();
         if let Some(redis_note) = self.redis_note.filter(|_| needs_note) {
             tokio::spawn(redis_note.keep_updated(mesh.clone(), files.stop_token()));

@@ -69,7 +69,7 @@ pub(crate) fn builder(
         builder = builder.join(Arc::new(RedisAdapter::lazy(settings).map_err(ServeError::new)?));
     }
     if let Some(adapter) = gossip::adapter(config).map_err(ServeError::new)? {
-        // At start-up, the node waits for this many members. Redis knows the members, so it makes the number needless.
+        // Without Redis, a new cluster forms only once this many nodes have met. Redis itself lists the members.
         let expected_members = config.gossip.as_ref().and_then(|gossip| gossip.expect);
         builder = builder.gossip(Arc::new(adapter)).gossip_config(GossipConfig {
             expect: expected_members.filter(|_| config.redis.is_none()).unwrap_or(1),
@@ -81,6 +81,7 @@ pub(crate) fn builder(
         let issuer = &clients.issuer;
         if let Some(upstream) = &issuer.upstream {
             let source = clients.token_source(upstream)?;
+            // `upstream` is the introspection or userinfo endpoint. It validates tokens, or only rechecks JWTs.
             if issuer.validate != Validate::Signature {
                 let rules = issuer::upstream_rules(issuer, upstream, &config.danger)?;
                 builder = builder.upstream(&issuer.url, source, rules);
@@ -105,6 +106,7 @@ fn accept_logouts(mut builder: Builder, clients: &IssuerClients) -> Result<Build
     if logout.client_ids.is_empty() {
         return Ok(builder);
     }
+    // Logout tokens are always signed, so they need the JWKS even if access tokens do not.
     if issuer.validate != Validate::Signature {
         builder = builder.logout_keys(&issuer.url, Arc::new(clients.key_source()?), issuer.keys.policy());
     }

@@ -13,9 +13,10 @@ use crate::serve::api::logout::Budget;
 use crate::serve::base::credential::Credential;
 use crate::serve::base::reload::WatchedFiles;
 
-/// The bound sockets of a node, each with its listener's credential or rate limit.
+/// The bound sockets of a node, each with its listener's credential or rate limit ([`Budget`]).
 #[derive(Debug)]
 pub(crate) struct Sockets {
+    /// The forward-auth endpoint. The others are the admin API, back-channel logout, the cache API and the token API.
     pub(super) forward: TcpListener,
     pub(super) admin: Option<(TcpListener, Arc<AdminAccess>)>,
     pub(super) logout: Option<(TcpListener, Budget)>,

@@ -47,7 +47,8 @@ pub(crate) struct VerifyArgs {
 }
 
 pub(super) fn run(args: &VerifyArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    args.source.check(false)?;
+    let is_stdin_optional = false;
+    args.source.check(is_stdin_optional)?;
     let keys = jwks::load(&args.jwks, io)?;
     let token = match io.read_token()? {
         Ok(token) => token,

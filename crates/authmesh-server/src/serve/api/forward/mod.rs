@@ -91,6 +91,7 @@ pub(crate) fn service(
     ListenerService::with_fast_path(router, app)
 }
 
+/// The two authorization endpoints (`ext_authz` is Envoy's, over gRPC) bypass the router, for speed.
 impl FastPath for ForwardState {
     fn accepts(request: &http::Request<Incoming>) -> bool {
         let path = request.uri().path();
@@ -141,7 +142,7 @@ async fn metrics_text(State(app): State<Arc<ForwardState>>) -> Response {
     }
 }
 
-/// Serves protected resource metadata. The proxy forwards these requests without authorizing them.
+/// Serves protected resource metadata (RFC 9728). The proxy forwards these requests without authorizing them.
 async fn resource(State(app): State<Arc<ForwardState>>, request: Request) -> Response {
     let headers = request.headers();
     let host = headers.get("x-forwarded-host").or_else(|| headers.get(HOST));
@@ -165,11 +166,12 @@ async fn verify_routed(State(app): State<Arc<ForwardState>>, request: Request) -
 /// Responds to a proxy. The body is never read.
 pub(crate) async fn verify<B>(app: &ForwardState, request: http::Request<B>) -> Response {
     let (mut parts, _) = request.into_parts();
-    let result = match parts.uri.path() {
+    let path_check = match parts.uri.path() {
         VERIFY_PATH => Ok(()),
+        // The gateway has appended the client's path to `VERIFY_PATH`.
         _ => original::describe_appended(&mut parts, VERIFY_PATH).map_err(|error| Rejection::bad_request(error.0)),
     };
-    let (decision, span) = app.authorize(result, &RequestHead::from(&parts), VERIFY_PATH).await;
+    let (decision, span) = app.authorize(path_check, &RequestHead::from(&parts), VERIFY_PATH).await;
     let response = no_store(match decision {
         Ok(headers) => headers.into_response(),
         Err(rejection) => respond(rejection.into_response()),

@@ -69,7 +69,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     response
 }
 
-/// The result of verifying a token, or the error response if there is no result.
+/// The result of verifying a token (an [`Answer`] holds the verdict), or the error response if there is no result.
 type VerifyResult = Result<Result<Answer, VerifyError>, Response>;
 
 impl OAuthState {

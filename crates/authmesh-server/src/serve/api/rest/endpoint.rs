@@ -1,5 +1,5 @@
-//! Endpoint tables, which list the permission, timeout and handler of each endpoint. The rest of the OpenAPI document
-//! and the manual is derived from the handlers' types.
+//! Endpoint tables, which list the permission, timeout and handler of each endpoint. The OpenAPI document and the
+//! manual are generated from these tables and from the handlers' types.
 
 use std::sync::Arc;
 use std::time::Duration;

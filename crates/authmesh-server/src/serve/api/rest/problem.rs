@@ -16,7 +16,6 @@ use crate::config::Role;
 pub(crate) struct ProblemKind {
     pub(crate) name: &'static str,
     pub(crate) status: StatusCode,
-    /// For the documentation.
     pub(crate) meaning: &'static str,
 }
 
@@ -111,7 +110,7 @@ kinds! {
 /// Sent with status 503. One second is enough for a busy node to commit thousands of revocations.
 const DEFAULT_RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
-/// A response extension that tells the audit log the name of the response's problem.
+/// A response extension, from which the audit log reads the problem's name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProblemName(pub(crate) &'static str);
 
@@ -167,7 +166,7 @@ impl Problem {
         self
     }
 
-    /// Adds the index of the revocation in a batch, counted from 0.
+    /// Adds the zero-based index of the revocation in a batch. The message counts from 1.
     pub(crate) fn at(mut self, at: usize) -> Self {
         self.detail = format!("revocation {} of the batch: {}", at + 1, self.detail);
         self.with("at", at)

@@ -32,7 +32,7 @@ pub(crate) enum RecordSelector {
     Session(String),
     Subject(String),
     WholeIssuer,
-    /// Those records of `within` whose tokens have certain claims, or with `by_client`, a certain client.
+    /// The records of `within`, narrowed by the revocation's condition on a claim or, with `by_client`, on the client.
     Filtered {
         within: Box<RecordSelector>,
         by_client: bool,
@@ -40,13 +40,13 @@ pub(crate) enum RecordSelector {
 }
 
 impl RecordSelector {
-    fn as_revoked(&self) -> Revoked<'_> {
+    fn to_target(&self) -> Revoked<'_> {
         match self {
             Self::FullToken(value) => Revoked::Value(value),
             Self::Jti(id) | Self::Session(id) => Revoked::Id(id),
             Self::Subject(owner) => Revoked::Owner(owner),
             Self::WholeIssuer => Revoked::All,
-            Self::Filtered { within, .. } => within.as_revoked(),
+            Self::Filtered { within, .. } => within.to_target(),
         }
     }
 }
@@ -98,15 +98,12 @@ impl SignOutService {
         }
     }
 
-    /// Reports "ended" only if that holds for every selector.
+    /// Reports "ended" (revoked) only if the records of every selector were revoked.
     pub(super) async fn revoke_records(&self, records: &RecordSet, deadline: Instant) -> RecordsOutcome {
         let mut state = None;
         for selector in &records.selectors {
-            state = match (
-                self.revoke_selected(records.issuer.as_deref(), selector, deadline)
-                    .await,
-                state,
-            ) {
+            let issuer = records.issuer.as_deref();
+            state = match (self.revoke_selected(issuer, selector, deadline).await, state) {
                 (None, old_state) | (Some(RecordsState::Revoked), old_state @ Some(_)) => old_state,
                 (new_state, _) => new_state,
             };
@@ -131,13 +128,14 @@ impl SignOutService {
         selector: &RecordSelector,
         deadline: Instant,
     ) -> Option<RecordsState> {
-        let target = selector.as_revoked();
+        let target = selector.to_target();
         let is_api_key = issuer.is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX));
         if is_api_key && matches!(selector, RecordSelector::Filtered { by_client: true, .. }) {
             let reason = "API keys have no client, so this revocation matches none of them";
             return Some(RecordsState::still_valid(reason, &end_arguments(target, "api-key")));
         }
         let Some(tokens) = &self.tokens else {
+            // Only an API key's `jti` identifies a record.
             if matches!(selector, RecordSelector::Jti(_)) && !is_api_key {
                 return None;
             }
