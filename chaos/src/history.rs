@@ -26,45 +26,35 @@ pub struct Event {
     pub to: u64,
     /// The index of the authmesh node involved, if any.
     pub node: Option<usize>,
-    /// What happened.
     pub what: EventKind,
 }
 
-/// Kinds of events.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
-    /// A token was created.
     Issued {
-        /// Its ID.
         token: TokenId,
-        /// Its user.
         subject: u32,
-        /// The session of that user.
+        /// Numbers the sessions of this subject.
         session: u32,
         /// `false` if the token is forged, expired, or meant for another service.
         good: bool,
     },
     /// A node was asked to verify a token.
     Verify {
-        /// The token.
         token: TokenId,
         /// Whether the route is sensitive, so that blind nodes must return 503.
         sensitive: bool,
-        /// The response.
         #[serde(rename = "said")]
         verdict: Verdict,
     },
     /// A node was asked to revoke something.
     Revoke {
-        /// What to revoke.
         scope: Scope,
-        /// The response.
         receipt: Receipt,
     },
     /// A node was asked to change a record and invalidate it in all caches.
     Changed {
-        /// The record.
         record: RecordId,
         /// The new version. `None` after an error or a timeout, in which case the record may have changed.
         version: Option<u64>,
@@ -73,12 +63,10 @@ pub enum EventKind {
     },
     /// A record was read through a node's cache.
     Read {
-        /// The record.
         record: RecordId,
         /// The returned version. `None` after an error or a timeout.
         version: Option<u64>,
     },
-    /// A health check of a node.
     #[serde(rename = "looked")]
     HealthCheck {
         /// Whether the node reported that it was coherent. `None` without a response.
@@ -89,9 +77,7 @@ pub enum EventKind {
         /// Whether the process ended and was replaced. `false` if it was only frozen.
         killed: bool,
     },
-    /// A fault was active.
     Fault {
-        /// Its name.
         name: String,
     },
     /// All faults were over and the cluster was healthy again. From now on, the checker allows no stale response.
@@ -103,7 +89,6 @@ pub enum EventKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Accepted.
     Accepted,
     /// Accepted by a node that reported that it was blind.
     AcceptedBlind,
@@ -113,19 +98,16 @@ pub enum Verdict {
     Refused,
     /// The node could not decide (503).
     Unavailable,
-    /// There was no response.
     Unknown,
 }
 
-/// What a revocation covers.
+/// The tokens that a revocation covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
-    /// All tokens of a subject.
     Subject(u32),
     /// All tokens of a session: the subject, and then the number of its session.
     Session(u32, u32),
-    /// One token.
     Token(TokenId),
 }
 
@@ -139,7 +121,6 @@ pub enum Receipt {
     SingleCopy,
     /// In effect on the responding node, but not yet committed.
     Unconfirmed,
-    /// Rejected.
     Refused,
     /// Rejected because too many revocations are pending.
     Busy,
@@ -169,7 +150,6 @@ impl Recorder {
         self.between(from, Instant::now(), node, kind);
     }
 
-    /// Records an event with its start and end.
     pub fn between(&self, from: Instant, to: Instant, node: Option<usize>, kind: EventKind) {
         let mut events = self.events.lock();
         assert!(
@@ -189,12 +169,10 @@ impl Recorder {
         micros(instant - self.began)
     }
 
-    /// The time since the beginning of the history.
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// All events so far.
     pub fn events(&self) -> Vec<Event> {
         self.events.lock().clone()
     }
@@ -213,7 +191,6 @@ impl Recorder {
     }
 }
 
-/// Whole microseconds.
 pub fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,5 @@
 //! The command line of `cargo xtask chaos`: runs the selected scenarios, prints their results and writes the report.
+//! A scenario is *staged* if its fault really happened, and it *held* if it violated no guarantee.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used)]
@@ -117,7 +118,7 @@ fn has_name(scenario: &Scenario, name: &str) -> bool {
     scenario.name == name || scenario.number == name
 }
 
-/// Runs a scenario and shows its progress. A panic counts as a violation.
+/// Runs a scenario and shows its progress. A panic counts as a violation of the rule `ended`.
 fn run(scenario: &Scenario, options: &Options, label: &str) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

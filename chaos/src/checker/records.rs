@@ -15,7 +15,6 @@ struct Change {
     committed: bool,
 }
 
-/// Checks all reads of records.
 pub(super) struct RecordChecker<'a> {
     pub(super) bounds: &'a Bounds,
     /// When the cluster was healthy again after the last fault.
@@ -59,6 +58,7 @@ impl RecordChecker<'_> {
         }
         let was_killed = self.downtimes.was_killed(change.node, change.from, read_at);
         let is_own_change = change.node == node && !was_killed;
+        // `blindness` is the longest time for which a node may miss a committed change.
         let is_overdue = change.committed && read_at - change.to > micros(self.bounds.blindness);
         // An uncommitted change is lost if its node is killed.
         let is_after_recovery = self.recovered_at.is_some_and(|at| read_at > at) && (change.committed || !was_killed);

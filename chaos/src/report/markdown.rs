@@ -17,9 +17,9 @@ pub(super) fn page(report: &Report) -> String {
             page,
             "| {} | {} | {} | {} | {} | {} | {} |",
             row.number,
-            cell(&row.fault),
+            escape_cell(&row.fault),
             proofs(row),
-            verdict(row),
+            result(row),
             row.outcome.findings.errors,
             revocations(row),
             figures(row)
@@ -28,12 +28,12 @@ pub(super) fn page(report: &Report) -> String {
     page
 }
 
-fn verdict(row: &Row) -> String {
+fn result(row: &Row) -> String {
     let outcome = &row.outcome;
     match outcome.status() {
         Status::Held => "held".to_owned(),
-        Status::Skipped => format!("skipped: {}", cell(&outcome.skipped)),
-        Status::NotStaged => format!("**not staged**: {}", cell(&outcome.not_staged)),
+        Status::Skipped => format!("skipped: {}", escape_cell(&outcome.skipped)),
+        Status::NotStaged => format!("**not staged**: {}", escape_cell(&outcome.not_staged)),
         Status::Broke => {
             let violations = outcome.findings.violations.iter();
             let rules: Vec<&str> = violations.map(|violation| violation.rule.as_str()).collect();
@@ -43,20 +43,13 @@ fn verdict(row: &Row) -> String {
 }
 
 fn proofs(row: &Row) -> String {
-    let proofs: Vec<String> = row
-        .outcome
-        .faults
-        .iter()
-        .take(4)
-        .map(|fault| cell(&fault.proof))
-        .collect();
-    let omitted = row.outcome.faults.len().saturating_sub(proofs.len());
-    let suffix = if omitted > 0 {
-        format!("; and {omitted} more")
-    } else {
-        String::new()
-    };
-    proofs.join("; ") + &suffix
+    let faults = &row.outcome.faults;
+    let mut proofs: Vec<String> = faults.iter().take(4).map(|fault| escape_cell(&fault.proof)).collect();
+    let omitted = faults.len() - proofs.len();
+    if omitted > 0 {
+        proofs.push(format!("and {omitted} more"));
+    }
+    proofs.join("; ")
 }
 
 fn revocations(row: &Row) -> String {
@@ -80,12 +73,12 @@ fn figure(figure: &Figure) -> String {
     let value = format!("{} {}", figure.value, figure.unit);
     format!(
         "{}: {}{}",
-        cell(&figure.name),
+        escape_cell(&figure.name),
         value.trim_end(),
         limit.unwrap_or_default()
     )
 }
 
-fn cell(text: &str) -> String {
+fn escape_cell(text: &str) -> String {
     text.replace('|', "\\|").replace('\n', " ")
 }

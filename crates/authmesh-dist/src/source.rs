@@ -15,7 +15,7 @@ pub(crate) struct Source {
     pub(crate) root: PathBuf,
     pub(crate) target_dir: PathBuf,
     pub(crate) version: String,
-    /// The commit, if there is a repository.
+    /// The hash of the commit. `None` outside of a git repository.
     pub(crate) revision: Option<String>,
     /// Time of the commit, in seconds since 1970. It is the modification time of all files in the release.
     pub(crate) timestamp: u64,

@@ -245,7 +245,7 @@ impl VerificationKey {
         self.identity(identity.alg).as_ref() == Some(identity)
     }
 
-    /// Whether this is the same key with the same `kid` as `other`, and supports all of its algorithms.
+    /// Whether this is the same key with the same `kid` as `other`, and supports every algorithm that `other` does.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         self.kid == other.kid && self.thumbprint == other.thumbprint && (self.alg.is_none() || self.alg == other.alg)
     }

@@ -1,4 +1,4 @@
-//! Converts the members of introspection and userinfo responses to their standard types.
+//! Converts the JSON members (fields) of introspection and userinfo responses to their standard types.
 
 use serde_json::{Map, Number, Value};
 
@@ -13,10 +13,11 @@ const TIME_MEMBERS: [&str; 3] = ["exp", "iat", "nbf"];
 pub(crate) fn normalize(members: &mut Map<String, Value>) {
     members.retain(|_, value| !value.is_null());
     for name in STRING_MEMBERS {
+        // Only integers, because the parser may have rounded other numbers.
         if let Some(value) = members.get_mut(name)
-            && let Some(text) = integer_to_string(value)
+            && (value.is_i64() || value.is_u64())
         {
-            *value = text.into();
+            *value = value.to_string().into();
         }
     }
     for name in TIME_MEMBERS {
@@ -32,12 +33,6 @@ pub(crate) fn normalize(members: &mut Map<String, Value>) {
     {
         *value = scopes.join(" ").into();
     }
-}
-
-/// Formats a JSON integer. Returns `None` for other values, including numbers that the parser may have rounded.
-fn integer_to_string(value: &Value) -> Option<String> {
-    let is_integer = value.is_i64() || value.is_u64();
-    is_integer.then(|| value.to_string())
 }
 
 #[cfg(test)]

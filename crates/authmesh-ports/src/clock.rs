@@ -107,8 +107,7 @@ pub struct SystemEntropy;
 impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         if getrandom::fill(bytes).is_err() {
-            // A repeated nonce would break the encryption of the whole cluster, which is worse than the outage of a
-            // node.
+            // A repeated nonce would break the encryption of the whole cluster, which is worse than losing a node.
             eprintln!("authmesh: the operating system's random number generator failed; aborting the process");
             std::process::abort();
         }

@@ -12,7 +12,7 @@ use crate::wire::{self, VERSION, WireError};
 /// Maximum number of revocations that one [`Notice::Applied`] acknowledges.
 pub const MAX_APPLIED: usize = 512;
 
-/// Distinguishes notices from log notifications, which share a subscription. No channel has the number 0xff.
+/// Notices share a subscription with new log entries. Those have a channel number as second byte, which is never 0xff.
 const PREFIX: [u8; 2] = [VERSION, 0xff];
 
 /// A message from one member to another.
@@ -62,7 +62,7 @@ pub fn frame(sealed: &[u8]) -> Vec<u8> {
     [&PREFIX, sealed].concat()
 }
 
-/// The sealed notice in a message; `None`: it is a log notification.
+/// The sealed notice in a pub/sub message; `None`: the message carries a log entry.
 #[must_use]
 pub fn unframe(message: &[u8]) -> Option<&[u8]> {
     message.strip_prefix(&PREFIX)

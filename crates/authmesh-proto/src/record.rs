@@ -11,8 +11,8 @@
 //! version (1) | 3 | epoch (16) | generation (8) | nonce (16) | until (8) | ...    a hold
 //! ```
 //!
-//! A hold means that a writer is changing the data that the key caches. Until the hold ends, the key has no value, and
-//! no node can take its lease or store a value. A key invalidation does not remove a hold. See [`Content::Hold`].
+//! A *hold* means that a writer is changing the entry's source, such as a database row. Until the hold ends, no node
+//! can take the entry's lease or store a value. Invalidating the entry does not remove a hold.
 
 use alloc::vec::Vec;
 
@@ -34,7 +34,7 @@ pub struct Stored {
     pub content: Content,
 }
 
-/// What L2 has under a name.
+/// What L2 has under the name (the hashed cache key) of an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
     /// A node is loading the key. The nonce identifies that fill.
@@ -142,7 +142,7 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
 /// A cache entry as L2 stores it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Record {
-    /// When the *filler*, the node that loaded the value, read the source, by that node's wall clock.
+    /// When the source was read, by the wall clock of the *filler*: the node that loaded the value.
     pub filled_at: Unix,
     /// For each cache tag, how far the filler had read the log of the tag's channel **before** it read the source.
     pub tags: Vec<TagPosition>,

@@ -1,5 +1,7 @@
 //! The `Members` port. One hash holds the registry of members, and two expiring hashes hold the members' statistics
-//! (*figures*). A member is a running node, and `sealed` means encrypted.
+//! (*figures*) of this minute and of the previous one. A member is a running node, and `sealed` means encrypted.
+//!
+//! Calls that a node's coherence depends on go through `link()`, and the others through `values()`, the L2 client.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,6 +34,7 @@ impl Members for RedisAdapter {
                     "{max_members} members are registered: forget those that are gone, or in Rust raise RedisConfig::members"
                 )));
             }
+            // Returns the clock of Redis, and whether the member was already registered.
             let parse = || {
                 let [now, existed] = fields(reply)?;
                 Some((time(now)?, number(&existed)? == 1))
@@ -97,13 +100,13 @@ impl Members for RedisAdapter {
     fn list_current(&self) -> BoxFuture<'_, Result<Registry, PortError>> {
         Box::pin(async move {
             let list = self.scripts().list.call().key(self.keys().members());
+            // `proven` fails unless the server is still a primary, because a former primary may have a stale list.
             let reply = self.link().read(SlotId::MEMBERS, &list).await?.proven()?;
             parse_registry(reply).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 }
 
-/// Scripts return a hash as a flat list, in both RESP2 and RESP3.
 fn parse_registry(reply: Value) -> Option<Registry> {
     let [replication_id, members] = fields(reply)?;
     let mut members = parse_entries(members)?;
@@ -112,6 +115,7 @@ fn parse_registry(reply: Value) -> Option<Registry> {
     Some(Registry { members, server })
 }
 
+/// Scripts return a hash as a flat list, in both RESP2 and RESP3.
 fn parse_entries(hash: Value) -> Option<Vec<MemberEntry>> {
     let mut flat = array(hash)?.into_iter();
     let mut entries = Vec::new();

@@ -4,20 +4,15 @@ use authmesh_gossip::{ConfigError, GossipConfig, SwimGossip};
 
 use crate::config::Config;
 
-/// The settings of the adapter. `None` if gossip is disabled.
-pub(crate) fn settings(config: &Config) -> Option<GossipConfig> {
-    let gossip = config.gossip.as_ref()?;
-    Some(GossipConfig {
+/// Creates the adapter, which binds its port only when the node starts. `None` if gossip is disabled.
+pub(crate) fn adapter(config: &Config) -> Result<Option<SwimGossip>, ConfigError> {
+    let settings = config.gossip.as_ref().map(|gossip| GossipConfig {
         bind: gossip.bind,
         advertise: gossip.advertise,
         seeds: gossip.seeds.clone(),
         probe_period: gossip.probe_period,
         probe_rtt: gossip.probe_rtt,
         suspicion: gossip.suspicion,
-    })
-}
-
-/// Creates the adapter, which binds its port only when the node starts. `None` if gossip is disabled.
-pub(crate) fn adapter(config: &Config) -> Result<Option<SwimGossip>, ConfigError> {
-    settings(config).map(SwimGossip::new).transpose()
+    });
+    settings.map(SwimGossip::new).transpose()
 }

@@ -1,4 +1,5 @@
-//! Lets a node without the token table find out whether a revoked token has a record that must be updated too.
+//! A *token record* is the database row of an API key or session that authmesh issued. A node without that table finds
+//! out here whether a revoked token has a record that must be marked as revoked (*ended*) too.
 
 use authmesh::{API_KEYS_SUFFIX, AuthMesh};
 use authmesh_proto::time::Unix;
@@ -16,8 +17,8 @@ const MAX_SESSION_ROW_DAYS: u64 = 92;
 pub enum Elsewhere {
     /// Other nodes have the table, and update it when they see the revocation.
     Ends,
-    /// No node of this cluster has the table. Holds the arguments for `authmesh tokens end`, to run on a node that has
-    /// it. They are empty for [`Revoked::All`], which that command cannot express.
+    /// No node of this cluster has the table. Holds the arguments for `authmesh tokens end`, which an operator must run
+    /// against a node that has it. They are empty for [`Revoked::All`], which that command cannot express.
     Lacks(Vec<String>),
 }
 
@@ -44,7 +45,7 @@ impl Elsewhere {
             }
         }
         let command = |arguments: &[&str]| Some(Self::Lacks(arguments.iter().map(|&text| text.to_owned()).collect()));
-        // Without an announcement, only the format of its session IDs shows that an issuer has token records.
+        // Without an announcement, the only sign of token records is the format of the `sid` of a cached token.
         let has_record_sessions = || {
             let example = mesh.example_session(issuer).and_then(|id| id.parse::<TokenId>().ok());
             example.is_some_and(|id| id.may_be_record_id(now, false))
@@ -60,7 +61,8 @@ impl Elsewhere {
 }
 
 impl TokenId {
-    /// Whether this could be the ID of a live record. IDs of other issuers are random, or have another UUID version.
+    /// Whether this could be the ID of a live record: a version 8 UUID that begins with the time when its row may be
+    /// deleted. IDs of other issuers are random, or have another UUID version.
     fn may_be_record_id(self, now: Unix, is_api_key: bool) -> bool {
         let bytes = self.as_bytes();
         let is_uuid_v8 = bytes[6] >> 4 == 8 && bytes[8] >> 6 == 2;

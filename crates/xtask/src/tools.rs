@@ -17,7 +17,8 @@ const MIN_NODE_VERSION: u32 = 20;
 /// Version to install into the target directory if the system's Node.js is too old (Debian 12 has 18).
 const FALLBACK_NODE_VERSION: &str = "22.23.3";
 
-/// The xtask command that needs a set of external programs.
+/// An xtask command that needs external programs. `Peers` tests with real proxies and clients, `Providers` with real
+/// identity providers, and `Soak` runs the long tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
     Lint,
@@ -139,7 +140,7 @@ pub(crate) struct Tools {
 }
 
 impl Tools {
-    /// Uses what is installed, for commands that need only Rust.
+    /// Uses the programs that are already installed, and installs none.
     pub(crate) fn installed() -> Result<Self> {
         Ok(Self {
             path: search_path(None)?,
@@ -158,7 +159,6 @@ impl Tools {
         self.program_in(workspace.root(), name)
     }
 
-    /// Like [`Tools::program`], with `folder` as the working directory.
     pub(crate) fn program_in(&self, folder: &Path, name: impl Into<OsString>) -> Command {
         let mut command = program(name);
         command.current_dir(folder).env("PATH", &self.path);
@@ -176,11 +176,7 @@ impl Tools {
         }
         if matches!(need, Need::Peers | Need::Soak) && tools.node_version(workspace) < Some(MIN_NODE_VERSION) {
             match tools.install_node(workspace) {
-                Ok(bin) => {
-                    tools = Self {
-                        path: search_path(Some(&bin))?,
-                    }
-                }
+                Ok(bin) => tools.path = search_path(Some(&bin))?,
                 Err(error) => println!("    {error}"),
             }
         }
@@ -190,6 +186,7 @@ impl Tools {
     /// Installs the named programs if they are missing, where possible. Fails if any are still missing, and lists them.
     pub(crate) fn require(&self, names: &[&str]) -> Result<()> {
         let missing = || -> Vec<&Tool> {
+            // `soak` needs the tools of all test commands, so its list has every name that a caller may pass.
             let named = required_tools(Need::Soak).filter(|tool| names.contains(&tool.name));
             named.filter(|tool| self.find(tool.name).is_none()).collect()
         };

@@ -65,7 +65,7 @@ async fn forget_member(State(mesh): MeshState, Path(incarnation): Path<String>) 
     }
 }
 
-/// Shifts the clock and returns the resulting wall-clock time.
+/// Shifts the clock, and returns as `shows` the Unix time that it then shows.
 fn shift_clock(clock: &ShiftedClock, shift: &str) -> Result<Json<Value>, StatusCode> {
     clock.set(shift.parse::<Shift>().map_err(|_| StatusCode::BAD_REQUEST)?);
     Ok(Json(json!({ "shows": clock.now().wall })))

@@ -20,19 +20,17 @@ pub(super) fn parse(mut members: Map<String, Value>, now: Unix) -> Result<TokenS
         None => return Err("it has no member \"active\"".to_owned()),
     }
     let claims = serde_json::to_vec(&members).map_err(|error| error.to_string())?;
-    let token = ActiveToken {
-        // Check all types even if the token has expired, so that a broken provider is noticed early.
-        expires_at: time_member(&members, "exp")?.map(|exp| exp.floor() as Unix),
-        ..active_token(&members, claims)?
-    };
+    // Checks all types even if the token has expired, so that a broken provider is noticed early.
+    let token = active_token(&members, claims)?;
     if token.expires_at.is_some_and(|exp| exp <= now) {
         return Ok(TokenState::Inactive);
     }
     Ok(TokenState::Active(Box::new(token)))
 }
 
-/// Builds the token without its expiry. `claims` is the whole response in JSON.
+/// `claims` is the whole response in JSON.
 fn active_token(members: &Map<String, Value>, claims: Vec<u8>) -> Result<ActiveToken, String> {
+    let expires_at = time_member(members, "exp")?.map(|exp| exp.floor() as Unix);
     let client = match string_member(members, "client_id")? {
         None => string_member(members, "azp")?,
         client => client,
@@ -52,7 +50,7 @@ fn active_token(members: &Map<String, Value>, claims: Vec<u8>) -> Result<ActiveT
             .collect(),
         issued_at: time_member(members, "iat")?.map(|iat| iat.floor() as Unix),
         not_before: time_member(members, "nbf")?.map(|nbf| nbf.ceil() as Unix),
-        expires_at: None,
+        expires_at,
         max_age: None,
         claims,
     })

@@ -1,4 +1,5 @@
-//! Configured providers, and templates for many tenants.
+//! Identity providers that are built from a *preset* (the built-in settings for a product such as Keycloak), and
+//! templates that match the issuers of many tenants.
 
 use std::time::Duration;
 
@@ -26,7 +27,6 @@ pub struct Provider {
     /// How to end a user's sessions at the provider. `None` if authmesh knows no such API for it.
     pub sign_out: Option<SignOutPlan>,
     pub(super) key_location: KeyLocation,
-    /// See [`Provider::is_from_template`].
     pub(super) from_template: bool,
     pub(super) logout: LogoutSettings,
     /// Set if the discovery document does not list the endpoint.
@@ -156,7 +156,6 @@ impl Provider {
         }
     }
 
-    /// Restricts `http` to public addresses if the issuer came from a token.
     fn restricted_client(&self, http: &HttpClient) -> Result<HttpClient, UpstreamError> {
         if !self.from_template {
             return Ok(http.clone());

@@ -26,7 +26,7 @@ const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 /// A token is renewed this long before it expires.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(30);
 
-/// How this service authenticates to the management API.
+/// How this service authenticates to the management API: not at all, with a token from a file, or as an OAuth client.
 pub(super) enum Access {
     None,
     TokenFile {
@@ -110,7 +110,8 @@ impl OAuthClient {
         {
             return Ok(value.clone());
         }
-        let target = self.token_endpoint.find(false).await?;
+        let bypass_discovery_cache = false;
+        let target = self.token_endpoint.find(bypass_discovery_cache).await?;
         let now = SystemClock.exactly().wall;
         let credentials = self
             .auth()

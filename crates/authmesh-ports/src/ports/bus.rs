@@ -24,8 +24,8 @@ pub trait Bus: fmt::Debug + Send + Sync {
     fn subscribe(&self) -> BoxFuture<'_, Result<BusStream, PortError>>;
 
     /// Like [`Bus::subscribe`], but also delivers the notices that other members send to `me` with [`Bus::tell`], as
-    /// [`BusEvent::Bell`]. The default delivers no notices; a receipt then takes 3 s to confirm that a revocation is in
-    /// effect on all nodes.
+    /// [`BusEvent::Bell`]. The default delivers no notices. Without acknowledgements, a receipt can confirm that a
+    /// revocation is in effect on all nodes only after a whole lease (3 s).
     ///
     /// # Errors
     /// As [`Bus::subscribe`].
@@ -46,8 +46,8 @@ pub trait Bus: fmt::Debug + Send + Sync {
 /// An event from the bus.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BusEvent {
-    /// A log notification (an encoded [`LogEntry`](authmesh_proto::log::LogEntry)), or a notice from another member.
-    /// The bytes are not validated yet.
+    /// A message has arrived: a log notification (an encoded [`LogEntry`](authmesh_proto::log::LogEntry)), or a notice
+    /// from another member. The bytes are not validated yet.
     Bell(Vec<u8>),
     /// Notifications may have been lost: the connection broke and was replaced, or the subscriber was too slow.
     Broken,

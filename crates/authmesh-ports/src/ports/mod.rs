@@ -78,8 +78,8 @@ pub enum PortError {
     #[error("refused: {0}")]
     Refused(String),
     /// A revocation was appended to the log, but could not be added to the revocation table, because its Redis Cluster
-    /// slot is migrating. Every node that reads the log has it, and a node that loads the table finds it in
-    /// [`MarkTable::bare`]. Commit again, with [`Commit::bare_done`].
+    /// slot is migrating. Nodes get such a log-only (*bare*) revocation from the log, or from [`MarkTable::bare`] when
+    /// they load the table. To add it to the table, commit it again with [`Commit::bare_done`].
     #[error("only in the log: {0}")]
     Partly(String),
     /// The peer is out of space. Nothing was changed.

@@ -34,7 +34,7 @@ pub const ENVELOPE_OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// A revocation or a key invalidation in a channel's log.
+    /// A revocation or a cache invalidation in a channel's log.
     Statement = 1,
     /// A revocation in a channel's revocation table.
     Mark = 2,
@@ -98,13 +98,13 @@ impl Context {
         self.field(1, &[channel.number()])
     }
 
-    /// Binds the name of an entry.
+    /// Binds the name (the hashed key) of a cache entry.
     #[must_use]
     pub fn entry(self, name: &EntryName) -> Self {
         self.field(2, name.as_bytes())
     }
 
-    /// Binds a [place](crate::log::Head::place): the pair of values whose change outdates all L2 values of a channel.
+    /// Binds the epoch and generation of a channel's log. A change of either outdates all L2 values of the channel.
     #[must_use]
     pub fn incarnation(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
@@ -116,7 +116,7 @@ impl Context {
         self.field(5, &expires.to_be_bytes())
     }
 
-    /// Binds a policy fingerprint.
+    /// Binds the hash of a verification policy.
     #[must_use]
     pub fn policy(self, fingerprint: &[u8; 32]) -> Self {
         self.field(6, fingerprint)

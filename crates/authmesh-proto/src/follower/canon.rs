@@ -1,4 +1,7 @@
 //! Hashes a [`Follower`] for the model checker, so that states that will behave alike get the same hash.
+//!
+//! The follower applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
+//! applied entry. An *epoch* is an unbroken stretch of a log.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -10,9 +13,8 @@ use crate::ident::{ChannelId, Position};
 use crate::time::Moment;
 
 impl Follower {
-    /// Hashes all state that affects behavior from `now` on. `reads` has the start of each read in flight, with its
-    /// channel (`None`: all channels). A log position before the last applied one (the *watermark*) is hashed only if
-    /// such a read may still return it as the end of the log, or if `may_recur` says that another input may name it.
+    /// Hashes all state that affects behavior from `now` on. `reads` has the channel (`None`: all channels) and the
+    /// send time of each Redis read in flight. `may_recur` says whether a log entry may be delivered again.
     pub(crate) fn canonical(
         &self,
         now: Moment,
@@ -33,14 +35,16 @@ impl Follower {
         for (id, channel) in self.ids().zip(channels) {
             let sent_at = reads.iter().filter(|(scope, _)| scope.is_none_or(|scope| scope == id));
             let sent_at: Vec<Moment> = sent_at.map(|(_, sent_at)| *sent_at).collect();
+            // Counts the reads that were sent before `recent[index]` was applied. `recent` ends with the watermark.
             let reads_before = |index: usize| match channel.recent.get(index) {
                 Some((_, applied_at)) => sent_at.iter().filter(|sent_at| applied_at >= sent_at).count(),
                 None => 0,
             };
             for (index, (position, _)) in channel.recent.iter().enumerate() {
-                let proof_count = reads_before(index + 1);
-                if proof_count > 0 || may_recur(id, position) {
-                    (position, proof_count).hash(hasher);
+                // A read that was sent before the next position was applied may still return this one as the head.
+                let read_count = reads_before(index + 1);
+                if read_count > 0 || may_recur(id, position) {
+                    (position, read_count).hash(hasher);
                 }
             }
             reads_before(channel.recent.len().wrapping_sub(1)).hash(hasher);

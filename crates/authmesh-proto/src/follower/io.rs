@@ -1,6 +1,7 @@
 //! Inputs and actions of the follower, which applies each channel's log of *statements* (revocations and
 //! invalidations). The *head* is a log's last entry, and the *watermark* is the last applied one. A new *epoch* begins
-//! after a log loses writes, and raises the *generation*, which invalidates the channel's L2 values.
+//! after a log loses writes, and raises the *generation*, which invalidates the channel's L2 values. A *place* is an
+//! epoch with a generation. To *repair* a channel is to fetch the entries that the node has missed.
 //!
 //! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it.
 
@@ -26,8 +27,8 @@ pub struct FollowerConfig {
     pub mint_period: Duration,
     /// The wait after a failed read. Default: 250 ms.
     pub retry_period: Duration,
-    /// How often one channel's revocation table is compared with the node's revocations. The 64 channels take turns.
-    /// The node machine runs these audits, not the follower. Default: 5 s.
+    /// How often one channel's table in Redis is compared with the node's revocations. The 64 channels take turns.
+    /// `NodeMachine` runs these audits, not the follower. Default: 5 s.
     pub audit_period: Duration,
 }
 
@@ -71,7 +72,7 @@ pub enum OpenedPayload {
 /// Why an entry cannot be applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refused {
-    /// The envelope did not open.
+    /// The entry could not be decrypted.
     Sealed(OpenError),
     /// It opened, but the statement is of an unknown kind or malformed.
     Statement(StatementError),
@@ -88,8 +89,8 @@ pub struct Slice {
     pub entries: Vec<OpenedEntry>,
 }
 
-/// How much older than the watermark a log must be to count as restored. A new primary's clock may lag by less than
-/// this, and nodes commit their invalidations of the last minute again anyway.
+/// How long before the watermark a log must end to count as restored from a backup. A smaller gap may only be the clock
+/// lag of a new primary, and is harmless, because nodes commit their invalidations of the last minute again.
 const RESTORED_LOG_AGE_MS: u64 = 60_000;
 
 impl Slice {
@@ -99,9 +100,9 @@ impl Slice {
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
-        let generation = self.head.map(|head| head.place());
+        let head_place = self.head.map(|head| head.place());
         let (last_position, is_same_generation) = match self.entries.first() {
-            Some(first) => (first.head.previous, Some(first.head.place()) == generation),
+            Some(first) => (first.head.previous, Some(first.head.place()) == head_place),
             None => (self.head.map(|head| head.position), true),
         };
         let is_old =
@@ -154,7 +155,7 @@ pub enum Action {
     /// Apply a statement of the log: change the revocation table first, then raise the invalidation version or the
     /// revocation counter.
     Apply(Statement, Epoch, Position),
-    /// Invalidate the whole channel.
+    /// Invalidate all cached values of the channel.
     BumpChannel(ChannelId),
     /// The log lost entries, which may have invalidated cached values of the channel. Revocations are unaffected.
     Lost(ChannelId),

@@ -1,5 +1,6 @@
 //! Encoded *statements* (revocations and invalidations) in one contiguous buffer, so that a burst needs only about 100
 //! bytes per revocation. A statement's *name* is its ID: the run that made it (*origin*), a channel and a counter.
+//! A statement is *positioned* once this node has read it from the log in Redis, and so knows its position there.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -26,7 +27,6 @@ struct StatementSpan {
     counter: u64,
     offset: usize,
     length: u32,
-    /// Whether this node has read the statement from the log in Redis.
     positioned: bool,
     added_at: Moment,
 }
@@ -36,7 +36,7 @@ impl StatementStore {
         self.count
     }
 
-    /// Adds a statement unless it is already stored. `positioned`: the log has the statement.
+    /// Adds a statement unless it is already stored.
     pub(super) fn insert(&mut self, statement: &Statement, positioned: bool, now: Moment) {
         let (name, encoded) = (statement.name, statement.encode());
         let queue = self.queues.entry((name.origin, name.channel)).or_default();
@@ -70,7 +70,7 @@ impl StatementStore {
         self.span(name).map(|span| self.read(span))
     }
 
-    /// Whether the log has this statement. `None`: the statement is not stored.
+    /// `None`: the statement is not stored.
     pub(super) fn is_positioned(&self, name: &StatementName) -> Option<bool> {
         self.span(name).map(|span| span.positioned)
     }
@@ -118,7 +118,7 @@ impl StatementStore {
         });
     }
 
-    /// Removes statements added before `cutoff`. Keeps those that the log lacks, unless `include_unpositioned`.
+    /// Removes statements added before `cutoff`. Keeps the unpositioned ones, unless `include_unpositioned`.
     pub(super) fn remove_older(&mut self, cutoff: Moment, include_unpositioned: bool) {
         let (unused, count) = (&mut self.unused_bytes, &mut self.count);
         self.queues.retain(|_, queue| {
@@ -132,7 +132,7 @@ impl StatementStore {
         });
     }
 
-    /// Removes the first statement in the order of names. Returns it with whether the log has it.
+    /// Removes the first statement in the order of names. Returns it, and whether it is positioned.
     pub(super) fn pop_first(&mut self) -> Option<(Statement, bool)> {
         let (name, span) = self.spans().next()?;
         let (statement, positioned) = (Statement::decode(self.read(span)), span.positioned);
@@ -156,6 +156,7 @@ impl StatementStore {
         })
     }
 
+    /// The name of each statement, and whether it is positioned.
     pub(super) fn names(&self) -> impl Iterator<Item = (StatementName, bool)> {
         self.spans().map(|(name, span)| (name, span.positioned))
     }

@@ -18,16 +18,16 @@ pub struct KeyPolicy {
     pub refresh_ahead_percent: u8,
     /// How long a JWKS is trusted after its fetch, even if the issuer is down or nodes restart. Default: 24 h.
     pub max_trust_age: Duration,
-    /// A node without a trusted JWKS may get one from another node. If that JWKS is older than this duration, one node
-    /// of the cluster fetches it again from the issuer, within the same duration. Default: 1 min.
+    /// A node without a trusted JWKS may get a copy from another node. If the copy is older than `confirm_within`, one
+    /// node of the cluster fetches the JWKS from the issuer within the next `confirm_within`. Default: 1 min.
     pub confirm_within: Duration,
     /// The shortest time between the end of one fetch and the start of the next one in the cluster. It also applies to
     /// unknown kids and requested refreshes. Default: 1 s.
     pub min_interval: Duration,
-    /// How many fetches in a row tokens with unknown key IDs (kids) may cause on one node. Failed attempts count too.
+    /// The size of a node's token bucket for fetches that unknown key IDs (kids) cause. Failed attempts count too.
     /// The cluster as a whole has a separate limit. Default: 10.
     pub unknown_kid_burst: u32,
-    /// How long it takes until one more such fetch is allowed. Default: 10 s.
+    /// How often that bucket gains one more fetch. Default: 10 s.
     pub unknown_kid_period: Duration,
     /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced. Forged
     /// tokens cannot use up this part. Scheduled refreshes do not count against this limit. Default: 2.

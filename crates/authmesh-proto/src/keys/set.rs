@@ -1,5 +1,6 @@
 //! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*). To *seal* a
-//! value is to encrypt and authenticate it, and to *open* it is to decrypt it.
+//! value is to encrypt and authenticate it, and to *open* it is to decrypt it. A *place* is the epoch and generation of
+//! the revocation log when an L2 value was written. A change of either normally outdates the value.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,8 +20,8 @@ pub const MAX_DOCUMENT_BYTES: usize = 512 * 1024;
 /// The longest entity tag, in bytes.
 pub const MAX_ETAG_BYTES: usize = 256;
 
-/// Marks a JWKS message, after the version byte. At that offset, a gossip request has a number, and a request of the
-/// consistency check has 0xff and then a number. bincode never begins a number with 0xff.
+/// Follows the version byte, and tells JWKS messages from the other requests between nodes. Those have a bincode number
+/// there, or one 0xff and then a number, and bincode never begins a number with 0xff.
 const PREFIX: [u8; 2] = [0xff, 0xff];
 
 /// An issuer's JWKS, as one node fetched it for all others.
@@ -57,8 +58,7 @@ impl KeySet {
         self.max_age.map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    /// Seals the JWKS for L2, bound to its entry name, to `expires`, and to the log's
-    /// [`place`](crate::log::Head::place).
+    /// Seals the JWKS for L2, bound to its entry name, to `place` and to `expires`.
     #[must_use]
     pub fn seal(
         &self,
@@ -113,7 +113,7 @@ impl Ticket {
         Some(Duration::from_secs(expires.saturating_sub(now)).clamp(backoff / 8, backoff))
     }
 
-    /// Seals the ticket for its entry name and the log's [`place`](crate::log::Head::place).
+    /// Seals the ticket like [`KeySet::seal`].
     #[must_use]
     pub fn seal(
         &self,
@@ -144,7 +144,7 @@ impl Ticket {
 /// A request to a member about an issuer's keys.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct KeyQuestion {
-    /// The keyed name of the issuer's JWKS.
+    /// The keyed hash that identifies the issuer's JWKS.
     pub issuer: ScopeId,
     /// The generation and the fetch time of the requester's current JWKS; zeros if it has none.
     pub have: (u64, Unix),

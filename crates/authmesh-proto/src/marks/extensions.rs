@@ -25,7 +25,7 @@ struct SharedExtension {
 impl Extensions {
     /// Interns an extension and increments its reference count. Returns its index.
     ///
-    /// A packed revocation has 24 bits for the index. 16 million distinct extensions would not fit in a node's memory.
+    /// The revocation table stores the index in 24 bits. That is enough: 16 million extensions would not fit in memory.
     pub(super) fn acquire(&mut self, extension: &Arc<Extension>) -> u32 {
         if let Some(index) = self.indexes.get(extension)
             && let Some(entry) = self.slab.get_mut(*index)
@@ -62,7 +62,7 @@ impl Extensions {
 
     /// The extensions that refer to claims of an issuer.
     pub(super) fn for_issuer(&self, issuer: ScopeId) -> impl Iterator<Item = &Extension> {
-        // Extensions are sorted by the issuer of their claims.
+        // Extensions sort by the issuer of their claims, so start at the lowest possible extension of this issuer.
         let first = (!self.is_empty()).then(|| Extension {
             claims: vec![ClaimPlace {
                 issuer,

@@ -1,4 +1,4 @@
-//! Support for the model checker: fewer channels, and the same hash for machines that behave the same.
+//! Support for the model checker, which explores every state of a [`NodeMachine`] and recognizes states by their hash.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -12,7 +12,7 @@ use crate::ident::{ChannelId, Position};
 use crate::time::Moment;
 
 impl<S: Rules> NodeMachine<S> {
-    /// The same machine with the first channels only. Call it before anything else.
+    /// Restricts a new machine to the first `count` channels, which keeps the number of states small.
     #[doc(hidden)]
     #[must_use]
     pub fn of_channels(self, count: usize) -> Self {
@@ -23,8 +23,8 @@ impl<S: Rules> NodeMachine<S> {
     /// Hashes all state that affects behavior from `now` on. `reads` are the L2 reads in flight. `may_recur` says
     /// whether an applied log entry may be delivered again. Call it once [`NodeMachine::poll`] is empty.
     ///
-    /// The hash omits state that is constant in the checked scenarios. They begin after the node has joined, have
-    /// intact tables and no waiting callers, and end before revocations expire.
+    /// The fields that the pattern ignores are constant in the checked scenarios. These begin after the node has
+    /// joined, have intact tables and no waiting callers, and end before revocations expire.
     #[doc(hidden)]
     pub fn canonical(
         &self,
@@ -79,7 +79,7 @@ impl<S: Rules> NodeMachine<S> {
 }
 
 impl Calls {
-    /// The reads whose responses are compared with the applied log, each with its channel (`None`: all channels).
+    /// The channel (`None`: all channels) and send time of each pending Redis read that returns the end of a log.
     fn reads(&self) -> impl Iterator<Item = (Option<ChannelId>, Moment)> {
         self.pending.values().filter_map(|(purpose, sent_at)| match purpose {
             CallPurpose::Heads => Some((None, *sent_at)),

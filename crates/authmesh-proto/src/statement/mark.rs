@@ -102,6 +102,7 @@ impl MarkKey {
                 _ => return None,
             },
         };
+        // Rejects a field that has no condition, but non-zero bytes in the place of its scope.
         (key.field() == *field).then_some(key)
     }
 }
@@ -116,8 +117,7 @@ pub struct ClaimPlace {
 }
 
 /// What version 2 adds to a revocation. It lets a node find the relevant claims without any configuration.
-///
-/// Sorted by the issuer of the claims first.
+/// Extensions sort by the issuer of their claims, so that those of one issuer form a range in a map.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Extension {
     /// Where to find up to two claims: first the one that is the revocation's scope, then the one in its condition.
@@ -144,12 +144,12 @@ pub struct Mark {
     /// The kind of the scope.
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
-    /// For [`ScopeKind::KeySet`], this field holds the JWKS generation, or the start of a [lifetime
-    /// guarantee](crate::lifetimes).
+    /// For [`ScopeKind::KeySet`], this field holds the JWKS generation, or else the start of a [lifetime
+    /// guarantee](crate::lifetimes): a promise, stored as a `Mark`, that revocations are kept for some minimum time.
     pub not_before: Unix,
     /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,
-    /// Who made it, why and when.
+    /// Who made the revocation, why and when.
     pub note: Note,
     /// Present only for revocations that version 1 cannot express.
     pub extension: Option<Arc<Extension>>,
@@ -173,7 +173,7 @@ pub const fn to_full_hour(at: Unix) -> Unix {
 }
 
 impl Mark {
-    /// The lowest version that can express it.
+    /// The lowest wire version that can express this revocation: `VERSION` is 1, and `EXTENDED` is 2.
     #[must_use]
     pub const fn version(&self) -> u8 {
         match self.extension {

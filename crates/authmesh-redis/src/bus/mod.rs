@@ -5,6 +5,9 @@
 //! heartbeat, and is replaced when the reply is missing, when the server cancels a subscription, or when another server
 //! takes over the slots. The heartbeat is a command with a key, which only the primary of a Redis Cluster answers:
 //! replicas accept subscriptions too, but get no notifications for half a second after a change of roles.
+//!
+//! The `Link` owns the *command connections*, which carry ordinary commands, and the map from hash slots to primaries.
+//! To *search* is to fetch that map again.
 
 mod connection;
 
@@ -72,7 +75,7 @@ impl RedisAdapter {
             if subscription.is_complete(&map) {
                 break;
             }
-            error = subscription.subscribe_missing(&map).await.1;
+            (_, error) = subscription.subscribe_missing(&map).await;
         }
         if let Some(error) = error {
             return Err(error);
@@ -106,16 +109,16 @@ impl Subscription {
     async fn maintain(&mut self) {
         let link = self.adapter.link().clone();
         let state = Arc::clone(&self.state);
-        let (mut maps, mut renewals) = (link.watch_map(), link.watch_reconnections());
-        // The shared command connection may have been replaced since these connections were opened.
-        renewals.mark_changed();
+        let (mut maps, mut reconnections) = (link.watch_map(), link.watch_reconnections());
+        // Check once at the start: the command connection may have been replaced since this subscription was opened.
+        reconnections.mark_changed();
         let mut refresh =
             tokio::time::interval_at(tokio::time::Instant::now() + MAP_REFRESH_INTERVAL, MAP_REFRESH_INTERVAL);
         loop {
             tokio::select! {
                 () = state.wake.notified() => {}
                 Ok(()) = maps.changed() => {}
-                Ok(()) = renewals.changed() => {}
+                Ok(()) = reconnections.changed() => {}
                 _ = refresh.tick() => link.spawn_search(),
             }
             let is_renewal = self.retire_outdated(&link);
@@ -139,8 +142,8 @@ impl Subscription {
         }
     }
 
-    /// On a single server, retires the connections that are older than its command connection. Returns `true` if this
-    /// is a routine renewal: some connections were retired, and none of them had failed.
+    /// On a single server, retires the connections that are older than its command connection, since the address may
+    /// now lead to another server. Returns `true` for a routine renewal: some were retired, and none had failed.
     fn retire_outdated(&mut self, link: &Link) -> bool {
         if !link.known_map().is_some_and(|map| map.is_single) {
             return false;
@@ -236,11 +239,12 @@ impl Subscription {
             match map.primary(SlotId::for_channel(channel)) {
                 Some(address) => {
                     let keys = self.adapter.keys();
-                    let notices = self.member.as_ref().map(|member| keys.notice_channel(member));
-                    let notices = notices.filter(|(id, _)| *id == channel).map(|(_, name)| name);
+                    // The direct messages to this node share the hash slot of one of the 64 channels.
+                    let direct = self.member.as_ref().map(|member| keys.notice_channel(member));
+                    let direct = direct.filter(|(id, _)| *id == channel).map(|(_, name)| name);
                     missing.entry(address.clone()).or_default().push(SubscribeRequest {
                         channel,
-                        names: [keys.notification(channel)].into_iter().chain(notices).collect(),
+                        names: [keys.notification(channel)].into_iter().chain(direct).collect(),
                         log: keys.log(channel),
                     });
                 }

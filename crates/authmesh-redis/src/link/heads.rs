@@ -43,8 +43,7 @@ impl Link {
         }
         let mut heads = ChannelHeads::with_capacity(CHANNELS);
         while let Some(result) = tasks.join_next().await {
-            heads
-                .extend(result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into())))?);
+            heads.extend(result.map_err(|_| PortError::Unavailable("the process is shutting down".into()))??);
         }
         if heads.len() != CHANNELS {
             return Err(unreadable(self.peer()));
@@ -68,9 +67,11 @@ impl Link {
         };
         let logs: Vec<String> = channels.iter().map(|channel| keys.log(*channel)).collect();
         let commands: Vec<Cmd> = logs.iter().map(|log| head_command(log)).collect();
-        let replies = server.probed_send(&keys.log(first), &commands, false).await;
+        let is_slot_importing = false;
+        let replies = server.probed_send(&keys.log(first), &commands, is_slot_importing).await;
         let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
         if let ProbeOutcome::Refused { error, .. } = probe {
+            // The server may no longer be the primary, so fetch the slot map again.
             self.spawn_search();
             return Err(error);
         }
@@ -78,8 +79,7 @@ impl Link {
             let reply = match (reply, &probe) {
                 (Err(CallError::Failed(failure)), _) => return Err(self.handle_failure(failure)),
                 (Ok(reply), ProbeOutcome::Passed { .. }) => reply,
-                // The log's slot is migrating, or the probe's slot has just moved. Read the log again with its own
-                // probe.
+                // The log's slot is migrating, or the probe's slot has just moved. Read again, with a new probe.
                 _ => {
                     let slot = SlotId::for_channel(channel);
                     self.read_key(slot, &log, &head_command(&log)).await?

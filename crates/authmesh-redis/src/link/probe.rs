@@ -13,7 +13,7 @@ use crate::answer::unreadable;
 use crate::check;
 use crate::error::CallError;
 
-/// The script is so short that sending its hash would save nothing. It has `allow-oom` because commits have that flag.
+/// The shebang without `no-writes` declares that the script writes. It has `allow-oom` because commits have that flag.
 const SCRIPT: &str = "#!lua flags=allow-oom\nreturn 1";
 
 pub(super) const COMMAND_COUNT: usize = 2;

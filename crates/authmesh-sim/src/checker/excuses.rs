@@ -1,7 +1,7 @@
 //! Excuses: the documented cases in which a check fails and the run still passes.
 //!
-//! Every check runs first, and looks for an excuse only if it fails. A run counts the *periods* in which it needed each
-//! excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
+//! A check looks for an excuse only after it has failed. A *run* (one simulation) counts the periods in which it needed
+//! each excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
 //! docs/protocol/proofs.md links each excuse to the passage that documents it.
 
 use std::fmt;
@@ -32,11 +32,11 @@ pub enum Excuse {
     ExpiryWithWrongClock,
     /// A starting node recommitted an expired revocation before it had compared its clock with Redis or a member.
     NoSecondClock,
-    /// A node recommitted a revocation that expired during a fast-forward, after the node had decided to recommit it.
+    /// A node recommitted a revocation that expired in skipped idle time, after it had decided to recommit it.
     FastForward,
     /// A node of an older version kept or recommitted an expired revocation.
     OlderVersion,
-    /// An idle cluster committed the merger of two revocations of the same tokens, after one of them had expired.
+    /// An idle cluster wrote to Redis: it merged two revocations of the same tokens, after one of them had expired.
     MergedRevocation,
     /// An idle cluster renewed a *lifetime guarantee*, a node's promise of how long all revocations live at least.
     GuaranteeRenewal,
@@ -83,9 +83,9 @@ pub enum Period {
 
 /// For each excuse, in the order of the enum: in how many seconds, windows and hours one run may need it.
 ///
-/// Waits for members are checked once, at the end of a short run, so their limit is 1. A clock that is 11.6 days ahead
-/// affects tokens for that long plus a week, so its limits are high. The other limits leave room for the worst of
-/// 10,000 seeds.
+/// Waits for members are checked once, at the end of a short run, so their limit is 1. Scenarios set a clock as far as
+/// 11.6 days ahead, which affects tokens for that long plus a week, so those limits are high. The other limits leave
+/// room for the worst of 10,000 seeds.
 const LIMITS: [(Excuse, [u64; 3]); 27] = [
     (Excuse::BlindNode, [45, 30, 0]),
     (Excuse::StartInOutage, [40, 60, 0]),

@@ -9,14 +9,14 @@ use authmesh_proto::time::{Now, Unix};
 use super::Node;
 use crate::rules::Control;
 
-/// By how many seconds one other clock may move a cutoff past the node's own clock.
+/// By how many seconds the clock of Redis or of the issuer alone may move a cutoff past the node's own clock.
 const MAX_TIME_AHEAD: Unix = 300;
 /// By how many seconds the clocks of Redis and the issuer may differ, and still count as agreeing.
 const MAX_CLOCK_DIFFERENCE: Unix = 60;
 
 impl Node {
-    /// Returns `now`, corrected if Redis and the issuer agree that it is far behind, and the cutoff. `issuer_time` is
-    /// the issuer's clock, which a node knows only if it has fetched the JWKS itself.
+    /// Returns the corrected time and the cutoff. The time is `now`, unless Redis and the issuer agree that `now` is
+    /// far behind. `issuer_time` is the issuer's clock, which a node knows only if it has fetched the JWKS itself.
     #[must_use]
     pub fn choose_cutoff(&self, now: Now, issuer_time: Option<Unix>) -> (Now, Unix) {
         if self.rules.has_defect(Control::ClockUncorrected) {
@@ -30,9 +30,9 @@ impl Node {
             .filter(|agreed_time| *agreed_time > now.wall + MAX_TIME_AHEAD);
         let wall = agreed_time.unwrap_or(now.wall);
         let latest = wall + MAX_TIME_AHEAD;
-        let is_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= latest);
-        let reading = self.shared.redis_clock.get().filter(|_| is_ahead);
-        // The reading was rounded down, and may date from the moment of the request.
+        let is_redis_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= latest);
+        let reading = self.shared.redis_clock.get().filter(|_| is_redis_ahead);
+        // An upper bound for the clock of Redis: the reading was rounded down, and may be as old as its request.
         let by_redis = reading.map(|reading| reading.time + 1 + now.boot.since(reading.sent_at).as_secs());
         let by_others = by_redis.max(issuer_time).map_or(0, |time| time.min(latest));
         (Now { wall, ..now }, wall.max(self.highest_iat).max(by_others))
@@ -57,6 +57,7 @@ impl Node {
         if self.machine.config().max_token_lifetime.is_none() {
             return lifetimes::expires(now.wall.max(not_before), self.limit);
         }
+        // `latest_civil` is the later of this node's wall clock and the cluster's.
         let from = self.machine.latest_civil(now, &self.shared).max(not_before);
         self.machine.revocation_expires(now, from, &self.shared)
     }

@@ -1,8 +1,9 @@
 //! The simulated world: hosts, Redis, the network between them, and one queue of events in virtual time.
 //!
-//! A *run* is the life of one node from its start to its end, and an *origin* is the random ID of a run. A *statement*
-//! is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An *epoch* is an unbroken
-//! stretch of a log. An *excuse* is a documented limitation that explains a failed check.
+//! A *run* is the life of one node from its start to its end. Its `RunId` is (host, number), and its *origin* is its
+//! random ID. A *statement* is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An
+//! *epoch* is an unbroken stretch of a log. An *excuse* is a documented limitation that explains a failed check.
+//! `scenario.mesh` is set if the nodes use gossip. The bare number in a call of the trace tells kinds of events apart.
 
 mod callers;
 mod clocks;
@@ -42,21 +43,20 @@ use events::{Delivery, Event};
 #[derive(Debug)]
 pub struct Outcome<T = Tally> {
     pub seed: u64,
-    /// The violated invariant, if any.
     pub violation: Option<Violation>,
     /// The trace lines that concern the violation. Empty if the trace has no text.
     pub lines: Vec<String>,
+    /// The hash of the trace. Equal seeds give equal hashes.
     pub hash: u64,
     pub events: u64,
     pub tally: T,
 }
 
-/// Event counts. Tests check them, because a run in which nothing happens proves nothing.
+/// Event counts. Tests check them, because a simulation in which nothing happens proves nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Lookups served from L1.
     pub hits: u64,
-    /// Lookups served from L2.
     pub from_l2: u64,
     /// Lookups served from the source.
     pub loads: u64,
@@ -133,7 +133,7 @@ struct Link {
     fault_until: Nanos,
     /// Until when this node calls the shard's former primary after a failover.
     switch_at: Nanos,
-    /// Whether the node calls both servers at random until then.
+    /// Whether the node calls the former and the new primary at random until then.
     alternates: bool,
     subscribed: bool,
     /// The number of the subscription. Notifications of an earlier one are dropped.
@@ -147,7 +147,7 @@ struct Link {
 struct Host {
     clock: Clock,
     clock_error: clocks::ClockError,
-    /// The revocations on its disk. Only 30-day runs simulate disks.
+    /// The revocations on its disk. Only scenarios that last a month simulate disks.
     snapshot: Vec<Mark>,
     node: Option<Node>,
     /// Increases at each start and each stop, so that events for an ended run are dropped.
@@ -212,20 +212,22 @@ pub(crate) struct World {
     tags: Vec<ScopeId>,
     /// The channels that have the subjects, keys and tags of the workload.
     busy_channels: Vec<ChannelId>,
-    /// The newest version of each key in the source.
+    /// The database behind the cache: the newest version of each cache key.
     source: Vec<u64>,
+    /// Each token as the checker knows it, and as a node sees it.
     tokens: Vec<(Token, Bearer)>,
     checker: Checker,
     trace: Trace,
     tally: Tally,
-    /// For each channel: how many epochs were started on the current primary, and how many were justified.
+    /// For each channel: how many epochs were started on the current primary, and how many the faults so far allow.
     epoch_starts: Vec<(u64, u64)>,
     network: gossip::Network,
     departures: members::Departures,
     /// Since when the cluster has accepted tokens of each lifetime, in hours.
     lifetimes: BTreeMap<u16, limits::LifetimeHistory>,
+    /// When `lifetimes` was last updated.
     guarantees_tracked_at: Unix,
-    /// The total of all fast-forwards, which `now` does not include.
+    /// The idle time that a scenario of a month has skipped so far. `now` does not include it.
     skipped_secs: u64,
     last_skip_at: Nanos,
     /// The encryption keys. The first one encrypts.
@@ -434,7 +436,7 @@ impl World {
         self.drain_outputs(run);
     }
 
-    /// Stands in for the flag in Redis by which other nodes say that they are restoring an emptied Redis.
+    /// Whether another node is restoring the revocations of an emptied Redis. Real nodes announce this in Redis.
     fn others_recommit(&self, node: usize) -> bool {
         let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
         others.any(|(_, host)| host.node.as_ref().is_some_and(Node::is_recommitting))
@@ -470,7 +472,7 @@ impl World {
         match output {
             Output::Send { job, op, timeout } => self.send(run, job, op, timeout),
             Output::Load { flight, key } => {
-                // Read now and delivered late, so the value is as old as possible.
+                // Read now and delivered late, so the value is as old as possible. 2 % of the loads fail.
                 let version = (!self.rng.per_mille(20)).then_some(self.source[key]);
                 let load_time = self.rng.between(MS / 10, self.scenario.max_load_time);
                 self.after(load_time, Event::Deliver(run, Delivery::Loaded { flight, version }));
@@ -551,7 +553,7 @@ impl World {
         self.checker.fail(invariant, self.now, topics, message);
     }
 
-    /// Counts the excuse of a failed check, if there is one. Reports a violation if the run needs it too often.
+    /// Counts the excuse of a failed check, if there is one. Reports a violation if it is needed too often.
     fn excuse(&mut self, excuse: impl Into<Option<Excuse>>) {
         let Some(excuse) = excuse.into() else { return };
         let (period, number) = match self.month.is_active {

@@ -50,15 +50,13 @@ CREATE INDEX authmesh_tokens_owner ON authmesh_tokens (owner, kind);
 CREATE INDEX authmesh_tokens_ended ON authmesh_tokens (ended_at) WHERE ended_at IS NOT NULL;
 ";
 
-/// The number and SQL of the migration that makes strings compare bytewise. Other collations change with the system's
-/// libraries, and then an index misses rows. The lock timeout is short, because the waiting migration blocks the table.
-const BYTEWISE: (i64, &str) = (
-    101,
-    "
+const BYTEWISE_VERSION: i64 = 101;
+/// Makes strings compare bytewise. Other collations change with the system's libraries, and then an index misses rows.
+/// The lock timeout is short, because the waiting migration blocks the table.
+const BYTEWISE_SQL: &str = "
 SET LOCAL lock_timeout = '3s';
 ALTER TABLE authmesh_tokens ALTER COLUMN owner TYPE text COLLATE \"C\", ALTER COLUMN kind TYPE text COLLATE \"C\";
-",
-);
+";
 
 /// Takes an advisory lock for the transaction. A session-level lock would stay on a pooler's server connection.
 const LOCK_MIGRATIONS: &str = "SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '1min'; SELECT pg_advisory_xact_lock(7022647185814942568)";
@@ -100,10 +98,9 @@ pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(),
 }
 
 fn postgres_migrator() -> Migrator {
-    let (version, sql) = BYTEWISE;
     migrator(vec![
         migration(FIRST_VERSION, "token records", CREATE_POSTGRES),
-        migration(version, "text is compared bytewise", sql),
+        migration(BYTEWISE_VERSION, "text is compared bytewise", BYTEWISE_SQL),
     ])
 }
 
@@ -145,9 +142,8 @@ pub(super) fn check(latest_version: Option<i64>) -> Result<(), StoreError> {
     }
 }
 
-/// Whether the table still uses a locale-dependent collation.
 pub(super) fn has_locale_collation(latest_version: Option<i64>) -> bool {
-    latest_version.is_some_and(|version| version < BYTEWISE.0)
+    latest_version.is_some_and(|version| version < BYTEWISE_VERSION)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::statements::{PgSession, SqlFuture, Statements};
 use super::{Row, StoreError};
 use crate::value::TokenId;
 
-/// Whether commits wait for a synchronous standby while no standby is connected. A rollback never waits for one.
+/// Whether commits wait for a synchronous standby while none is connected. The probe's rollback would not reveal this.
 const LACKS_STANDBY: &str = "SELECT current_setting('synchronous_standby_names') <> '' \
     AND current_setting('synchronous_commit') NOT IN ('off', 'local') \
     AND NOT EXISTS (SELECT FROM pg_stat_get_wal_senders())";
@@ -21,7 +21,8 @@ pub(super) trait Probe {
 
 /// A row that cannot be used as a token: it has expired, and has no secret. `random` becomes part of its ID.
 pub(super) fn probe_row(random: [u8; 10]) -> Row {
-    let id = TokenId::new(Some(1), random);
+    let delete_after = Some(1);
+    let id = TokenId::new(delete_after, random);
     Row {
         id,
         owner: format!("probe {id}"),
@@ -80,6 +81,7 @@ async fn run_statements(session: &mut (dyn Statements + Send), row: &Row) -> Pro
         && session.get(row.id).await?.as_ref() == Some(row)
         && !session.list(&row.owner, Some(&row.kind), 1).await?.is_empty()
         && session.swap(&changed_row).await?
+        // `end` revokes the owner's tokens of two kinds. At the time 0, the row has not expired yet.
         && session.end(&row.owner, [&row.kind, &row.kind], 0).await? == [row.id];
     let message = "it ignores writes or hides rows: check the row-level security policies and the triggers of the \
         table authmesh_tokens";

@@ -30,13 +30,14 @@ const GET: &str = select!("WHERE id = $1");
 const LIST: &str = select!("WHERE owner = $1 AND kind = $2 ORDER BY created_at DESC, id LIMIT $3");
 const LIST_ALL: &str = select!("WHERE owner = $1 ORDER BY created_at DESC, id LIMIT $2");
 const PAGE: &str = select!("WHERE id > $1 ORDER BY id LIMIT $2");
+/// Compare-and-swap: writes the row only if the stored version is one less than the new one.
 const SWAP: &str = "UPDATE authmesh_tokens \
     SET version = $2, expires_at = $3, used_at = $4, ended_at = $5, secret = $6, data = $7 \
     WHERE id = $1 AND version = $2 - 1";
 const TOUCH: &str = "UPDATE authmesh_tokens SET used_at = $2 WHERE id = $1";
 
 /// Sets `ended_at` on an owner's valid tokens of two kinds, which revokes or consumes them.
-/// Rows are locked in key order, so that two callers cannot deadlock. A join is a fifth faster than `id IN (..)`.
+/// Rows are locked in key order, so that two callers cannot deadlock. A join is 20 % faster than `id IN (..)`.
 const END_POSTGRES: &str = "WITH live AS (\
         SELECT id FROM authmesh_tokens WHERE owner = $1 AND kind IN ($2, $3) AND ended_at IS NULL AND expires_at > $4 \
         ORDER BY id FOR NO KEY UPDATE) \
@@ -120,7 +121,8 @@ impl<'c> PgSession<'c> {
 /// Implements [`Statements`] for one database. This is a macro, because sqlx has no trait bound that fits.
 ///
 /// `$named` says whether to use named prepared statements. The arguments after it are the SQL that differs between the
-/// databases. The three sweeps delete rows by the deletion time at the start of their ID, by `ended_at`, and by owner.
+/// databases. The three sweeps delete rows by age, by `ended_at`, and by owner. An ID begins with the time from which
+/// its row may be deleted, so the first sweep compares IDs with the lowest ID for the time `life_before`.
 macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,

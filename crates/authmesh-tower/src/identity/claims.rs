@@ -1,8 +1,8 @@
 //! Forwards claims in headers. A *named claim* is an alias that the issuer's rules define for a claim.
 //!
-//! Text is encoded like the other identity headers, and a comma as `%2C`. Commas separate the elements of a list. Numbers
-//! and booleans look as in JSON. An object is the list of its keys. A list that contains an object or a list is empty,
-//! and so is an absent claim.
+//! Strings are percent-encoded, including their commas, because commas separate the elements of a list. Numbers and
+//! booleans are written as in JSON. An object becomes the list of its keys. The header is empty if the claim is absent,
+//! or is a list that contains an object or a list.
 
 use authmesh::text::claim_values;
 use authmesh::{Verdict, claim_text};

@@ -2,6 +2,7 @@
 //!
 //! A caller only joins a flight with the same *invalidation versions* (counters that each invalidation increments). So
 //! a caller that arrives after an invalidation never gets a value that was loaded before the invalidation.
+//! A *stamp* is a copy of such a counter, and a *slot* says which counter belongs to an entry or a tag.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -28,6 +29,7 @@ use crate::base::telemetry::span;
 /// The lifetime of a *lease* (the loading node's lock on an L2 entry), and how long to wait for another node's lease.
 pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
 
+/// How long a load may continue after the node has begun to shut down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An entry name with the invalidation versions of the entry and its namespace.
@@ -57,8 +59,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let is_acceptable = |entry: &Entry| passes_filter(&filter, entry.value.downcast_ref());
         let mut loader = Some(loader);
         let result = match self.join_or_start(name, &mut loader).await {
-            // Retry: a tag of the joined flight's value was invalidated, perhaps before this caller arrived, or this
-            // caller's filter rejects the value.
+            // This caller joined another flight (`true`). It retries if its filter rejects the value, or if a tag of
+            // the value was invalidated, perhaps before this caller arrived.
             (Some(Ok(entry)), true) if !entry.is_current(&self.shared.node.validity) || !is_acceptable(&entry) => {
                 self.join_or_start(name, &mut loader).await.0
             }
@@ -126,6 +128,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         (result.ok().and_then(|result| result.clone()), has_joined)
     }
 
+    /// Executes the actions of the [`Fill`] state machine, which decides when to read L2, lock, wait, load and store.
     async fn fill<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
         &self,
         name: EntryName,
@@ -141,17 +144,17 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let nonce = fill.nonce();
         let began = Instant::now();
         let now = || Moment::ORIGIN.plus(began.elapsed());
+        // The invalidation versions and the applied log positions, as of just before the last read of L2.
         let mut captured = shared.capture();
         let filter = loader.demand();
         let mut loader = Some(loader);
         let mut permit = None;
-        // The lease replaces an L2 value that only this caller rejects. That value is put back if the fill stores
-        // nothing.
+        // An L2 value that only this caller rejects. The lease overwrites it, so it is put back if nothing is stored.
         let mut displaced = None;
         let mut loaded = None;
         let mut result = None;
-        // The version of the revocation log (epoch and generation) for which the value in L2 will be valid.
-        let mut destination = None;
+        // Set if the value goes to L2: the epoch and generation of the log. The value is invalid once either changes.
+        let mut store_place = None;
         while let Some(action) = fill.poll() {
             let input = match action {
                 Action::Look => {
@@ -219,6 +222,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                         .map(|prepared| Ok(shared.keep_in_l1(&name, |slot| captured.stamp(slot), prepared)));
                     continue;
                 }
+                // The source is being written, so the callers get the value, but it is not cached.
                 Action::Answer => {
                     result = loaded
                         .as_ref()
@@ -226,7 +230,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     continue;
                 }
                 Action::Store(place) => {
-                    destination = Some(place);
+                    store_place = Some(place);
                     continue;
                 }
                 Action::Release => {
@@ -247,7 +251,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             };
             fill.handle(now(), input);
         }
-        if let (Some(place), Some(prepared)) = (destination, loaded) {
+        if let (Some(place), Some(prepared)) = (store_place, loaded) {
             // Callers do not wait for the write.
             let writer = Arc::clone(shared);
             shared.node.tasks.spawn(async move {

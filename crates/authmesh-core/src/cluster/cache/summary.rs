@@ -1,4 +1,5 @@
-//! Summaries of cached values. The observer, a background check, compares them to find nodes with different values.
+//! Summaries of cached values: a digest and the time of the fill (`Held`, on the wire). The observer, a background
+//! check, compares them to find nodes with different values.
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ pub(crate) async fn summarize_l2(
     name: &EntryName,
     namespace_tag: ScopeId,
 ) -> Option<Held> {
-    // Reading by entry name needs no namespace name, and the longest lifetime accepts values of every namespace.
+    // A placeholder: `name` already includes the real namespace, and the longest lifetime rejects no value as too old.
     let namespace = Namespace::new("").lifetime(limits::ENTRY_LIFETIME);
     let reader = CacheState::new(node, caches, namespace, namespace_tag);
     match reader.read_record(name).await {

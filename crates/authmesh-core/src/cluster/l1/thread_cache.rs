@@ -1,8 +1,8 @@
 //! Thread caches: a small table for each thread, so that threads that serve the same rows do not share a lock or a
 //! counter.
 //!
-//! A row is an L1 entry. Thread caches need no notifications: a row has a flag that shows whether it has left the
-//! shared index behind these caches, and each hit checks that the row was not invalidated.
+//! A *row* is an L1 entry, and the *index* is the sharded map of all rows, which these caches sit in front of. Nothing
+//! has to notify them: a row has a flag that shows whether it has left the index, and each hit checks for invalidation.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,7 +17,7 @@ const WAYS: usize = 4;
 /// The largest row in a thread cache, in bytes. This limits the memory that thread caches keep in use.
 const MAX_ROW_BYTES: u32 = 4 * 1024;
 
-/// The thread caches of a store. Threads whose numbers collide share a cache.
+/// The thread caches of one L1 store. A thread's sequence number selects its cache, so two threads may share one.
 pub(super) struct ThreadCaches<R>(Box<[ThreadCache<R>]>);
 
 /// Aligned to avoid false sharing.
@@ -71,19 +71,20 @@ impl<R: Row> Slots<R> {
         }
     }
 
-    fn set_index(key: &RowKey) -> usize {
-        // Uses different bits than the choice of the index shard.
+    fn set_number(key: &RowKey) -> usize {
+        // A key is a 128-bit hash in two words. These bits differ from those that select the shard of the index.
         (key.second_word() >> 32) as usize % SETS
     }
 
     /// The row with this key or alias (second key), unless it has left the index.
     #[inline]
     pub(super) fn find(&mut self, key: &RowKey) -> Option<&Arc<R>> {
-        let first_slot = Self::set_index(key) * WAYS;
+        let first_slot = Self::set_number(key) * WAYS;
         let set = self.slots.get_mut(first_slot..)?.first_chunk_mut::<WAYS>()?;
         // Compares all slots without branches, which could not be predicted.
         let match_bit = |way: usize| usize::from(set[way].key_hash == key.word()) << way;
         let matches = match_bit(0) | match_bit(1) | match_bit(2) | match_bit(3);
+        // Without a match, `trailing_zeros` is out of range, so this returns `None`.
         let slot = set.get_mut(matches.trailing_zeros() as usize)?;
         if slot.row.as_ref().is_some_and(|row| row.state().is_gone()) {
             slot.row = None;
@@ -100,7 +101,7 @@ impl<R: Row> Slots<R> {
             self.slots = (0..SETS * WAYS).map(|_| Slot { key_hash: 0, row: None }).collect();
             self.recent_misses = vec![[0; 4]; SETS].into();
         }
-        let (set, fingerprint) = (Self::set_index(key), (key.word() >> 48) as u16);
+        let (set, fingerprint) = (Self::set_number(key), (key.word() >> 48) as u16);
         let recent_misses = &mut self.recent_misses[set];
         if !recent_misses.contains(&fingerprint) {
             recent_misses.rotate_right(1);

@@ -1,4 +1,4 @@
-//! [`Builder`]: collects the settings of a node, and starts it.
+//! [`Builder`]: collects the settings of a node, and starts it. A private field is explained at its setter.
 
 mod start;
 
@@ -26,7 +26,6 @@ use crate::verify::issuer::{Factory, IssuerTemplate};
 use crate::verify::policy::{Policy, ProofMemory, Rules};
 use crate::verify::verifier::VerifierState;
 
-/// See [`Builder::at_start`].
 type StartStep = Box<dyn FnOnce(Builder) -> Result<Builder, BuildError> + Send>;
 
 type RegisterMetrics = Box<dyn FnOnce(&Arc<VerifierState>, &Arc<Observer>) + Send>;
@@ -73,7 +72,6 @@ pub struct Builder {
 }
 
 impl std::fmt::Debug for Builder {
-    // Closures cannot be printed.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Builder")
             .field("name", &self.name)
@@ -194,7 +192,7 @@ impl Builder {
         self
     }
 
-    /// A key ring that may have encrypted the snapshot before the node was given its present one.
+    /// The node's previous key ring, with which an existing snapshot may still be encrypted.
     #[doc(hidden)]
     pub fn former_key_ring_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.former_ring_file = Some(path.into());
@@ -244,8 +242,8 @@ impl Builder {
         self
     }
 
-    /// Periods and limits of gossip. The node itself sets the lease, `has_log`, the seed and the supported versions.
-    /// Default: [`GossipConfig::default`].
+    /// Periods and limits of gossip. The node overwrites the fields that it knows itself: the lease, whether there is a
+    /// Redis (`has_log`), the random seed, and the supported versions. Default: [`GossipConfig::default`].
     pub fn gossip_config(mut self, config: GossipConfig) -> Self {
         self.gossip_config = config;
         self
@@ -342,8 +340,8 @@ impl Builder {
         self
     }
 
-    /// Memory for entries of the generic cache, in bytes, bookkeeping included. A value counts with its size in JSON.
-    /// Default: 64 MiB.
+    /// Memory for your own cached data ([`AuthMesh::cache`]), in bytes, bookkeeping included. A value counts with its
+    /// size in JSON. Default: 64 MiB.
     pub fn entry_bytes(mut self, bytes: u64) -> Self {
         self.entry_bytes = bytes;
         self
@@ -356,27 +354,27 @@ impl Builder {
         self
     }
 
-    /// This node makes no more revocations once the cluster has this many. Default: 1,000,000.
+    /// The node creates no more revocations (*marks*) once the cluster has this many. Default: 1,000,000.
     pub fn mark_cap(mut self, cap: usize) -> Self {
         self.max_revocations = cap;
         self
     }
 
     /// A file in which this node keeps the cluster's revocations, encrypted, for its next start. They are in effect
-    /// before the first answer, and the node restores them if Redis was emptied while no node ran. It writes the file a
-    /// second after a change (up to 30 s if there are very many), and at shutdown; each revocation takes about 100
+    /// before the first request, and the node restores them if Redis was emptied while no node ran. It writes the file
+    /// a second after a change (up to 30 s if there are very many), and at shutdown; each revocation takes about 100
     /// bytes. Every node needs its own file, and a [`Builder::key_ring`]. Default: none.
     ///
     /// Without Redis, the node also writes each of its own revocations before it returns the receipt.
     ///
-    /// If the node cannot read the file, it answers nothing until Redis or a member has supplied the revocations. Then
-    /// it renames the file; the new name contains `.refused-`. To start without them, delete the file.
+    /// If the node cannot read the file, it verifies no tokens until Redis or a member has supplied the revocations.
+    /// Then it renames the file; the new name contains `.refused-`. To start without them, delete the file.
     pub fn snapshot(mut self, path: impl Into<PathBuf>) -> Self {
         self.snapshot = Some(path.into());
         self
     }
 
-    /// The maximum token lifetime that any policy of this mesh accepts. Revocations are kept for the highest such limit
+    /// The maximum token lifetime that any policy of this node accepts. Revocations are kept for the highest such limit
     /// of all nodes. After the limit is raised, tokens that were issued earlier keep the old limit. Default: the
     /// maximum in the rules of the issuers.
     pub fn max_token_lifetime(mut self, lifetime: Duration) -> Self {
@@ -404,7 +402,8 @@ impl Builder {
         self
     }
 
-    /// Calls [`AuthMesh::observe`] with its defaults at this interval, with 25 % jitter. At least 1 s. Default: never.
+    /// Runs the consistency check of L1 ([`AuthMesh::observe`]) with its defaults at this interval, with 25 % jitter.
+    /// At least 1 s. Default: never.
     pub fn observe_every(mut self, every: Duration) -> Self {
         self.observe_every = Some(every);
         self

@@ -1,4 +1,6 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
+//!
+//! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -139,6 +141,7 @@ impl Builder {
             logout_issuers.insert(Arc::clone(&issuer.url), issuer);
         }
         let templates = build_templates(self.templates, &mut self.policy, now, &registry)?;
+        // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
         let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
         node.validity.track_clears(all_verdicts);
         let mut upstreams = BTreeMap::new();
@@ -163,7 +166,7 @@ impl Builder {
             rechecks.insert(issuer.into(), Arc::new(rechecker));
         }
         let has_several_issuers = issuers.len() + upstreams.len() > 1 || !templates.is_empty();
-        let shared = Arc::new(VerifierState {
+        let verifier_state = Arc::new(VerifierState {
             node: Arc::clone(&node),
             caches,
             verdicts: Store::new(&pool(self.verdict_bytes)),
@@ -180,61 +183,64 @@ impl Builder {
             all_verdicts,
         });
         // Checks the policy before any task runs.
-        let verifier = Verifier::new(Arc::clone(&shared), self.policy)?;
-        let mut state = SnapshotState::Absent;
-        let mut writer = None;
+        let verifier = Verifier::new(Arc::clone(&verifier_state), self.policy)?;
+        let (mut snapshot_state, mut snapshot_writer) = (SnapshotState::Absent, None);
         if let Some(snapshot) = snapshot {
             let identities = former_identities(self.former_ring_file.as_deref(), &ring, &self.cluster);
-            let loaded = snapshot.load(&node, identities).await?;
-            (state, writer) = (loaded.0, Some(loaded.1));
+            let (state, writer) = snapshot.load(&node, identities).await?;
+            (snapshot_state, snapshot_writer) = (state, Some(writer));
         }
-        node.decide_start(state, self.revocation_evidence, is_alone);
+        node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
         let gossip = match self.gossip {
             Some(port) => Some(open_gossip(&node, port, self.gossip_config).await?),
             None => None,
         };
-        if let Some(writer) = writer {
+        if let Some(writer) = snapshot_writer {
             node.tasks.spawn(writer.run(Arc::clone(&node)));
         }
         start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
         node.reports.log_refusals(self.refusal_logs_per_minute);
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
+        // Re-encrypts the revocations in Redis after the key ring has changed.
         node.tasks.spawn(keep_sealed(Arc::clone(&node)));
-        let issuer_count = shared.issuers.len() + shared.logout_issuers.len();
-        for issuer in shared.issuers.values().chain(shared.logout_issuers.values()) {
+        let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
+        let issuer_count = issuers.len() + logout_issuers.len();
+        for issuer in issuers.values().chain(logout_issuers.values()) {
             let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));
             node.tasks
                 .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));
         }
-        for rechecker in shared.rechecks.values() {
+        for rechecker in verifier_state.rechecks.values() {
             node.tasks.spawn(Arc::clone(&rechecker.markers).keep_sharing());
         }
-        node.tasks.spawn(keep_clean(Arc::clone(&shared)));
+        node.tasks.spawn(keep_clean(Arc::clone(&verifier_state)));
         if let (Some(pool), Some(CacheMemory::Auto)) = (shared_pool, self.cache_memory) {
             node.tasks.spawn(keep_fitting(pool, Arc::clone(&node)));
         }
+        // Publishes this node's statistics to the other members.
         node.tasks.spawn(keep_publishing(Arc::clone(&node)));
         if let Some(store) = self.key_store {
-            for issuer in shared.issuers.values() {
-                let (issuer, node) = (Arc::downgrade(issuer), Arc::clone(&node));
-                node.tasks
-                    .spawn(Issuer::copy_keys(issuer, Arc::clone(&node), Arc::clone(&store)));
+            for issuer in issuers.values() {
+                let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(&node), Arc::clone(&store));
+                node.tasks.spawn(copy_keys);
             }
         }
-        let observer = Observer::new(&shared);
+        // The observer compares L1 with the revocations, Redis and the other nodes.
+        let observer = Observer::new(&verifier_state);
         if let Some(interval) = self.observe_every {
             let interval = interval.max(MIN_OBSERVE_PERIOD);
             node.tasks.spawn(Arc::clone(&observer).keep_observing(interval));
         }
         if let Some(register) = self.metrics {
-            register(&shared, &observer);
+            register(&verifier_state, &observer);
         }
         let revoker = Revoker::new(verifier, max_token_lifetime, self.claim_revocations);
+        // A reminder is a stored plan to repeat a revocation at a later time.
         node.tasks
             .spawn(revoker.reminders.clone().keep_executing(Arc::clone(&node)));
         Ok(AuthMesh(Arc::new(Inner {
-            shared,
+            shared: verifier_state,
             revoker,
             observer,
             logouts: self.logouts,
@@ -324,6 +330,7 @@ impl Builder {
 }
 
 /// The key rings and cluster names with which a single node may have encrypted its snapshot before it joined a cluster.
+/// Omits the current pair. `naming_id` identifies a ring even after its encryption keys were rotated.
 fn former_identities(ring_file: Option<&Path>, current_ring: &KeyRing, cluster: &str) -> Vec<FormerIdentity> {
     let Some((ring_file, Ok(ring))) = ring_file.map(|path| (path, keyring::load(path))) else {
         return Vec::new();
@@ -361,8 +368,8 @@ fn build_templates(
     for (template, factory, key_policy, rules) in configs {
         let template = Template::new(&template, factory, key_policy, &rules.claims, now, registry)?;
         if let Some(other) = templates.iter().find(|other| other.overlaps(&template)) {
-            let (first, other) = (other.name(), template.name());
-            let problem = format!("an issuer could match both {first} and {other}: make the patterns distinct");
+            let (first, second) = (other.name(), template.name());
+            let problem = format!("an issuer could match both {first} and {second}: make the patterns distinct");
             return Err(BuildError::new("issuer_template", problem));
         }
         policy.issuers.insert(template.name().to_owned(), rules);
@@ -388,6 +395,7 @@ async fn open_gossip(
     };
     let config = GossipConfig {
         seed: u64::from_le_bytes(node.random()),
+        // The wire versions and message kinds that this node understands.
         speaks: Speaks {
             versions: wire::VERSIONS.to_vec(),
             kinds: statement::KINDS.to_vec(),

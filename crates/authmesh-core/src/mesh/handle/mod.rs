@@ -1,4 +1,4 @@
-//! The handle of a running node.
+//! The handle of a running node. In names, a *mark* is a stored revocation, and a *member* is a node of the cluster.
 
 mod keys;
 mod status;
@@ -59,7 +59,7 @@ impl AuthMesh {
         self.0.revoker.verifier.clone()
     }
 
-    /// A verifier with another policy. Verdicts of other policies do not count for it.
+    /// A verifier with another policy. It does not use the verdicts that were cached under other policies.
     ///
     /// # Errors
     /// When the policy is invalid, names an unknown issuer, or accepts tokens with a longer lifetime than revocations
@@ -272,8 +272,8 @@ impl AuthMesh {
     /// the same `sid`.
     ///
     /// Accepts logout tokens only from the issuers in [`Builder::logout`](crate::Builder::logout). Using the same token
-    /// again changes nothing, and waits at most 2 s for the commit of the first revocation. If that was committed
-    /// before, `single_copy` is `true`.
+    /// again changes nothing, and waits at most 2 s for the commit of the first revocation. If that commit had already
+    /// happened, the receipt has `single_copy` set, which means that no replica or second node is known to have it.
     ///
     /// Cancel safety: if the token was verified already, the revocation is in effect on this node, and will be
     /// committed.
@@ -294,13 +294,15 @@ impl AuthMesh {
     pub async fn clear(&self) -> Result<bool, RevokeError> {
         let statement = cache::tag_mark(self.node(), self.0.shared.all_verdicts);
         let confirmed = self.node().submit_and_wait(statement).await?;
-        clean(&self.0.shared, true).await;
+        let remove_invalidated = true;
+        clean(&self.0.shared, remove_invalidated).await;
         Ok(confirmed)
     }
 
     /// Removes expired verdicts and entries from this node's L1. The node also does this every minute.
     pub async fn cleanup(&self) -> Cleaned {
-        clean(&self.0.shared, false).await
+        let remove_invalidated = false;
+        clean(&self.0.shared, remove_invalidated).await
     }
 
     /// Temporarily limits the age of verdicts on this node, for debugging. A `max_age` of zero verifies the token on
@@ -316,7 +318,7 @@ impl AuthMesh {
         self.0.shared.temporary_limit.status(self.0.shared.now())
     }
 
-    /// A namespace of the generic cache, for values of type `V`.
+    /// A namespace of the generic cache, which holds your own data, for values of type `V`.
     ///
     /// # Errors
     /// When a setting is invalid, or the namespace was declared before with other settings or another type.
@@ -399,7 +401,7 @@ impl AuthMesh {
         tokio::time::timeout(at_most, wait).await.is_ok()
     }
 
-    /// Whether the node can take traffic, meaning that the default policy does not reject requests for blindness.
+    /// Whether the node can take traffic: it has been coherent, or the default policy lets it serve while it is blind.
     ///
     /// A node that was coherent once stays ready, even if [`Policy::when_blind`] rejects requests: an outage must not
     /// remove all nodes from the load balancer. A node that was removed from the cluster ([`AuthMesh::forget_member`])
@@ -433,8 +435,8 @@ impl AuthMesh {
         self.node().list_members().await
     }
 
-    /// Removes a member from the cluster, by its `incarnation` from [`AuthMesh::members`]. Other nodes stop waiting for
-    /// it. If it is still running, it stays blind until it is restarted. Returns `false` for an unknown member.
+    /// Removes a member by its `incarnation`, the ID of its process in [`AuthMesh::members`]. Other nodes stop waiting
+    /// for it. If it is still running, it stays blind until it is restarted. Returns `false` for an unknown member.
     ///
     /// Use this for a crashed member, which other nodes cannot distinguish from a member that is cut off.
     ///
@@ -447,7 +449,8 @@ impl AuthMesh {
         self.node().forget_member(incarnation).await
     }
 
-    /// The configured issuers: those with keys, then those with providers. Learned issuers are in [`AuthMesh::health`].
+    /// The configured issuers: those with a JWKS, then those whose provider validates the tokens. Issuers that were
+    /// learned from a template are in [`AuthMesh::health`].
     pub fn issuers(&self) -> impl Iterator<Item = &str> {
         let shared = &self.0.shared;
         let urls = shared.issuers.keys().chain(shared.upstreams.keys());
@@ -504,8 +507,8 @@ impl AuthMesh {
         tokio::time::sleep(after).await;
     }
 
-    /// Shuts the node down: commits pending statements (for at most 2 s), removes its registration, and resolves when
-    /// all tasks have ended. Remaining handles can verify tokens from L1 until the coherence lease ends.
+    /// Shuts the node down: commits pending revocations and invalidations (for at most 2 s), leaves the member list,
+    /// and resolves when all tasks have ended. Remaining handles can verify tokens from L1 until the lease ends.
     ///
     /// Cancel safety: the shutdown continues.
     pub async fn shutdown(&self) {

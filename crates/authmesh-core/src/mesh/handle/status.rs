@@ -1,4 +1,4 @@
-//! A node's statistics and health.
+//! A node's statistics and health. In names, *marks* are revocations, and `extended` ones use a claim or two values.
 
 use std::collections::BTreeMap;
 
@@ -178,7 +178,7 @@ impl AuthMesh {
     pub fn stats(&self) -> Stats {
         let (shared, node) = (&self.0.shared, self.node());
         let counts = node.counters.read();
-        let waiting = node.machine().waiting();
+        let uncommitted = node.machine().waiting();
         // Take the read lock only once: a second one could deadlock with a writer that waits for the first.
         let revocations = node.revocations();
         let (marks, mark_cap) = (revocations.len(), revocations.cap());
@@ -203,7 +203,7 @@ impl AuthMesh {
             marks,
             claim_revocations_until,
             mark_cap,
-            outbox: waiting,
+            outbox: uncommitted,
             clock_ahead_seconds: node.clock_ahead(),
             gossip: node.gossip_stats(),
         }
@@ -225,6 +225,7 @@ impl AuthMesh {
                 failure.error
             )
         });
+        // `open` refers to a provider's circuit breaker. `all_inactive`: the provider reports every token as inactive.
         let is_degraded = real_issuers.any(|issuer| !issuer.trusted || issuer.failures > 0)
             || upstreams.iter().any(|upstream| upstream.open)
             || rechecks.iter().any(|recheck| recheck.open || recheck.all_inactive)

@@ -7,7 +7,6 @@ use crate::jose::{Algorithm, AlgorithmSet};
 
 /// The lifetime of a logout token without `exp`: what Back-Channel Logout 1.0 (section 4) recommends as the maximum.
 pub(super) const DEFAULT_LIFETIME: Duration = Duration::from_secs(120);
-/// The most client IDs that one issuer's rules can list.
 const MAX_CLIENTS: usize = 64;
 
 /// Rules for the logout tokens of one issuer. The keys, leeway and longest lifetime are those of its access tokens

@@ -21,23 +21,22 @@ pub(super) struct Logout {
     pub(super) kind: ScopeKind,
     pub(super) value: Box<str>,
     pub(super) issued_at: Unix,
-    /// Whether the token has a `sub`.
     pub(super) has_subject: bool,
     /// Whether the rules ask to revoke the whole subject ([`LogoutRules::whole_subject`]).
     pub(super) wants_subject: bool,
 }
 
-/// Checks the claims of a logout token whose signature is valid.
+/// Checks the claims of a logout token whose signature is valid. `access_rules` are the rules for access tokens.
 pub(super) fn check(
-    logout: &LogoutRules,
-    rules: &Rules,
+    logout_rules: &LogoutRules,
+    access_rules: &Rules,
     typ: Option<&str>,
     now: Unix,
     claims: &Map<String, Value>,
 ) -> Result<Logout, LogoutError> {
     let has_logout_type = typ.is_some_and(|typ| claims::same_type(typ, LOGOUT_TYPE));
     let has_generic_type = typ.is_none_or(|typ| claims::same_type(typ, "JWT"));
-    if !has_logout_type && (logout.require_type || !has_generic_type) {
+    if !has_logout_type && (logout_rules.require_type || !has_generic_type) {
         return Err(VerifyError::WrongType.into());
     }
     let event = claims.get("events").and_then(|events| events.get(LOGOUT_EVENT));
@@ -48,12 +47,12 @@ pub(super) fn check(
         return Err(LogoutError::HasNonce);
     }
     let audiences = claims::strings(claims, "aud")?.ok_or_else(|| VerifyError::MissingClaim("aud".into()))?;
-    if !claims::has_accepted_audience(&audiences, &logout.client_ids) {
+    if !claims::has_accepted_audience(&audiences, &logout_rules.client_ids) {
         return Err(VerifyError::WrongAudience.into());
     }
-    let issued_at = check_times(logout, rules, now, claims)?;
+    let issued_at = check_times(logout_rules, access_rules, now, claims)?;
     let missing = |name: &str| VerifyError::MissingClaim(name.to_owned());
-    // The specification requires `jti`. This node does not need it to detect replays, which change nothing.
+    // The specification requires `jti`. The node does not remember it, because replaying a logout changes nothing.
     if claims::text(claims, "jti")?.ok_or_else(|| missing("jti"))?.is_empty() {
         return Err(VerifyError::InvalidClaim("jti").into());
     }
@@ -61,7 +60,7 @@ pub(super) fn check(
     let has_subject = subject.is_some();
     // A token with both claims revokes only the session, unless `whole_subject` is set.
     let (kind, value) = match (session, subject) {
-        (_, Some(subject)) if logout.whole_subject => (ScopeKind::Subject, subject),
+        (_, Some(subject)) if logout_rules.whole_subject => (ScopeKind::Subject, subject),
         (Some(session), _) => (ScopeKind::Session, session),
         (None, Some(subject)) => (ScopeKind::Subject, subject),
         (None, None) => return Err(LogoutError::NobodyNamed),
@@ -71,22 +70,22 @@ pub(super) fn check(
         value,
         issued_at,
         has_subject,
-        wants_subject: logout.whole_subject,
+        wants_subject: logout_rules.whole_subject,
     })
 }
 
 /// Checks the times like those of an access token, and returns `iat`.
 fn check_times(
-    logout: &LogoutRules,
-    rules: &Rules,
+    logout_rules: &LogoutRules,
+    access_rules: &Rules,
     now: Unix,
     claims: &Map<String, Value>,
 ) -> Result<Unix, VerifyError> {
-    let leeway = rules.leeway.as_secs();
+    let leeway = access_rules.leeway.as_secs();
     let issued_at = claims::time(claims, "iat")?.ok_or_else(|| VerifyError::MissingClaim("iat".into()))?;
     let expires_at = match claims::time(claims, "exp")? {
         Some(expires_at) => expires_at,
-        None if logout.require_expiry => return Err(VerifyError::MissingClaim("exp".into())),
+        None if logout_rules.require_expiry => return Err(VerifyError::MissingClaim("exp".into())),
         None => issued_at.saturating_add(DEFAULT_LIFETIME.as_secs()),
     };
     if now >= expires_at.saturating_add(leeway) {
@@ -94,7 +93,7 @@ fn check_times(
     }
     claims::check_not_before(now, leeway, claims::time(claims, "nbf")?, Some(issued_at))?;
     // Revocations last at least until `iat` plus this limit. A logout token must not outlive its revocation.
-    let limit = rules.max_token_lifetime;
+    let limit = access_rules.max_token_lifetime;
     if expires_at.saturating_sub(issued_at) > limit.as_secs() {
         return Err(VerifyError::LifetimeTooLong { limit });
     }

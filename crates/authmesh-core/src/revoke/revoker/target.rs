@@ -149,9 +149,9 @@ impl SigningKey {
         let thumbprint = self.resolve_thumbprint(revoker)?;
         let issuer = revoker.verifier.shared.issuer(&self.issuer);
         let keys = issuer.and_then(|issuer| issuer.current_keys());
-        let copies = keys.iter().flat_map(|keys| keys.set.iter());
-        let copies = copies.filter(|key| key.thumbprint()[..] == thumbprint[..]);
-        let mut kids: BTreeSet<&str> = copies.filter_map(|key| key.kid()).map(|kid| &**kid).collect();
+        let jwks = keys.iter().flat_map(|keys| keys.set.iter());
+        let same_key = jwks.filter(|key| key.thumbprint()[..] == thumbprint[..]);
+        let mut kids: BTreeSet<&str> = same_key.filter_map(|key| key.kid()).map(|kid| &**kid).collect();
         if kids.is_empty() {
             kids.insert(self.name());
         }
@@ -239,7 +239,8 @@ impl Token {
     /// only reported after the signature and the claims have passed.
     pub(super) async fn resolve(&self, revoker: &Revoker) -> Result<VerifiedToken, RevokeError> {
         let verifier = &revoker.verifier;
-        // The caller need not prove that it owns the token's key.
+        // Revoking a key-bound token needs no DPoP proof. `provider_query` is `None` for a token that is verified by
+        // its signature, and `Some` for one that the provider validates.
         let verdict = match verifier.answer_without_proof(&self.0).await {
             Ok(answer) => Some(answer.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
@@ -267,11 +268,11 @@ impl Token {
                 )
             }
         };
-        // Decide whether a revocation of the subject may replace this one (see `collapse`). It may not if the issuer's
-        // tokens can lack `iat`, because it would also cover all such tokens in the future.
+        // Many revocations of single tokens can *collapse* into one of their subject. Not if the issuer's tokens can
+        // lack `iat`, because a revocation of the subject would also cover all such tokens in the future.
         let collapsible = subject.as_ref().zip(issued_at);
         let collapsible = collapsible.filter(|_| !verifier.accepts_without_issued_at(&issuer));
-        // Nor for an API key. The key outlives any revocation, so the revocation must match exactly its record.
+        // Nor for an API key. A key outlives any revocation, so the revocation must identify the one record to revoke.
         let collapsible = collapsible.filter(|_| !issuer.ends_with(API_KEYS_SUFFIX));
         let namer = &revoker.node().codec.namer;
         let token_subject = collapsible.map(|(subject, issued_at)| TokenSubject {
@@ -403,10 +404,12 @@ impl Target {
                 let doubts = id::forms(value)
                     .into_iter()
                     .map(|form| formats.doubt(issuer, *kind, None, &form));
+                // Warns only if every form is doubtful.
                 doubts.collect::<Option<Vec<_>>>()?.pop()
             }
             TargetKind::Claim(claim) => claim.doubt(revoker),
             TargetKind::Both(both) => {
+                // A mismatch with the known ID formats says more than the warning that no formats are known yet.
                 let is_mismatch = |doubt: &Doubt| matches!(doubt, Doubt::Unlike(_));
                 let (first, second) = (both.0.doubt(revoker), both.1.doubt(revoker));
                 first.clone().filter(is_mismatch).or(second).or(first)

@@ -52,7 +52,7 @@ impl Tally {
     }
 }
 
-/// A client and its issuer.
+/// A client ID and its issuer.
 type ClientKey = (Box<str>, Box<str>);
 
 #[derive(Debug, Default)]
@@ -137,8 +137,8 @@ pub struct MissCause {
 const MAX_REPORT_ROWS: usize = 20;
 
 impl Misses {
-    /// Records a valid token that missed L1. `token` is a hash of it.
-    pub(crate) fn record_miss(&self, now: Now, verdict: &Verdict, token: u64) {
+    /// Records a valid token that missed L1.
+    pub(crate) fn record_miss(&self, now: Now, verdict: &Verdict, token_hash: u64) {
         let lifetime = verdict.issued_at().map(|iat| verdict.expires_at().saturating_sub(iat));
         let is_recent = |iat: Unix| now.wall <= iat.saturating_add(JUST_ISSUED_SECONDS);
         let just_issued = verdict.issued_at().is_some_and(is_recent);
@@ -156,7 +156,7 @@ impl Misses {
         let mut periods = self.periods.lock();
         let tables = Periods::current_tables(&mut periods, now.boot);
         tables.misses += 1;
-        tables.tokens.add(token);
+        tables.tokens.add(token_hash);
         let is_client = |key: &ClientKey| *key.0 == *client && *key.1 == *issuer;
         count(tables.clients.count(is_client, || (client.into(), issuer.into())));
         count(tables.issuers.count(|key| **key == *issuer, || issuer.into()));
@@ -186,6 +186,7 @@ impl Misses {
 
     pub(crate) fn report(&self, now: Moment, usage: Usage) -> MissReport {
         let mut periods = self.periods.lock();
+        // Called only to start a new period if one is due.
         Periods::current_tables(&mut periods, now);
         let Periods {
             started_at,

@@ -1,8 +1,8 @@
 //! Markers for tokens that the provider has reported as inactive. While the provider does not respond, a token with a
 //! marker stays rejected. A marker ends when its token expires, or when the provider reports the token as active.
 //!
-//! A node keeps its markers in memory, and shares them as counters in Redis. A cached value would not do: it is lost
-//! when the cache is cleared, the revocation log is reset, or the next recheck's lock replaces it.
+//! A node keeps its markers in memory, and shares them as counters in Redis. An L2 cache entry would not do: it is
+//! lost when the cache is cleared, the revocation log is reset, or the next recheck's single-flight lock replaces it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
@@ -116,16 +116,18 @@ impl InactiveMarkers {
 
     /// The value of the marker in Redis, which changes whenever a node sets it. `None`: no marker, or no response.
     pub(super) async fn read_shared(&self, token: &SignedToken<'_>) -> Option<i64> {
-        let read = self.node.ports.store.counter(self.counter_name(&token.digest), false);
+        let (store, delete) = (&self.node.ports.store, false);
+        let read = store.counter(self.counter_name(&token.digest), delete);
         self.node.ask_l2("read", read).await?
     }
 
-    /// Removes the marker from Redis. Restores it if its value was not `expected`, as a node has set it again.
+    /// Removes the marker from Redis. If its value is no longer `expected`, a node has set it again, so it is restored.
     pub(super) async fn clear_shared(&self, token: &SignedToken<'_>, expected: Option<i64>) {
         if expected.is_none() {
             return;
         }
-        let take = self.node.ports.store.counter(self.counter_name(&token.digest), true);
+        let (store, delete) = (&self.node.ports.store, true);
+        let take = store.counter(self.counter_name(&token.digest), delete);
         let taken = self.node.ask_l2("store", take).await.flatten();
         if taken.is_some() && taken != expected {
             self.set(token).await;

@@ -36,7 +36,6 @@ pub(crate) struct TemporaryLimit {
 }
 
 impl TemporaryLimit {
-    /// The maximum age of a verdict, if a limit is in effect at `now`.
     pub(crate) fn max_age_at(&self, now: Moment) -> Option<Duration> {
         self.read(now).map(|(max_age, _)| max_age)
     }

@@ -33,7 +33,7 @@ pub(crate) struct VerifierState {
     pub(crate) logout_issuers: BTreeMap<Arc<str>, Arc<Issuer>>,
     /// URL patterns by which the node adds ("learns") issuers when their tokens arrive. No issuer matches two.
     pub(crate) templates: Vec<Arc<Template>>,
-    /// Providers that validate tokens, by issuer.
+    /// The issuers whose tokens are validated by a call to their provider, such as introspection.
     pub(crate) upstreams: BTreeMap<Arc<str>, Arc<Upstream>>,
     /// By issuer, the components that confirm with the provider that a signed token is still active.
     pub(crate) rechecks: BTreeMap<Arc<str>, Arc<Rechecker>>,
@@ -43,6 +43,7 @@ pub(crate) struct VerifierState {
     pub(crate) id_formats: IdFormats,
     /// The DPoP proofs that were already used.
     pub(crate) replays: ReplayCache,
+    /// A limit on the age of verdicts that an operator has set for debugging.
     pub(crate) temporary_limit: TemporaryLimit,
     /// The cache tag that all verdicts have. Invalidating it clears them on every node.
     pub(crate) all_verdicts: ScopeId,
@@ -73,8 +74,7 @@ impl VerifierState {
         self.is_configured(issuer) || self.find_issuer(issuer).is_some()
     }
 
-    /// Finds an issuer with a JWKS. Configured issuers, including those with a provider, take precedence over
-    /// templates.
+    /// Finds an issuer with a JWKS. An issuer in `issuers` or `upstreams` never matches a template.
     pub(crate) fn find_issuer(&self, issuer: &str) -> Option<KnownIssuer<'_>> {
         if let Some(issuer) = self.issuers.get(issuer) {
             return Some(KnownIssuer::Issuer(issuer));
@@ -94,7 +94,7 @@ impl VerifierState {
         logout_only.or_else(|| self.find_issuer(issuer))
     }
 
-    /// The named claims of an issuer, or of a template by its pattern. `None`: the mesh does not know it.
+    /// The aliases, such as `roles`, that an issuer defines for claims. `issuer` may also be the pattern of a template.
     pub(crate) fn claim_names(&self, issuer: &str) -> Option<&ClaimNames> {
         if let Some(upstream) = self.upstreams.get(issuer) {
             return Some(&upstream.provider.claims);
@@ -144,7 +144,7 @@ impl VerifierState {
         configured.cloned().chain(learned)
     }
 
-    /// The URLs of all configured and learned issuers, including those with a provider.
+    /// The URLs of all configured and learned issuers, including `upstreams`.
     pub(crate) fn issuer_urls(&self) -> Vec<String> {
         let with_keys = self.all_issuers().map(|issuer| issuer.url.to_string());
         with_keys
@@ -163,7 +163,8 @@ impl VerifierState {
         }
         let kid = jws.header().kid().map_or("", |kid| kid);
         let has_key = |set: &KeySet| !matches!(set.candidates(jws.header()), Err(JwsError::UnknownKey));
-        issuer.await_key(node, kid, true, has_key).await
+        let may_ask_other_nodes = true;
+        issuer.await_key(node, kid, may_ask_other_nodes, has_key).await
     }
 
     pub(crate) fn now(&self) -> Moment {

@@ -25,7 +25,7 @@ const JOINED_BATCH: usize = 3;
 /// Why the node keeps an address. An address without a reason is forgotten, unless it belongs to a member.
 #[derive(Debug, Default)]
 struct Reasons {
-    /// The seeds whose latest lookup returned the address.
+    /// The seeds (configured host names or addresses) whose latest DNS lookup returned the address, by index.
     seeds: BTreeSet<usize>,
     suggested_at: Option<Moment>,
 }
@@ -38,7 +38,7 @@ impl Reasons {
 
 #[derive(Debug)]
 pub(crate) struct AddressBook {
-    me: SocketAddr,
+    own_address: SocketAddr,
     addresses: BTreeMap<SocketAddr, Reasons>,
     /// Other addresses of this node, known because its own datagrams came back. A subset of `addresses`.
     aliases: BTreeSet<SocketAddr>,
@@ -46,15 +46,15 @@ pub(crate) struct AddressBook {
     responders: BTreeMap<SocketAddr, Origin>,
     /// The result of [`AddressBook::seed_origins`] may have changed.
     has_changed: bool,
-    /// Where the next round continues.
+    /// The next round of contacts continues after this address.
     last_contacted: Option<SocketAddr>,
     next_round: Moment,
 }
 
 impl AddressBook {
-    pub(crate) const fn new(me: SocketAddr, now: Moment) -> Self {
+    pub(crate) const fn new(own_address: SocketAddr, now: Moment) -> Self {
         Self {
-            me,
+            own_address,
             addresses: BTreeMap::new(),
             aliases: BTreeSet::new(),
             responders: BTreeMap::new(),
@@ -93,7 +93,7 @@ impl AddressBook {
     }
 
     /// Adds an address, and returns its reasons for the caller to fill in. A full table evicts an address without a
-    /// reason, or else the address with the oldest suggestion. Seed addresses are never evicted.
+    /// reason, or else the address with the oldest suggestion. `None`: the table is full of seed addresses.
     fn entry(&mut self, address: SocketAddr, now: Moment) -> Option<&mut Reasons> {
         if !self.addresses.contains_key(&address) {
             if self.addresses.len() >= MAX_ADDRESSES {
@@ -136,12 +136,11 @@ impl AddressBook {
     /// For each address of a seed, the node that answers there, if known.
     pub(crate) fn seed_origins(&self, me: Origin) -> Vec<Option<Origin>> {
         let seed_addresses = self.addresses.iter().filter(|(_, reasons)| !reasons.seeds.is_empty());
-        seed_addresses
-            .map(|(addr, _)| match *addr == self.me || self.aliases.contains(addr) {
-                true => Some(me),
-                false => self.responders.get(addr).copied(),
-            })
-            .collect()
+        let responder = |address: &SocketAddr| match *address == self.own_address || self.aliases.contains(address) {
+            true => Some(me),
+            false => self.responders.get(address).copied(),
+        };
+        seed_addresses.map(|(address, _)| responder(address)).collect()
     }
 
     pub(crate) const fn next_round(&self) -> Moment {
@@ -167,7 +166,7 @@ impl AddressBook {
         self.aliases.retain(|address| addresses.contains_key(address));
         self.responders.retain(|address, _| addresses.contains_key(address));
         let mut candidates: BTreeSet<_> = self.addresses.keys().copied().chain(former_members).collect();
-        candidates.retain(|to| !members.contains(to) && !self.aliases.contains(to) && *to != self.me);
+        candidates.retain(|to| !members.contains(to) && !self.aliases.contains(to) && *to != self.own_address);
         let is_after_last = |address: &&SocketAddr| self.last_contacted.is_none_or(|last| **address > last);
         let targets: Vec<_> = candidates
             .iter()

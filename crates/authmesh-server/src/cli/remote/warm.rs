@@ -20,7 +20,7 @@ const EXTRA_TIMEOUT: Duration = Duration::from_secs(70);
 const MAX_LIST_BYTES: u64 = 256 << 20;
 /// No node accepts a longer token.
 const MAX_TOKEN_BYTES: usize = 1 << 20;
-/// This limit and the next are half of what the node accepts in one request.
+// A batch is at most half of what the node accepts in one request.
 const MAX_BATCH_TOKENS: usize = 500;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
@@ -96,12 +96,12 @@ pub(crate) fn run(args: &WarmArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let admin = AdminClient::new(&args.client, io)?;
     // Read all tokens before sending any, so that an invalid list is not processed partly.
     let tokens = args.tokens.as_ref().map(|path| read_tokens(path, io)).transpose()?;
-    let has_keys = args.no_keys || fetch_keys(&admin, io)?;
-    let is_verified = match tokens {
+    let keys_ok = args.no_keys || fetch_keys(&admin, io)?;
+    let tokens_ok = match tokens {
         Some(tokens) => verify(&admin, &tokens, io)?,
         None => true,
     };
-    Ok(if has_keys && is_verified { Exit::Yes } else { Exit::No })
+    Ok(if keys_ok && tokens_ok { Exit::Yes } else { Exit::No })
 }
 
 /// Makes the node fetch every JWKS. Returns whether all fetches succeeded.

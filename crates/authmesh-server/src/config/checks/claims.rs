@@ -15,6 +15,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
     let mut claim_names = BTreeSet::from([ClaimNames::ROLES.to_owned()]);
     for index in 0..settings.count("issuers") {
         let path = format!("issuers[{index}].claims");
+        // That error is already reported, and would make valid names look unknown.
         if settings.is_invalid(&path) {
             return;
         }

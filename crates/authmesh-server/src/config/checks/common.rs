@@ -33,7 +33,8 @@ fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
 pub(crate) fn reject_if_set(settings: &ValueMap, switch: &str, message: &str, problems: &mut Diagnostics) {
     let section = switch.split('.').next().unwrap_or_default();
     for setting in catalog::settings_in(None).filter(|setting| setting.section() == section) {
-        // Skip settings that have a default, except non-empty lists, because `config print` writes all defaults out.
+        // The output of `config print` sets every default and must pass this check. So only a setting without a
+        // default, or a non-empty list, counts as the user's choice.
         let is_custom = matches!(setting.fallback, Fallback::Unset { .. }) || !settings.list(setting.path).is_empty();
         if is_custom && setting.path != switch && settings.is_set(setting.path) {
             problems.report(settings, setting.path, message);

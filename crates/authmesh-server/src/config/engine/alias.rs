@@ -18,7 +18,7 @@ pub(crate) fn preferred_path(path: &str) -> Cow<'_, str> {
     renamed.map_or(Cow::Borrowed(path), Cow::Owned)
 }
 
-/// The name of a variable with the preferred name of its section.
+/// Like [`preferred_path`], for the name of an environment variable.
 pub(crate) fn preferred_variable(name: &str) -> Cow<'_, str> {
     let renamed = ALIASES
         .iter()

@@ -37,10 +37,8 @@ pub(crate) fn effective(settings: &[Effective]) -> String {
 }
 
 fn assignment(setting: &Effective) -> String {
-    let key = setting
-        .setting
-        .rsplit_once('.')
-        .map_or(setting.setting.as_str(), |(_, key)| key);
+    let path = setting.setting.as_str();
+    let key = path.rsplit_once('.').map_or(path, |(_, key)| key);
     match &setting.value {
         Some(value) if !setting.secret => format!("{key} = {value}"),
         // Secrets are not allowed in files, and the output must be a valid file.
@@ -79,7 +77,7 @@ pub fn default_file() -> String {
          effective configuration.",
     );
     for section in SECTIONS {
-        // Optional sections are commented out completely.
+        // A group is a repeated section, such as `[[routes]]`. One that may be absent is commented out completely.
         let is_optional = GROUPS
             .iter()
             .any(|group| group.min == 0 && section.path.starts_with(group.name));
@@ -102,6 +100,7 @@ pub fn default_file() -> String {
 
 fn write_setting(out: &mut String, setting: &Setting, is_optional: bool) {
     write_comment(out, setting.doc);
+    // For a repeated section, this is the environment variable of its first entry.
     let variable = setting.variable(0);
     if setting.kind.is_secret() {
         write_comment(
@@ -122,18 +121,14 @@ fn write_setting(out: &mut String, setting: &Setting, is_optional: bool) {
     write_comment(out, &format!("Value: {}.{default}", setting.kind.describe()));
     write_comment(out, &format!("Variable: {variable}"));
 
-    // Required settings are empty until they are filled in.
     let is_required = !is_optional && matches!(setting.fallback, Fallback::Required { .. });
-    let value = if is_required {
-        "\"\"".to_owned()
-    } else {
-        example(setting)
-    };
-    let hash = if is_required { "" } else { "#" };
-    out.push_str(&format!("{hash}{} = {value}\n", setting.key()));
+    out.push_str(&match is_required {
+        true => format!("{} = \"\"\n", setting.key()),
+        false => format!("#{} = {}\n", setting.key(), example(setting)),
+    });
 }
 
-/// The default or an example as TOML.
+/// The default or an example as TOML. Both are stored as strings, so they are first parsed like user input.
 pub(crate) fn example(setting: &Setting) -> String {
     let input = setting.kind.read(&setting.fallback.example(), Location::Missing);
     let value = setting.kind.check("", &input, &mut Diagnostics::default());

@@ -82,12 +82,12 @@ pub(crate) async fn serve<F: FastPath>(
             },
         };
         is_failing = false;
+        // A regular slot may have become free during the wait for a client.
         let slot = slots.try_upgrade(slot);
         let overflow = slot.overflow().cloned();
-        let service = if overflow.is_some() {
-            &overflow_service
-        } else {
-            &service
+        let service = match overflow {
+            Some(_) => &overflow_service,
+            None => &service,
         };
         // Connections that are opened after start-up skip the start-up middleware.
         let service = match startup.has_ended() {
@@ -122,7 +122,7 @@ pub(crate) async fn serve<F: FastPath>(
             let (mut connection, mut slot_expiry) = (pin!(connection), pin!(slot.expired()));
             let mut is_closing = false;
             loop {
-                // Every request wakes this task, but these futures are rarely ready.
+                // Every request wakes this task. `poll_on_wake` polls these futures only if one of them did.
                 let close = poll_on_wake(async {
                     tokio::select! {
                         () = slot_expiry.as_mut() => Close::Now,

@@ -90,7 +90,7 @@ fn use_generated_credential(config: &mut Config, folder: &Path) -> bool {
     config.admin.token.is_some()
 }
 
-/// Fails if the folder has a snapshot, but no key ring to open it.
+/// Puts the snapshot and key ring into `folder`, unless configured. Fails if a snapshot there lacks its key ring.
 fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), String> {
     if config.marks.snapshot.is_some() {
         return Ok(());
@@ -107,7 +107,7 @@ fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), S
     };
     let (snapshot, ring) = (folder.join("marks"), folder.join(GENERATED_RING_FILE));
     let needs_ring = config.cluster.key_ring_file.is_none();
-    // An inaccessible directory may contain a snapshot.
+    // An error counts as an existing snapshot, because an inaccessible directory may contain one.
     if !snapshot.try_exists().unwrap_or(true) {
         if let Err(error) = prepare(folder, needs_ring) {
             tracing::warn!(
@@ -141,7 +141,7 @@ fn check_ring(snapshot: &Path, ring: &Path) -> Result<(), String> {
     })
 }
 
-/// Returns systemd's state directory or a mounted volume. A container's other directories are not persistent.
+/// Returns systemd's `$STATE_DIRECTORY`, or [`VOLUME`] if `mounts` lists it. A container loses its other directories.
 fn find_state_dir(state_directory: Option<&OsStr>, mounts: &str) -> Option<PathBuf> {
     let systemd_dir = state_directory.and_then(|list| std::env::split_paths(list).next());
     let systemd_dir = systemd_dir.filter(|folder| folder.is_absolute());
@@ -158,7 +158,7 @@ fn is_volume(mounts: &str) -> bool {
 
 /// Checks that the directory is writable, and creates the key ring if it is needed and missing.
 fn prepare(folder: &Path, needs_ring: bool) -> Result<(), String> {
-    // The node locks this file as well.
+    // Tests with the snapshot's lock file, which the node would create anyway.
     let lock = folder.join("marks.lock");
     let lock_file = OpenOptions::new().create(true).append(true).mode(0o600).open(&lock);
     lock_file.map_err(|error| format!("{}: {error}", lock.display()))?;

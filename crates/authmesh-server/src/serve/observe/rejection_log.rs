@@ -9,11 +9,11 @@ use http::HeaderMap;
 use super::trail::with_source_sync;
 
 /// Logs why a request was rejected. Skips outages, because the node already logs them.
-pub(crate) fn log(mesh: &AuthMesh, source: &TokenSource, head: &RequestHead<'_>, rejection: &Rejection) {
+pub(crate) fn log(mesh: &AuthMesh, token_source: &TokenSource, head: &RequestHead<'_>, rejection: &Rejection) {
     if !rejection.status().is_client_error() {
         return;
     }
-    let token = bearer::find_presented(head, source).ok().flatten();
+    let token = bearer::find_presented(head, token_source).ok().flatten();
     let (host, path) = host_and_path(head.headers);
     let refusal = Refusal {
         reason: rejection.problem(),
@@ -27,7 +27,7 @@ pub(crate) fn log(mesh: &AuthMesh, source: &TokenSource, head: &RequestHead<'_>,
     with_source_sync(client_address, || mesh.verifier().log_refusal(&refusal));
 }
 
-/// Returns the host and path that the proxy sends. They are only logged, so contradictions do not matter.
+/// Returns the host and path that the proxy sends. They are only logged, so it is harmless if headers disagree.
 fn host_and_path(headers: &HeaderMap) -> (Option<&str>, Option<&str>) {
     let url = first_header(headers, &["x-original-url"]);
     let (host, path) = match url.and_then(|url| url.split_once("://")) {

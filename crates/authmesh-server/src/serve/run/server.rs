@@ -36,22 +36,22 @@ pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signal
     }
     let mut config = loaded.config;
     state_dir::use_ring_beside_snapshot(&mut config)?;
-    let state = state_dir::apply_defaults(&mut config);
+    let state_dir_status = state_dir::apply_defaults(&mut config);
 
     let metrics = Metrics::with_exporters(&exporters)?;
     let files = WatchedFiles::default();
     exporters.watch(&files);
     files.watch_for_errors(&config);
-    let sockets = Sockets::bind(&config, state.has_generated_credential, &files).await?;
+    let sockets = Sockets::bind(&config, state_dir_status.has_generated_credential, &files).await?;
     let address = sockets.forward.local_addr().map_err(ServeError::new)?;
     let (admin, logout) = (sockets.admin_address(), sockets.logout_address());
     let limits = Limits::new(&config, max_files, sockets.optional_listener_count());
 
-    let builder = NodeBuilder::new(&config, address, state.snapshot_error, &metrics, &files).await?;
+    let builder = NodeBuilder::new(&config, address, state_dir_status.snapshot_error, &metrics, &files).await?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
     let stop = signals.enable_graceful_stop();
     let node = builder.start().await?;
-    // The last export of the metrics reads them from the mesh, so this handle outlives the listeners.
+    // The last export of the metrics reads them from the mesh, so this handle must outlive the listeners.
     let mesh = node.sign_out.mesh.clone();
     let settings = ForwardSettings::from_config(&config, &mesh)?;
     let running_node = RunningNode::start(node, sockets, settings, limits);
@@ -76,7 +76,7 @@ pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signal
     Ok(reason)
 }
 
-/// Resolves when the other members have forgotten this node, which can then never become coherent again.
+/// Resolves when this node has been removed from the cluster, after which it can never become coherent again.
 async fn wait_until_forgotten(mesh: &AuthMesh) {
     let mut timer = tokio::time::interval(Duration::from_secs(1));
     loop {

@@ -1,4 +1,5 @@
-//! `authmesh keyring status` for token records: counts the signing keys, sessions and one-time codes per key.
+//! `authmesh keyring status` for the token database: counts the signing keys, sessions and one-time codes that depend
+//! on each encryption key of the key ring. The first key of the ring is the one in use.
 
 use std::path::Path;
 

@@ -1,5 +1,6 @@
 //! Parses the lists and tables of IDs that people, databases and spreadsheets produce.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use authmesh::text;
@@ -10,7 +11,7 @@ use crate::names;
 
 /// Maximum number of values in a list. It equals the default capacity of a node's revocation table.
 pub(super) const MAX_VALUES: usize = 1_000_000;
-/// Spreadsheets round long numeric IDs, which then end in zeros. At most one in this many intact IDs looks that way.
+/// Spreadsheets round long numeric IDs, which then end in zeros. Up to one in this many IDs may end so by chance.
 const IDS_PER_FALSE_POSITIVE: usize = 20;
 /// A column counts as rounded only if an ID has lost `MIN_LOST_DIGITS` digits, or `MIN_ROUNDED_ROWS` rows look rounded.
 const MIN_LOST_DIGITS: usize = 5;
@@ -43,7 +44,7 @@ pub(super) struct ListEntry {
     pub(super) line: usize,
 }
 
-/// A remark about a row. The reason never contains the value.
+/// Why a row is skipped or looks wrong. The reason never contains the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RowNote {
     pub(super) line: usize,
@@ -111,17 +112,17 @@ impl List {
         self.skipped.push(RowNote { line, reason });
     }
 
-    /// Records the extra lines of a multi-line `row` as skipped if they pass `is_row`. Many programs do not quote
+    /// Records the extra lines of a multi-line `row` as skipped if they look like rows. Many programs do not quote
     /// cells, so a quotation mark in one cell can pair up with one in a later row, and hide the rows in between.
-    fn skip_swallowed_rows(&mut self, row: &Row<'_>, is_row: impl Fn(&str) -> bool) {
+    fn skip_swallowed_rows(&mut self, row: &Row<'_>, looks_like_row: impl Fn(&str) -> bool) {
         const REASON: &str = "is inside a quoted cell of an earlier row: remove the stray quotation mark, or the line \
                               break in that cell";
         let mut lines = (row.line..).zip(split_lines(row.text)).peekable();
         let Some((_, first_text)) = lines.next() else { return };
         while let Some((line, text)) = lines.next() {
             // If the first line lacks columns, the last line holds the rest of this row.
-            let is_rest = lines.peek().is_none() && !is_row(first_text);
-            if !text.trim().is_empty() && is_row(text) && !is_rest {
+            let continues_this_row = lines.peek().is_none() && !looks_like_row(first_text);
+            if !text.trim().is_empty() && looks_like_row(text) && !continues_this_row {
                 self.skip(line, REASON);
             }
         }
@@ -201,14 +202,8 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
             let header = leading_rows.find_map(|row| row.ok().filter(|row| row.cells.iter().any(is_column)))?;
             Some((header, rows))
         });
-    // On a tie, prefer the earlier candidate, because the last one does not split lines at all.
-    let header = headers.reduce(|best, next| {
-        if next.0.cells.len() > best.0.cells.len() {
-            next
-        } else {
-            best
-        }
-    });
+    // On a tie, `min_by_key` returns the first candidate. That matters, because the last one does not split lines.
+    let header = headers.min_by_key(|(header, _)| Reverse(header.cells.len()));
     let Some((header, mut rows)) = header else {
         return Err(format!(
             "there is no column \"{}\"{}",
@@ -228,7 +223,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     let (separators, width) = (rows.separators, header.cells.len());
     // A line inside a quoted cell is either a row hidden by a stray quotation mark, or real text such as an address.
     // Real text rarely has all columns and an ID that resembles `own_id`, the ID of the enclosing row.
-    let is_row = |text: &str, own_id: Option<&String>| {
+    let looks_like_row = |text: &str, own_id: Option<&String>| {
         let cells: Vec<_> = text.split(separators).map(text::bare).collect();
         let is_id = |id: &&str| {
             !id.is_empty() && own_id.is_none_or(|own_id| character_classes(own_id) == character_classes(id))
@@ -236,14 +231,14 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
         width == 1 || (cells.len() >= width && (separators == ['\t'] || cells.get(index).is_some_and(is_id)))
     };
     let mut list = List::default();
-    list.skip_swallowed_rows(&header, |text| width > 1 && is_row(text, None));
+    list.skip_swallowed_rows(&header, |text| width > 1 && looks_like_row(text, None));
     for row in rows {
         let row = row?;
         let own_id = row
             .cells
             .get(index)
             .filter(|id| !id.is_empty() && !id.contains(['\r', '\n']));
-        list.skip_swallowed_rows(&row, |text| is_row(text, own_id));
+        list.skip_swallowed_rows(&row, |text| looks_like_row(text, own_id));
         let Row { line, mut cells, .. } = row;
         let used_cells = cells
             .iter()

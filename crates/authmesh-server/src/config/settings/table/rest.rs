@@ -1,7 +1,8 @@
 //! Settings of routes, logging, the audit trail, telemetry and dangerous options.
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none.
+//! is a fixed default, and `Unset` means that there is none. `list` takes a noun for messages, the minimum and maximum
+//! length, and the check for each element. Roles have the same syntax as audiences.
 
 use super::*;
 use crate::config::base::rules::{conditions, identity, telemetry};

@@ -1,4 +1,4 @@
-//! Read-only reports about a node: counters, health and recent events.
+//! Read-only reports about a node: counters, health, and the recent events of its audit trail.
 
 use authmesh::{Health, MissReport, Stats, Status};
 use axum::Json;

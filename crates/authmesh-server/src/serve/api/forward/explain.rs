@@ -36,6 +36,7 @@ impl ForwardState {
         if let Some(explanation) = last_acceptance {
             return Ok(explanation);
         }
+        // No rule applies, so the route is public.
         let mut explanation = self.mesh.verifier().explain(token).await;
         (explanation.decision, explanation.code) = (Decision::Accepted, None);
         explanation.hint = Some("the route is public, so the node accepts the request with any token".to_owned());
@@ -69,7 +70,7 @@ impl ForwardState {
         Ok(headers)
     }
 
-    /// Runs the checks that can cause a 403.
+    /// Runs the checks that can cause a 403: the required scopes, roles and claims, and the size of the claim headers.
     fn check_rule(&self, guard: &Guard, verdict: &Verdict) -> Result<(), Rejection> {
         guard.demands().check(verdict)?;
         self.settings.claims.write(verdict, &mut HeaderMap::new())
@@ -79,7 +80,7 @@ impl ForwardState {
 /// Turns the explanation of a valid token into that of a 403.
 fn reject(explanation: &mut Explanation, rejection: &Rejection) {
     explanation.decision = Decision::Refused;
-    // Error codes are problem names with underscores.
+    // The error code is the name of the RFC 9457 problem type, with underscores in place of hyphens.
     explanation.code = Some(match rejection.problem() {
         "insufficient-scope" => "insufficient_scope",
         "insufficient-role" => "insufficient_role",
@@ -88,5 +89,6 @@ fn reject(explanation: &mut Explanation, rejection: &Rejection) {
         other => other,
     });
     explanation.reason = rejection.operator_detail().into_owned();
+    // These fields describe the cache lookup, and are set only for accepted tokens.
     (explanation.outcome, explanation.level, explanation.age_seconds) = (None, None, None);
 }

@@ -15,7 +15,8 @@ pub(crate) fn export(node: &str, meter: &Meter) {
     with_metadata(meter.u64_observable_counter("authmesh.lines.dropped"))
         .with_callback(move |observer| {
             let dropped = output::dropped();
-            // Report zeros too, because an alert sees no increase when a series first appears.
+            // Report zeros too, because an alert sees no increase when a series first appears. `collector` counts the
+            // audit events that did not reach the OpenTelemetry collector.
             for (kind, count) in [
                 ("log", dropped.log),
                 ("audit", dropped.audit),

@@ -39,7 +39,8 @@ pub(crate) fn export(app: &Arc<ForwardState>, node: &str, meter: &Meter) {
         .build();
 }
 
-/// The counters by label. `would_have_passed`: the cache accepted a token that direct verification rejected.
+/// The counters by label. `drawn` requests were chosen to use the cache. `would_have_passed`: the cache accepted a
+/// token that direct verification rejected.
 const fn results(stats: RolloutStats) -> [(&'static str, u64); 5] {
     [
         ("in_share", stats.drawn),

@@ -32,13 +32,14 @@ const BODY_LIMIT: usize = 64 << 10;
 
 #[derive(Debug)]
 struct OAuthState {
+    /// The node, with its token records and the means to sign users out at their providers.
     node: SignOutService,
     clients: Clients,
     endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
 }
 
-/// Serves `/follow`. Also serves `/introspect` and `/revoke` if any clients are configured.
+/// Serves `/follow`, whose subscribers are *followers*. Also serves `/introspect` and `/revoke` if there are clients.
 pub(crate) fn router(
     node: SignOutService,
     clients: Clients,
@@ -54,10 +55,9 @@ pub(crate) fn router(
     });
     let with_metrics = |endpoint, method: MethodRouter<Arc<OAuthState>>| {
         let endpoint_metrics = Arc::clone(&endpoint_metrics);
-        let hint = if endpoint == EndpointLabel::Follow {
-            "use GET"
-        } else {
-            "use POST"
+        let hint = match endpoint {
+            EndpointLabel::Follow => "use GET",
+            _ => "use POST",
         };
         let method = method
             .fallback(move || async move { oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", hint) });

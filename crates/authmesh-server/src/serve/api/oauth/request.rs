@@ -1,6 +1,6 @@
 //! Parses the form of an `/introspect` or `/revoke` request, and authenticates its client.
 
-use axum::extract::{Form as Body, FromRequest as _, Request};
+use axum::extract::{Form as UrlEncoded, FromRequest as _, Request};
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Deserializer};
@@ -53,9 +53,9 @@ impl OAuthState {
         }
         let headers = request.headers().clone();
         let peer = request.extensions().get::<PeerAddr>().copied();
-        let body = tokio::time::timeout(self.limits.request_timeout, Body::<Form>::from_request(request, &()));
-        let mut form = match body.await {
-            Ok(Ok(Body(form))) => form,
+        let body = UrlEncoded::<Form>::from_request(request, &());
+        let mut form = match tokio::time::timeout(self.limits.request_timeout, body).await {
+            Ok(Ok(UrlEncoded(form))) => form,
             Ok(Err(error)) if error.status() == StatusCode::PAYLOAD_TOO_LARGE => {
                 let description = "the body is larger than 64 KiB";
                 return Err(oauth_error(error.status(), "invalid_request", description));

@@ -26,9 +26,9 @@ use crate::serve::api::rest::openapi;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
+// The names omit the prefix `tokens:`. A caller needs any one scope of a list.
 /// Allows issuing any kind of token, so its holder can act as any user.
 const ISSUE_SCOPES: &[&str; 1] = &["issue"];
-/// Either scope allows links and codes.
 const LINK_SCOPES: &[&str; 2] = &["link", "issue"];
 const END_SCOPES: &[&str; 1] = &["end"];
 
@@ -55,7 +55,7 @@ where
 impl Input for TokenTable {}
 
 /// The response to a change that is recorded in the audit trail.
-type Change<T> = Result<(Extension<AuditSubject>, Json<T>), Problem>;
+type AuditedResult<T> = Result<(Extension<AuditSubject>, Json<T>), Problem>;
 
 fn audited<T>(subject: impl ToString, response: T) -> (Extension<AuditSubject>, Json<T>) {
     (Extension(AuditSubject(subject.to_string())), Json(response))
@@ -224,7 +224,7 @@ async fn peek(
     }
 }
 
-async fn consume(TokenTable(tokens): TokenTable, JsonBody(body): JsonBody<ConsumeRequest>) -> Change<Record> {
+async fn consume(TokenTable(tokens): TokenTable, JsonBody(body): JsonBody<ConsumeRequest>) -> AuditedResult<Record> {
     let body = body.resolve_alias()?;
     let record = match (body.token, body.owner, body.code) {
         (Some(token), None, None) => tokens.consume(&body.purpose, &token).await?,
@@ -253,7 +253,7 @@ async fn show(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>)
     tokens.get(id).await?.map(Json).ok_or_else(not_found)
 }
 
-async fn end(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> Change<Ended> {
+async fn end(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> AuditedResult<Ended> {
     match tokens.end(id).await {
         Ok(ended) => Ok(audited(id, ended)),
         Err(Error::Refused(Refusal::Unknown)) => Err(not_found()),
@@ -261,8 +261,8 @@ async fn end(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) 
     }
 }
 
-/// Returns the owner with `+` read literally. In a query, `+` means a space, but many clients do not encode it in an
-/// address such as `ann+work@example.com`.
+/// Returns the owner with `+` read literally, to try if the decoded owner has no tokens. In a query, `+` means a space,
+/// but many clients do not encode it in an address such as `ann+work@example.com`.
 fn owner_with_plus(uri: &Uri) -> Option<String> {
     let encoded = uri.query().filter(|query| query.contains('+'))?.replace('+', "%2B");
     let uri = format!("/?{encoded}").parse().ok()?;
@@ -329,7 +329,7 @@ async fn end_all(
     TokenTable(tokens): TokenTable,
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
-) -> Change<Ended> {
+) -> AuditedResult<Ended> {
     let end = async |owner: &str| match &kind {
         Some(kind) => tokens.end_all(owner, kind).await,
         None => tokens.delete_owner(owner).await,
@@ -348,7 +348,7 @@ async fn end_all(
 async fn import(
     TokenTable(tokens): TokenTable,
     JsonBody(ImportRequest(keys)): JsonBody<ImportRequest>,
-) -> Change<ImportResponse> {
+) -> AuditedResult<ImportResponse> {
     let mut response = ImportResponse::default();
     for (at, key) in keys.into_iter().enumerate() {
         let result = match Imported::from_json(key) {
@@ -376,14 +376,17 @@ async fn import(
 async fn rotate(
     TokenTable(tokens): TokenTable,
     JsonBody(RotateRequest { compromised }): JsonBody<RotateRequest>,
-) -> Change<Rotated> {
+) -> AuditedResult<Rotated> {
     let rotated = tokens.rotate_key(compromised.as_deref()).await?;
     let rotated = rotated.ok_or_else(|| Problem::new(problem::KEY_NOT_FOUND, "no signing key has this `kid`"))?;
     Ok(audited(format!("signing key {}", rotated.replaced), rotated))
 }
 
 /// Secures a table that was restored from a backup, or revokes the API keys that the given audit trail lists.
-async fn restore(TokenTable(tokens): TokenTable, JsonBody(body): JsonBody<RestoreRequest>) -> Change<RestoreResponse> {
+async fn restore(
+    TokenTable(tokens): TokenTable,
+    JsonBody(body): JsonBody<RestoreRequest>,
+) -> AuditedResult<RestoreResponse> {
     match body {
         RestoreRequest { after, trail: None } => {
             let progress = tokens.restored(after).await?;

@@ -132,7 +132,7 @@ impl CreateRequest {
         ["link", "code"].contains(&&*self.kind)
     }
 
-    /// Whether consuming the token revokes tokens that the user cannot replace by signing in again.
+    /// Whether consuming the link or code revokes tokens, such as API keys, that signing in again does not replace.
     pub(super) fn ends_more_than_sessions(&self) -> bool {
         self.ends.as_ref().is_some_and(|kind| kind != "session")
     }
@@ -146,18 +146,14 @@ impl CreateRequest {
             "code" => New::code(purpose, &self.owner),
             _ => return Err(bad_value("`kind` must be api-key, session, link or code")),
         };
-        let (single_use, session) = ("links and codes", "sessions");
-        for (name, is_given, kinds) in [
+        let single_use = ("links and codes", self.is_single_use());
+        let session = ("sessions", self.kind == "session");
+        for (name, is_given, (kinds, applies)) in [
             ("purpose", self.purpose.is_some(), single_use),
             ("ends", self.ends.is_some(), single_use),
             ("retry_for_seconds", self.retry_for_seconds.is_some(), session),
             ("access", self.access.is_some(), session),
         ] {
-            let applies = match &*self.kind {
-                "link" | "code" => kinds == single_use,
-                "session" => kinds == session,
-                _ => false,
-            };
             if is_given && !applies {
                 return Err(bad_value(format!("`{name}` applies only to {kinds}")));
             }

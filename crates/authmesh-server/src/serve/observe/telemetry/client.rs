@@ -153,7 +153,7 @@ async fn send(http: &reqwest::Client, request: Request<Bytes>) -> Result<Respons
     Ok(response.body(Bytes::from(body))?)
 }
 
-/// The innermost cause, which is the most specific.
+/// The innermost cause, which is the most specific. A TLS error is rewritten in plain words.
 fn describe_error(error: &(dyn Error + 'static)) -> String {
     let cause = std::iter::successors(Some(error), |&error| error.source()).last();
     tls_in_words(&cause.unwrap_or(error).to_string())
@@ -200,6 +200,7 @@ impl ExportLog {
         let mut outages = self.outages.lock();
         let outage = outages.entry(endpoint.to_owned()).or_default();
         if let Some(error) = error {
+            // `Some`: a log line is due. It has the number of failures that were not logged.
             if let Some(omitted) = outage.failed(now, error) {
                 tracing::warn!(
                     target: TARGET, endpoint, error, failures_left_out = Some(omitted).filter(|omitted| *omitted > 0),

@@ -47,9 +47,7 @@ impl EndpointMetrics {
         let weak = Arc::downgrade(&endpoints);
         with_metadata(meter.u64_observable_counter("authmesh.requests"))
             .with_callback(move |observer| {
-                let Some(endpoints) = weak.upgrade() else {
-                    return;
-                };
+                let Some(endpoints) = weak.upgrade() else { return };
                 for (endpoint, status, count) in endpoints.read() {
                     let labels = [
                         KeyValue::new("node", endpoints.node.clone()),
@@ -101,7 +99,7 @@ impl EndpointMetrics {
     }
 }
 
-/// Gives an instrument its unit and description from the table of metrics.
+/// Gives an instrument its unit and description from the SDK's catalog of metrics.
 pub(crate) fn with_metadata<I, M>(builder: AsyncInstrumentBuilder<'_, I, M>) -> AsyncInstrumentBuilder<'_, I, M> {
     match authmesh::metrics().iter().find(|metric| metric.name == builder.name) {
         Some(metric) => builder.with_unit(metric.unit).with_description(metric.meaning),

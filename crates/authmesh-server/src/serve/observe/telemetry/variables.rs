@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use authmesh::text::bare;
+use authmesh::text;
 use http::Uri;
 
 /// OpenTelemetry's term for a kind of telemetry.
@@ -55,9 +55,10 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         self.warnings.into_inner()
     }
 
+    /// The value without surrounding spaces and quotation marks. `None` if it is unset or empty.
     fn get(&self, name: &str) -> Option<String> {
         let value = (self.env)(name)?;
-        Some(bare(&value).to_owned()).filter(|value| !value.is_empty())
+        Some(text::bare(&value).to_owned()).filter(|value| !value.is_empty())
     }
 
     /// Returns the name and value of the signal's own variable, or else of the general variable.
@@ -144,9 +145,9 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         }
     }
 
-    /// Whether the signal can be sent over OTLP/HTTP. Collectors accept gRPC on a different port, so `grpc` disables
-    /// the signal, unless the endpoint is set in authmesh's own configuration. That is only a warning, because
-    /// platforms set these variables for every process.
+    /// Whether the signal can be sent over OTLP/HTTP. The protocol `grpc` disables the signal, because the endpoint is
+    /// then a gRPC port, unless authmesh's own configuration sets the endpoint. This causes a warning and not an error,
+    /// because platforms set these variables for every process.
     pub(super) fn allows_http(&self, signal: Signal, has_configured_endpoint: bool) -> bool {
         let Some((name, value)) = self.get_for_signal(signal, "PROTOCOL") else {
             return true;
@@ -180,13 +181,11 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
             .collect()
     }
 
-    /// Returns the name from `OTEL_SERVICE_NAME`, or else from `OTEL_RESOURCE_ATTRIBUTES`.
     pub(super) fn service_name(&self) -> Option<String> {
         self.get("OTEL_SERVICE_NAME")
             .or_else(|| self.resource_attribute("service.name"))
     }
 
-    /// Returns a value of `OTEL_RESOURCE_ATTRIBUTES`.
     pub(super) fn resource_attribute(&self, name: &str) -> Option<String> {
         let attributes = self.get("OTEL_RESOURCE_ATTRIBUTES")?;
         let mut pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));

@@ -1,10 +1,10 @@
-//! Attaches the client's address to audit events. The SDK emits most of them, and knows nothing about requests.
+//! Attaches the client's address (the *source*) to audit events. The address is task-local, because the SDK emits most
+//! events and knows nothing about requests.
 
 tokio::task_local! {
     static SOURCE: String;
 }
 
-/// Runs `work` with `address` as the source of its audit events.
 pub(crate) async fn with_source<T>(address: Option<String>, work: impl Future<Output = T>) -> T {
     match address {
         Some(address) => SOURCE.scope(address, work).await,

@@ -35,7 +35,7 @@ pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -
     if is_plain(path) {
         return Ok(vec![evaluate(path)]);
     }
-    let may_differ = without_parameters(path).is_some_and(|path| is_plain(&path));
+    let has_only_parameters = without_parameters(path).is_some_and(|path| is_plain(&path));
     let mut queue = vec![Interpretation {
         path: path.to_vec(),
         decode_count: 0,
@@ -49,7 +49,7 @@ pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -
             if !results.contains(&result) {
                 results.push(result);
             }
-            if results.len() > 1 && !may_differ {
+            if results.len() > 1 && !has_only_parameters {
                 return Err(AMBIGUOUS);
             }
         }
@@ -124,7 +124,7 @@ struct Interpretation {
 }
 
 impl Interpretation {
-    /// Whether a server could route by this interpretation. Every server decodes escapes at least once before that.
+    /// Whether a server could route by this interpretation. Servers decode escapes at least once before they route.
     fn is_usable(&self) -> bool {
         self.decode_count > 0 || !self.path.contains(&b'%')
     }

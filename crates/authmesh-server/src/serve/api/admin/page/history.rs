@@ -26,7 +26,7 @@ const MAX_CHECKPOINTS: usize = 6;
 pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     at: u64,
-    // Requests by outcome: accepted from L1, after a verification or from L2; rejected; answered with 503.
+    // Requests by outcome, in this order: L1 hits, full verifications, L2 hits, rejections, and 503 responses.
     hits: u64,
     verified: u64,
     l2: u64,
@@ -98,8 +98,8 @@ impl History {
         }
     }
 
-    /// Returns the last hour, with only the samples taken after `at`.
-    pub(crate) fn last_hour(&self, at: u64) -> LastHour {
+    /// Returns the last hour, with only the samples taken after the Unix time `after`.
+    pub(crate) fn last_hour(&self, after: u64) -> LastHour {
         let state = self.0.lock();
         let baseline = state.checkpoints.front().cloned().unwrap_or_default();
         let refusals = state.latest.refusals.iter().filter_map(|(reason, count)| {
@@ -108,8 +108,9 @@ impl History {
             let title = problem_type.map_or(*reason, |problem| problem.title);
             (count > 0).then_some(RejectionCount { reason, title, count })
         });
+        let samples = state.samples.iter().filter(|sample| sample.at > after);
         LastHour {
-            samples: state.samples.iter().copied().filter(|sample| sample.at > at).collect(),
+            samples: samples.copied().collect(),
             latency: HitMissLatency {
                 hits: state.latest.latency.hits.since(&baseline.latency.hits),
                 misses: state.latest.latency.misses.since(&baseline.latency.misses),

@@ -32,7 +32,7 @@ use crate::serve::routing::resources;
 pub(crate) const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 /// A message has the client's headers, and may have part of the body. [`check`] allows more if tokens may be very long.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
-/// The gRPC code of a denial that carries protected resource metadata (RFC 9728), which Envoy then sends to the client.
+/// Envoy sends the body of a denial to the client. Resource metadata (RFC 9728) is served as a denial with this code.
 const FAILED_PRECONDITION: i32 = 9;
 /// Headers that override the request's path in some frameworks (IIS, Symfony, Laminas). A client could use them to
 /// reach a path that authmesh did not check.
@@ -58,7 +58,7 @@ const MAX_VARYING_HYPHENS: usize = 4;
 #[derive(Clone)]
 pub(crate) struct PeerCertificate(pub(crate) Bytes);
 
-/// [`check`] as a handler of the router, for requests that do not take the fast path.
+/// [`check`] as an axum handler. The listener usually calls `check` directly, and bypasses the router.
 pub(super) async fn check_routed(State(app): State<Arc<ForwardState>>, request: Request) -> Response {
     check(&app, request).await
 }
@@ -208,8 +208,8 @@ struct ClientHeaders<'a> {
     is_complete: bool,
 }
 
-/// Tells Envoy to set the identity headers that have a value. Envoy must remove the other identity headers, any header
-/// that a server could confuse with an identity header (`look_alikes`), and the path overrides.
+/// Tells Envoy to set the *identity headers*, which describe the caller to the service. Envoy must remove those without
+/// a value, any header that a server could confuse with one (`look_alikes`), and the path overrides.
 fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) -> Response {
     let to_set = output.identity.iter().filter(|(_, value)| !value.is_empty());
     let empty = output.identity.iter().filter(|(_, value)| value.is_empty());
@@ -222,8 +222,7 @@ fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) 
         headers_to_remove: names.collect(),
         response_headers_to_add: output.client.iter().map(HeaderValueOption::set).collect(),
     };
-    // A removal costs the gateway about as much as setting a header. The fixed list of removals is needed only for
-    // headers that the gateway may have hidden from authmesh.
+    // Each removal costs the gateway time, so send the fixed list only if it may have hidden headers from authmesh.
     let removals = if client.is_complete {
         &[][..]
     } else {
@@ -306,10 +305,9 @@ pub(super) fn encode_removals(identity: &HeaderMap) -> Vec<u8> {
 }
 
 /// The other spellings of a header's name with `_` instead of some hyphens. Many frameworks treat them like the name.
-///
-/// The gateway may hide headers from authmesh, so all these spellings are removed whether the request has them or not.
 fn spellings(name: &HeaderName) -> impl Iterator<Item = String> {
     let hyphens = name.as_str().matches('-').count().min(MAX_VARYING_HYPHENS);
+    // Each bit of `underscores` says whether one hyphen becomes `_`.
     (1..1_u32 << hyphens).map(|underscores| {
         let mut hyphens = 0..;
         let spell = |letter: char| match letter {
