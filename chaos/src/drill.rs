@@ -25,17 +25,15 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// and 0.5 s for the request itself on a busy machine.
 pub const BLINDNESS: Duration = Duration::from_millis(7_100);
 
-/// How often a scenario is tried while it is "not staged", meaning that its intended fault did not happen.
+/// How many times a scenario is tried while it is "not staged", meaning that its intended fault did not happen.
 pub const MAX_ATTEMPTS: usize = 3;
 
-/// A scenario of the suite.
 #[derive(Debug)]
 pub struct Scenario {
     /// Its number in the documentation.
     pub number: &'static str,
     /// Its name on the command line.
     pub name: &'static str,
-    /// The fault.
     pub fault: &'static str,
     /// The expected behaviour.
     pub holds: &'static str,
@@ -45,17 +43,12 @@ pub struct Scenario {
     pub run: fn(&mut Drill) -> ScenarioFuture<'_>,
 }
 
-/// The future of a running scenario.
 pub type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// A measured figure and its limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
-    /// What was measured or counted.
     pub name: String,
-    /// The value.
     pub value: f64,
-    /// The unit.
     pub unit: String,
     /// The largest value that meets the goal, if there is one.
     pub limit: Option<f64>,
@@ -69,12 +62,10 @@ const MEMORY: &str = "memory growth of a node";
 const FILES: &str = "additional open files of a node";
 
 impl Figure {
-    /// Whether every scenario reports this figure.
     pub fn is_common(&self) -> bool {
         [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
     }
 
-    /// Whether the value is within the limit.
     pub fn met(&self) -> bool {
         self.limit.is_none_or(|limit| self.value <= limit)
     }
@@ -93,16 +84,13 @@ pub struct Member {
     pub live: bool,
 }
 
-/// A fault that was injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultProof {
-    /// Its name.
     pub fault: String,
     /// Evidence that it happened. Empty if it did not.
     pub proof: String,
 }
 
-/// The result of a scenario.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
     /// Why it was skipped. Empty if it ran.
@@ -112,21 +100,16 @@ pub struct Outcome {
     pub not_staged: String,
     /// Violations that the checker or the scenario itself found, and statistics.
     pub findings: Findings,
-    /// The faults.
     pub faults: Vec<FaultProof>,
-    /// The figures.
     pub figures: Vec<Figure>,
-    /// Requests to the identity providers.
     pub idp_calls: u64,
     /// Milliseconds from the end of the last fault until the cluster was healthy.
     pub healed_in: u64,
-    /// The history.
     #[serde(skip)]
     pub history: Vec<Event>,
 }
 
 impl Outcome {
-    /// Whether there was no violation.
     pub fn passed(&self) -> bool {
         self.findings.violations.is_empty()
     }
@@ -175,17 +158,17 @@ pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
 /// A running scenario.
 #[derive(Debug)]
 pub struct Drill {
-    /// The processes.
+    /// The processes and their network.
     pub world: World,
-    /// The load.
     pub load: Load,
     /// The seeded random number generator.
     pub dice: Dice,
-    /// The history.
+    /// Records the history.
     pub recorder: Recorder,
     /// How long the scenario with random faults runs, in minutes. Other scenarios ignore it.
     pub minutes: f64,
     outcome: Outcome,
+    /// The limits that the checker enforces.
     bounds: Bounds,
     errors_excused: bool,
     /// Resources of each process before the first fault.
@@ -194,7 +177,7 @@ pub struct Drill {
 
 #[derive(Clone, Copy, Debug)]
 struct Resources {
-    process: u32,
+    pid: u32,
     resident_kib: u64,
     files: u64,
 }
@@ -274,7 +257,6 @@ impl Drill {
         tokio::time::sleep(time).await;
     }
 
-    /// Records that a fault begins now.
     pub fn begin_fault(&self, name: &str) -> Fault {
         Fault {
             name: name.to_owned(),
@@ -311,7 +293,6 @@ impl Drill {
         });
     }
 
-    /// Reports a violation unless `is_ok`.
     pub fn check(&mut self, is_ok: bool, rule: &str, describe: impl FnOnce() -> String) {
         if !is_ok {
             self.violation(rule, describe());
@@ -345,15 +326,8 @@ impl Drill {
             promise: is_guaranteed,
         };
         if is_guaranteed && !figure.met() {
-            self.violation(
-                "figure",
-                format!(
-                    "{}: {}, but at most {} is promised",
-                    figure.name,
-                    figure.value,
-                    figure.limit.unwrap_or_default()
-                ),
-            );
+            let (name, limit) = (&figure.name, limit.unwrap_or_default());
+            self.violation("figure", format!("{name}: {value}, but at most {limit} is promised"));
         }
         self.outcome.figures.push(figure);
     }
@@ -377,7 +351,7 @@ impl Drill {
         began.elapsed()
     }
 
-    /// A number from `/v1/stats` of a node, such as `/counts/suspects`. 0 if the node does not respond.
+    /// A number from `/v1/stats` of a node, selected by a JSON pointer. 0 if the node does not respond.
     pub async fn stat(&self, node: usize, pointer: &str) -> u64 {
         let stats = self.load.caller(node).admin("/v1/stats").await;
         stats.and_then(|stats| stats.pointer(pointer)?.as_u64()).unwrap_or(0)
@@ -392,7 +366,7 @@ impl Drill {
         sum
     }
 
-    /// A quantile of the response times since an instant.
+    /// A quantile of the response times since an instant. Events last from `from` to `to`, in microseconds.
     pub fn latency(&self, since: Instant, fraction: f64) -> Duration {
         let since = self.recorder.moment(since);
         let mut latencies: Vec<u64> = Vec::new();
@@ -496,12 +470,10 @@ impl Drill {
         sum
     }
 
-    /// Checks the history so far.
     pub fn findings(&self) -> Findings {
         checker::check(&self.recorder.events(), &self.bounds)
     }
 
-    /// Checks the part of the history since an instant.
     pub fn findings_since(&self, since: Instant) -> Findings {
         let (since, mut events) = (self.recorder.moment(since), self.recorder.events());
         events.retain(|event| event.from >= since || matches!(event.what, EventKind::Issued { .. }));
@@ -510,11 +482,8 @@ impl Drill {
 
     /// Number of JWKS and discovery requests that reached the identity providers.
     pub fn idp_calls(&self) -> u64 {
-        self.world
-            .idps
-            .iter()
-            .map(|idp| idp.key_sets() + idp.discoveries())
-            .sum()
+        let providers = self.world.idps.iter();
+        providers.map(|idp| idp.key_sets() + idp.discoveries()).sum()
     }
 
     fn resources(&mut self) -> Vec<Resources> {
@@ -523,7 +492,7 @@ impl Drill {
             let process = self.world.fleet.node_mut(node).process();
             let files = std::fs::read_dir(format!("/proc/{}/fd", process.id())).map_or(0, Iterator::count);
             resources.push(Resources {
-                process: process.id(),
+                pid: process.id(),
                 resident_kib: process.resident_kib(),
                 files: files as u64,
             });
@@ -538,7 +507,7 @@ impl Drill {
         let survivors: Vec<_> = before
             .iter()
             .zip(&now)
-            .filter(|(before, now)| before.process == now.process)
+            .filter(|(before, now)| before.pid == now.pid)
             .collect();
         let memory = survivors
             .iter()
@@ -560,8 +529,9 @@ impl Drill {
         self.world.heal().await;
         self.world.until_healthy().await;
         self.outcome.healed_in = u64::try_from(heal_start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
+        // Sets the rates of revocations and of changes to cached data to zero.
         self.load.revocations(0).changes(0);
+        // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
         self.wait(LEASE + Duration::from_millis(500)).await;
         self.world.until_healthy().await;
         self.load.stop().await;

@@ -15,7 +15,7 @@ use crate::history::{EventKind, Receipt};
 const BATCH_SIZE: usize = 500;
 /// How many revocations per batch concern users with tokens, which are verified afterwards. The rest match no token.
 const USERS_WITH_TOKENS: usize = 5;
-/// The limit on concurrent requests to one node. It exceeds the 16 that a node queues, so some can be rejected.
+/// The limit on concurrent requests to one node. A node queues only 16, so this provokes rejections.
 const MAX_IN_FLIGHT: usize = 20;
 /// How long a node waits for the others to confirm a batch. Long enough for a full queue on a busy machine.
 const CONFIRM_TIMEOUT_SECS: u64 = 50;
@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The result of a storm: numbers of revocations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Storm {
-    /// Sent.
+    /// Sent, whatever the result.
     pub offered: usize,
     /// Committed in time.
     pub acknowledged: usize,
@@ -47,6 +47,7 @@ impl Add for Storm {
 impl Load {
     /// Sends revocations at this total rate for `time`, spread evenly over all nodes, and waits for the last response.
     pub async fn storm(&self, per_second: u32, time: Duration) -> Storm {
+        // There is one HTTP client (*caller*) for each node.
         let nodes = self.shared.callers.len();
         let gap = Duration::from_secs((BATCH_SIZE * nodes) as u64) / per_second;
         let mut senders = JoinSet::new();
@@ -88,8 +89,7 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
         .revoke_all(RESPONSE_TIMEOUT, &bodies.iter().collect::<Vec<_>>())
         .await;
     let end = Instant::now();
-    for ((_, scope, _), receipt) in users.into_iter().zip(&receipts) {
-        let receipt = *receipt;
+    for ((_token, scope, _body), &receipt) in users.into_iter().zip(&receipts) {
         let event = EventKind::Revoke { scope, receipt };
         shared.recorder.between(began, end, Some(node), event);
     }

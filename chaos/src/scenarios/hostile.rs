@@ -1,5 +1,5 @@
 //! Attacks on the gossip network and in Redis. `world.mesh()` is the proxy that carries the gossip, and `world.places`
-//! are the nodes' addresses in it.
+//! are the nodes' addresses in it. A `Drill` is a running scenario, and `dice` is its random number generator.
 
 use std::time::Duration;
 
@@ -40,6 +40,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 async fn forge_packets(drill: &mut Drill) {
+    // Records the datagrams between all nodes.
     let links = drill.world.mesh().everywhere();
     links.capture();
     drill.wait(Duration::from_secs(2)).await;
@@ -104,9 +105,9 @@ async fn forge_packets(drill: &mut Drill) {
     run_keyring_command(&["promote", &new_id, &file]);
     drill.wait(KEY_RING_RELOAD_WAIT).await;
     // Replays datagrams that were encrypted with the old key.
-    links.captured().iter().take(50).for_each(|datagram| {
+    for datagram in links.captured().iter().take(50) {
         links.inject(datagram);
-    });
+    }
     drill.end_fault(fault, format!("{new_id} seals now, {} only opens", old_ids.join(", ")));
 }
 

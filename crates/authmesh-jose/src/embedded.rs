@@ -14,7 +14,7 @@ pub fn embedded_key(token: &[u8]) -> Result<VerificationKey, SkipReason> {
     let members = base64url::decode(header).and_then(|header| json::parse_object(&header).ok());
     let members = members.ok_or(SkipReason::NotAnObject)?;
     let mut key = jwk::parse(members.get("jwk").ok_or(SkipReason::Missing("jwk"))?)?;
-    // Use the header's `kid`, so that the key passes the `kid` check.
+    // Verification rejects a key whose `kid` differs from the header's, but an embedded key need not have one.
     key.kid = jwk::readable_kid(&members.into());
     Ok(key)
 }

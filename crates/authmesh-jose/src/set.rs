@@ -12,7 +12,7 @@ use super::{Header, JwsError, KeySetError, SkippedKey, json, jwk};
 
 /// The maximum number of keys to try for a token that has no `kid`, or a `kid` that several keys share.
 ///
-/// Each try costs a signature check. During a rotation, an issuer has fewer keys than this for one algorithm.
+/// Each try costs a signature check. Even during a rotation, an issuer has fewer keys than this for one algorithm.
 pub const MAX_UNNAMED_CANDIDATES: usize = 4;
 
 /// Limits for a JWKS document.
@@ -61,7 +61,7 @@ impl KeySet {
         }
         let document = json::document(document);
         let document = match json::parse(&document) {
-            // By RFC 7517 section 4, a duplicate member invalidates only its key, and not the whole set.
+            // A duplicate JSON member invalidates only its JWK (RFC 7517 section 4), which is replaced by a marker.
             Err(JsonError::RepeatedMember) => {
                 let marker = Value::from(jwk::AMBIGUOUS_KEY_MARKER).to_string();
                 json::parse(&json::replace_ambiguous_entries(&document, marker.as_bytes()))?
@@ -157,8 +157,8 @@ impl KeySet {
             .filter(|key| !other.keys.iter().any(|other_key| other_key == *key))
     }
 
-    /// Returns this set, but keeps the keys of `previous` for each `kid` that now has a different key. This prevents an
-    /// issuer from changing the key of a `kid`. Also returns the affected `kid`s.
+    /// Prevents an issuer from changing the key of a `kid`: wherever this set has a different key for a `kid` than
+    /// `previous`, the previous key is kept. Returns the resulting set and the affected `kid`s.
     #[must_use]
     #[doc(hidden)]
     pub fn keeping(self, previous: &Self) -> (Self, Vec<Arc<str>>) {

@@ -104,7 +104,7 @@ pub(crate) async fn get(
     }
     let settings = &http.settings;
     let is_for_keys = matches!(document, Document::KeySet | Document::Discovery);
-    // `public_only` means that the URL may be untrusted, so send no token.
+    // `public_only` (no private IP addresses) is set if the URL may be untrusted, so send no token.
     let may_send_token = is_for_keys && !settings.url_policy.public_only;
     if let Some(path) = settings.key_token_file.as_deref().filter(|_| may_send_token) {
         let token = http.key_token.read(path, text::token).map_err(|problem| {
@@ -130,13 +130,13 @@ pub(crate) async fn send(
     let mut request = request.map_err(|error| to_failure(&error))?;
     let is_conditional = request.headers().contains_key(IF_NONE_MATCH);
     let span = trace::span(request.method(), &endpoint.url, document.trace_name());
-    // `public_only` means that the URL may be untrusted, so send no trace context.
+    // With `public_only`, the URL may be untrusted, so send no trace context.
     if http.settings.propagate_trace && !http.settings.url_policy.public_only {
         span.in_scope(|| trace::inject(request.headers_mut()));
     }
     let exchange = async {
         let response = match document {
-            // The node retries JWKS fetches itself, and counts each attempt against its rate limit.
+            // `execute_repeatable` may retry. The node retries JWKS fetches itself, within its rate limit.
             Document::KeySet => client.execute(request).await,
             _ => http.execute_repeatable(request).await,
         };
@@ -267,7 +267,7 @@ async fn read_body(
     if content_length.is_some_and(|bytes| bytes > limit as u64) {
         return Err(size_failure(content_length));
     }
-    // The announced length is at most the limit here, so it fits.
+    // `Content-Length` is at most the limit here, so it fits into a `usize`.
     let mut body = Vec::with_capacity(content_length.map_or(0, |bytes| bytes as usize));
     let transport_failure = |error: reqwest::Error| Failure::transport(&error, endpoint, http);
     while let Some(chunk) = response.chunk().await.map_err(transport_failure)? {

@@ -95,7 +95,7 @@ impl Question {
         is_within_limits.then_some(question).ok_or(WireError::Malformed)
     }
 
-    /// The wanted buckets. Skips numbers that are out of range.
+    /// The requested buckets. Skips numbers that are out of range.
     pub fn asked_buckets(&self) -> impl Iterator<Item = (ChannelId, usize)> + '_ {
         self.buckets.iter().copied().filter_map(parse_bucket)
     }
@@ -156,7 +156,7 @@ pub enum Lacks {
 /// because each node removes them by its own clocks.
 #[must_use]
 pub fn unequal(own: &[Element], theirs: &[Element], from: Unix) -> Vec<(Element, Lacks)> {
-    // `None`: both nodes have the revocation.
+    // `None`: both nodes have the revocation. The filter keeps `Here` if `theirs` lists a revocation twice.
     let mut sides: BTreeMap<Element, Option<Lacks>> =
         own.iter().map(|element| (*element, Some(Lacks::There))).collect();
     for element in theirs {

@@ -1,4 +1,4 @@
-//! The snapshot: a node's revocations on disk, for its next start.
+//! The snapshot: a node's revocations (*marks*) on disk, for its next start.
 //!
 //! ```text
 //! "authmesh marks" (14) | version (1) | snapshot ID (16) | parts
@@ -77,8 +77,9 @@ impl core::error::Error for SnapshotError {}
 /// The first bytes of the file.
 #[must_use]
 pub fn header(id: &SnapshotId) -> [u8; HEADER] {
-    let mut out = [VERSION; HEADER];
+    let mut out = [0; HEADER];
     out[..MAGIC.len()].copy_from_slice(MAGIC);
+    out[MAGIC.len()] = VERSION;
     out[HEADER - 16..].copy_from_slice(id);
     out
 }
@@ -97,8 +98,8 @@ pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
 }
 
 impl Part {
-    /// Encrypts the part as the file stores it, after its length. `number` is the part's index in the snapshot. The
-    /// envelope has wire version 2 if version 1 cannot express one of the revocations.
+    /// Returns the part as the file stores it: its length, then its envelope. `number` is the part's index in the
+    /// snapshot. The envelope has wire version 2 if version 1 cannot express one of the revocations.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self.marks.iter().map(Mark::version).max().unwrap_or(VERSION);
@@ -130,6 +131,7 @@ impl Part {
             }),
         };
         let part = part.map_err(SnapshotError::Wire)?;
+        // A valid revocation expires at a full hour.
         if part.marks.iter().all(|mark| mark.expires.is_multiple_of(3600)) {
             Ok(part)
         } else {

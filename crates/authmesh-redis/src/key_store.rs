@@ -1,5 +1,5 @@
-//! Stores each signing key of an issuer as a plain JWK in a Redis string, for other programs to read. The keys share
-//! the hash slot of the member registry.
+//! Stores each signing key of an issuer as a plain JWK in a Redis string, for other programs to read. In a Redis
+//! Cluster, these strings are in the same hash slot as the list of nodes (`SlotId::MEMBERS`).
 
 use std::time::Duration;
 

@@ -56,7 +56,7 @@ impl Keys {
         self.key(channel, "tracking")
     }
 
-    /// The hash with the revocations that expire in `hour`, counted from the Unix epoch.
+    /// The Redis hash (*bucket*) with the revocations (*marks*) that expire in `hour`, counted from the Unix epoch.
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))
     }
@@ -78,6 +78,7 @@ impl Keys {
         self.named_key("c:", name)
     }
 
+    /// The hash in which the members register.
     pub(crate) fn members(&self) -> String {
         format!("{}:{{{MEMBERS_TAG}}}:m", self.root)
     }
@@ -87,8 +88,8 @@ impl Keys {
         [0, 1].map(|minute| format!("{}:{{{MEMBERS_TAG}}}:f:{minute}", self.root))
     }
 
-    /// The key of an issuer's signing key. Other programs read it, so issuer and `kid` are not hashed. The last colon
-    /// separates them.
+    /// The Redis key for one JWK of an issuer. Other programs read it, so issuer and `kid` are not hashed. The last
+    /// colon separates them.
     pub(crate) fn signing_key(&self, issuer: &str, kid: &str) -> String {
         let kid: String = kid.bytes().map(plain_or_escaped).collect();
         format!("{}:{{{MEMBERS_TAG}}}:key:{issuer}:{kid}", self.root)
@@ -96,6 +97,7 @@ impl Keys {
 
     /// The pub/sub channel for messages to one member, and the log channel whose slot it shares.
     pub(crate) fn notice_channel(&self, member: &Origin) -> (ChannelId, String) {
+        // The member's ID selects a channel in the same way as the name of a cache entry does.
         let mut name = [0; 32];
         name[..16].copy_from_slice(member.as_bytes());
         let channel = EntryName(name).slot().channel;

@@ -38,7 +38,7 @@ impl Signals {
         let guard = runtime.enter();
         // Ignores SIGHUP: the handler stays installed after its stream is dropped.
         drop(signal(SignalKind::hangup())?);
-        // Other commands keep the default action of SIGTERM and SIGINT, so the parent process sees what ended them.
+        // Other commands keep the default action of SIGTERM and SIGINT, so their parent sees which signal killed them.
         if !is_serve && std::process::id() != 1 {
             return Ok(signals);
         }

@@ -3,7 +3,7 @@
 //!
 //! Only the gossip state machines run. SWIM reports every member as up from the start. Redis lists the members and
 //! renews leases, but carries no statements. There are no best-effort broadcasts, because only direct messages and
-//! polls are guaranteed to spread a statement.
+//! *polls* (datagrams that ask a member for its news) are guaranteed to spread a statement.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,8 +24,7 @@ const JOIN_TIMEOUT: Nanos = 60 * SECOND;
 const PHASE_DURATION: Nanos = 4 * SECOND;
 /// How long a statement may take until every member has confirmed it: the default wait for a receipt.
 const RECEIPT_TIMEOUT: Nanos = 2 * SECOND;
-/// How often the leases are checked.
-const CHECK_PERIOD: Nanos = 100 * MS;
+const LEASE_CHECK_PERIOD: Nanos = 100 * MS;
 /// The size limit of a response in a datagram, as the UDP transport sets it.
 const MAX_DATAGRAM_BYTES: usize = 1198;
 const MAX_STREAM_BYTES: usize = 1 << 20;
@@ -41,7 +40,6 @@ pub struct Report {
     pub max_datagram_bytes: usize,
     /// How many polls got no response, because the response exceeded the size limit.
     pub oversized: u64,
-    /// The phases after the join, in order.
     pub phases: Vec<Phase>,
 }
 
@@ -103,13 +101,14 @@ impl fmt::Display for Report {
 #[derive(Clone, Copy)]
 struct Requester {
     node: usize,
+    /// The ID that the requester gave its request.
     exchange: u64,
     by_stream: bool,
 }
 
 enum SpreadEvent {
     Request(Requester, Vec<u8>),
-    /// The ID that the requester gave its request (`exchange`), and the response.
+    /// [`Requester::exchange`] and the response.
     Response(u64, Vec<u8>),
     Timer,
     /// The node reads from Redis, as it does every second.
@@ -132,13 +131,12 @@ struct Cluster {
     now: Nanos,
     nodes: Vec<SpreadNode>,
     /// The revocation table of all nodes. It stays empty, because only invalidations are sent.
-    marks: Revocations,
+    revocations: Revocations,
     /// Events by time and order of creation, each with its node.
     queue: BTreeMap<(Nanos, u64), (usize, SpreadEvent)>,
     sequence: u64,
     rng: Rng,
-    /// How many of 1,000 datagrams are lost.
-    loss: u64,
+    loss_per_mille: u64,
     /// The sender of the request that is being handled, until it has its response.
     requester: Option<Requester>,
     datagrams: u64,
@@ -173,18 +171,15 @@ impl Cluster {
     fn input(&mut self, node: usize, input: Option<Input>) {
         let now = local_time(self.now);
         match input {
-            Some(input) => self.nodes[node].machine.handle(now, input, &self.marks),
+            Some(input) => self.nodes[node].machine.handle(now, input, &self.revocations),
             None => self.nodes[node].machine.tick(now),
         }
         while let Some(action) = self.nodes[node].machine.poll() {
             self.execute(node, action);
         }
         let SpreadNode { machine, timer_at, .. } = &mut self.nodes[node];
-        let due = machine
-            .poll_timeout()
-            .as_nanos()
-            .saturating_sub(BOOT_TIME)
-            .max(self.now + 1);
+        let timeout = machine.poll_timeout().as_nanos().saturating_sub(BOOT_TIME);
+        let due = timeout.max(self.now + 1);
         if due < *timer_at || *timer_at <= self.now {
             *timer_at = due;
             self.schedule(due, node, SpreadEvent::Timer);
@@ -205,15 +200,12 @@ impl Cluster {
             }
             Action::Answer { answer, .. } => {
                 if let Some(to) = self.requester.take() {
-                    self.transmit(
-                        to.node,
-                        to.by_stream,
-                        answer.len(),
-                        SpreadEvent::Response(to.exchange, answer),
-                    );
+                    let (bytes, response) = (answer.len(), SpreadEvent::Response(to.exchange, answer));
+                    self.transmit(to.node, to.by_stream, bytes, response);
                 }
             }
             Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),
+            // `whole`: every member has confirmed the statement.
             Action::Confirmed { whole: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
             _ => {}
         }
@@ -225,7 +217,7 @@ impl Cluster {
             self.datagrams += 1;
             self.report.max_datagram_bytes = self.report.max_datagram_bytes.max(bytes);
         }
-        if by_stream || !self.rng.per_mille(self.loss) {
+        if by_stream || !self.rng.per_mille(self.loss_per_mille) {
             let at = self.now + self.rng.between(MS / 5, 5 * MS);
             self.schedule(at, to, event);
         }
@@ -269,8 +261,8 @@ impl Cluster {
 
     /// Runs until `is_done` holds at a check of the leases, or for `timeout`. Returns whether it held.
     fn run(&mut self, timeout: Nanos, is_done: impl Fn(&Self) -> bool) -> bool {
-        (0..timeout / CHECK_PERIOD).any(|_| {
-            let check_at = self.now + CHECK_PERIOD;
+        (0..timeout / LEASE_CHECK_PERIOD).any(|_| {
+            let check_at = self.now + LEASE_CHECK_PERIOD;
             while let Some(entry) = self.queue.first_entry()
                 && entry.key().0 <= check_at
             {
@@ -289,9 +281,15 @@ impl Cluster {
         })
     }
 
+    fn read_registrations(&mut self, node: usize, registered: &[Registered]) {
+        let now = local_time(self.now).boot;
+        self.input(node, Some(Input::Registered(now, registered.to_vec())));
+    }
+
     /// Starts all nodes, and runs until they have joined and have polled each other.
     fn join(&mut self, has_redis: bool) {
         let count = self.nodes.len();
+        // A node's record in Redis (its *registration*), which was just seen to change (`still_for`, `moves`).
         let register = |number| Registered {
             peer: peer(number),
             still_for: Duration::ZERO,
@@ -306,10 +304,7 @@ impl Cluster {
                 let now = local_time(self.now).boot;
                 self.input(node, Some(Input::Announced(now)));
                 self.now += 1;
-                self.input(
-                    node,
-                    Some(Input::Registered(local_time(self.now).boot, registered.clone())),
-                );
+                self.read_registrations(node, &registered);
                 self.input(node, Some(Input::Proven(now)));
                 let first_read = 200 * MS + self.rng.below(SECOND);
                 self.schedule(first_read, node, SpreadEvent::ReadRedis);
@@ -319,13 +314,10 @@ impl Cluster {
             }
         }
         if has_redis {
-            // A node registers and reads the registrations again one second after its view has changed.
+            // A node registers and reads the registrations again one second after its list of members has changed.
             self.run(SECOND, |_| false);
             for node in 0..count {
-                self.input(
-                    node,
-                    Some(Input::Registered(local_time(self.now).boot, registered.clone())),
-                );
+                self.read_registrations(node, &registered);
             }
         }
         let has_joined = self.run(JOIN_TIMEOUT, |cluster| {
@@ -353,9 +345,10 @@ impl Cluster {
         let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
         let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
 
-        let (start, origin, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
+        // The last node invalidates a cache entry (`Drop`), and waits for the confirmations.
+        let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
         let statement_name = StatementName {
-            origin: peer(origin).origin,
+            origin: peer(sender).origin,
             channel: entry.slot().channel,
             counter: self.report.phases.len() as u64 + 1,
         };
@@ -363,15 +356,13 @@ impl Cluster {
             name: statement_name,
             body: Body::Drop(entry),
         };
-        self.nodes[origin].applied_at = Some(start);
-        self.input(origin, Some(Input::Made(statement)));
-        self.input(origin, Some(Input::Await(statement_name)));
+        self.nodes[sender].applied_at = Some(start);
+        self.input(sender, Some(Input::Made(statement)));
+        self.input(sender, Some(Input::Await(statement_name)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
-        self.input(origin, Some(Input::Unawait(statement_name)));
-        let last_applied = self
-            .nodes
-            .iter()
-            .try_fold(start, |last, node| Some(last.max(node.applied_at?)));
+        self.input(sender, Some(Input::Unawait(statement_name)));
+        let mut applied_times = self.nodes.iter().map(|node| node.applied_at);
+        let last_applied = applied_times.try_fold(start, |last, at| Some(last.max(at?)));
         let elapsed = |at: Nanos| Duration::from_nanos(at - start);
         self.report.phases.push(Phase {
             name,
@@ -384,10 +375,9 @@ impl Cluster {
     }
 }
 
-/// Runs a cluster of at least two nodes. If it has Redis, first one node loses Redis, and then all do. `loss`: how many
-/// of 1,000 datagrams are lost.
+/// Runs a cluster of at least two nodes. If it has Redis, first one node loses Redis, and then all do.
 #[must_use]
-pub fn measure(nodes: usize, has_redis: bool, loss: u64, seed: u64) -> Report {
+pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) -> Report {
     let mut rng = Rng::new(seed);
     let start_node = |number: usize| {
         let config = GossipConfig {
@@ -414,11 +404,11 @@ pub fn measure(nodes: usize, has_redis: bool, loss: u64, seed: u64) -> Report {
     let mut cluster = Cluster {
         now: 0,
         nodes: (0..nodes).map(start_node).collect(),
-        marks: Revocations::new(1),
+        revocations: Revocations::new(1),
         queue: BTreeMap::new(),
         sequence: 0,
         rng,
-        loss,
+        loss_per_mille,
         requester: None,
         datagrams: 0,
         bytes: 0,

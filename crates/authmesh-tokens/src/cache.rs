@@ -1,5 +1,6 @@
 //! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
-//! entry. The same cache holds the locks for cluster-wide jobs, and the announcement that an issuer has a table.
+//! entry. L2 also holds the locks for cluster-wide jobs, and the *announcement* that some node has the database table
+//! with an issuer's records.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 
@@ -69,7 +70,7 @@ pub(crate) struct RecordCache {
     store: Arc<dyn Store>,
     records_by_owner: Cache<Vec<CachedRecord>>,
     owner_by_id: Cache<String>,
-    /// Cluster-wide locks for periodic jobs that only one node needs to run.
+    /// Cluster-wide locks for periodic jobs that only one node needs to run. An announcement is stored as such a lock.
     job_locks: Cache<()>,
 }
 
@@ -134,7 +135,7 @@ impl RecordCache {
         if let Some(cached) = cached_records.iter().find(|cached| cached.record.id == id) {
             return Ok(Some(cached.clone()));
         }
-        // The record may be missing because the list was truncated.
+        // The record may be missing because the list was cut off at `MAX_ROWS`.
         let is_complete = cached_records.len() < MAX_ROWS;
         let row = if is_complete { None } else { self.store.get(id).await? };
         Ok(row.filter(|row| row.kind != SIGNING_KEY).map(CachedRecord::from))
@@ -187,6 +188,7 @@ impl RecordCache {
     /// Keeps the owner's records out of all caches for 10 s, while the application's own transaction runs.
     #[cfg(feature = "sql")]
     pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
+        // An empty write invalidates the entry, and `linger` keeps it uncached afterwards.
         let rules = WriteRules::default().linger(TRANSACTION_CACHE_PAUSE);
         self.records_by_owner.write_with(rules, [owner], || async {}).await?;
         Ok(())

@@ -96,6 +96,7 @@ impl New {
 
     /// The token's scopes, at most 64 (RFC 6749 section 3.3). Default: none.
     pub fn scopes<S: Into<String>>(mut self, scopes: impl IntoIterator<Item = S>) -> Self {
+        // One more than the limit, so that `check_scopes` still notices too many.
         self.row_data.scopes = scopes.into_iter().take(MAX_SCOPES + 1).map(Into::into).collect();
         self
     }
@@ -222,7 +223,7 @@ pub(crate) fn check_scopes(scopes: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that `kind` is `api-key`, `session` or a valid purpose. Signing keys cannot be revoked by their kind.
+/// Checks that `kind` is `api-key`, `session` or a valid purpose. The kind `signing-key` is rejected.
 pub(crate) fn check_kind(kind: &str) -> Result<(), Error> {
     match [API_KEY, SESSION].contains(&kind) {
         true => Ok(()),

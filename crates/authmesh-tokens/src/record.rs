@@ -75,7 +75,7 @@ pub(crate) fn recently_replaced(row: &Row) -> ReplacedTokens {
     serde_json::from_value(data[REPLACED_TOKENS_FIELD].clone()).unwrap_or_default()
 }
 
-/// Sets one key in the JSON of a `data` column. Preserves all other keys, including those of newer releases.
+/// Sets one field in the JSON of a `data` column. Preserves all other fields, including those of newer releases.
 pub(crate) fn with_json_field(data: &str, name: &str, value: impl Serialize) -> String {
     match serde_json::from_str(data) {
         Ok(Json::Object(mut data)) => {
@@ -98,8 +98,8 @@ pub(crate) struct RowData {
     pub(crate) ends: Option<String>,
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub(crate) data: Json,
-    /// When an imported key was revoked. A row whose `ended_at` column is set is eventually deleted, and a repeated
-    /// import could then revive the key. So the time is moved here.
+    /// When an imported API key was revoked. The time is kept here instead of in the `ended_at` column, because rows
+    /// with that column are eventually deleted, and a repeated import could then revive the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended_at: Option<Unix>,
     /// The settings of a session's latest access token. `None` if the Rust SDK or an older release signs its tokens.

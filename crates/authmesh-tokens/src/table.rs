@@ -1,4 +1,4 @@
-//! Opens and configures the table, and adds it to a node.
+//! Opens and configures the database table of token records, such as API keys and sessions, and adds it to a node.
 
 #[cfg(feature = "sql")]
 use std::path::Path;
@@ -38,12 +38,14 @@ pub struct Table {
     signature: Signature,
     accepts_imported: bool,
     pub(crate) metrics: Arc<Metrics>,
+    /// Logs database errors, and keeps the latest for the health report.
     pub(crate) failures: Arc<Failures>,
     meter: Option<Meter>,
     /// Set when a node is built with the table.
     signing: Arc<OnceLock<Arc<SigningKeys>>>,
     /// The `aud` claim of API keys. Set when a node is built with the table.
     pub(crate) audiences: Arc<OnceLock<Vec<String>>>,
+    /// A reference to [`Tokens`], for the verifier of API keys, which is created before it.
     pub(crate) tokens_handle: Arc<TokensHandle>,
 }
 
@@ -236,15 +238,15 @@ impl WithTokens for Builder {
     fn tokens(self, table: &Table, issuer: impl Into<String>, audiences: impl Into<Audiences>) -> Self {
         let (table, issuer, Audiences(audiences)) = (table.clone(), issuer.into(), audiences.into());
         self.at_start(move |builder| {
-            let keys = table.signing_keys_for(&issuer)?;
+            let signing_keys = table.signing_keys_for(&issuer)?;
             table.audiences.get_or_init(|| audiences.clone());
             let rules = Rules::for_audiences(&audiences);
+            // API keys are opaque tokens, and the table takes the place of their provider (`upstream`).
             let prefix = table.brand.prefix(ValueKind::Key);
             let key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);
-            // Also match keys that were created with an earlier prefix.
-            let key_rules = key_rules
-                .opaque_form(|token| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some()));
-            let mut upstream = UpstreamRules::new(key_rules);
+            // Also match API keys that were created with an earlier prefix.
+            let is_api_key = |token: &[u8]| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some());
+            let mut upstream = UpstreamRules::new(key_rules.opaque_form(is_api_key));
             upstream.lifetime = HOUR;
             let source = ApiKeys {
                 store: Arc::clone(&table.store),
@@ -254,7 +256,7 @@ impl WithTokens for Builder {
                 audiences,
                 tokens_handle: Arc::clone(&table.tokens_handle),
             };
-            let builder = builder.issuer(issuer.clone(), keys, rules);
+            let builder = builder.issuer(issuer.clone(), signing_keys, rules);
             Ok(builder.upstream(api_key_issuer(&issuer), Arc::new(source), upstream))
         })
     }

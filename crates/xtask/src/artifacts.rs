@@ -40,7 +40,6 @@ impl Program {
     }
 }
 
-/// The executables of one cargo call.
 #[derive(Debug)]
 pub(crate) struct BuildArtifacts(Vec<Program>);
 

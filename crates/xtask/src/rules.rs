@@ -113,14 +113,10 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
         _ => None,
     };
     for (line, content) in text.lines().enumerate().map(|(i, content)| (i + 1, content)) {
-        if let Some(root) = MACHINE_SPECIFIC_DIRS
-            .into_iter()
-            .find(|root| has_path_under(content, root))
-        {
-            report(
-                line,
-                format!("a path below {root} exists on one machine only: use a relative path"),
-            );
+        let mut roots = MACHINE_SPECIFIC_DIRS.into_iter();
+        if let Some(root) = roots.find(|root| has_path_under(content, root)) {
+            let message = format!("a path below {root} exists on one machine only: use a relative path");
+            report(line, message);
         }
         if is_rust && let Some(word) = PLACEHOLDER_MACROS.into_iter().find(|word| content.contains(word)) {
             report(line, format!("`{word}` panics: finish the code or return an error"));

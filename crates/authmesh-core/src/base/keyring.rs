@@ -5,7 +5,7 @@
 //! sealing = ["<32 random bytes, base64>", "<an older key that still decrypts>"]
 //! ```
 //!
-//! The `naming` key hashes the names of users and cache entries, and never changes. The `sealing` keys are the
+//! The `naming` key hashes user IDs and cache keys, and never changes. The `sealing` keys are the
 //! encryption keys: the first one encrypts, and all decrypt. `authmesh keyring generate` creates a file, and a node
 //! reads it with [`Builder::key_ring_file`](crate::Builder::key_ring_file).
 

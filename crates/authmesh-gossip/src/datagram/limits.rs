@@ -58,13 +58,13 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Whether to decrypt a datagram from this source.
+    /// Whether to decrypt a datagram from this source. A source that finds its table full has no limit of its own.
     pub(crate) fn admit(&mut self, source: SocketAddr, is_proven: bool, now: Moment) -> bool {
         if is_proven {
             return Self::bucket_for(&mut self.proven, &mut self.swept_at, source, now)
                 .is_none_or(|bucket| bucket.take(PROVEN_RATE, now));
         }
-        // The source's own bucket comes first, so that a flood does not use up the common one.
+        // The source's own bucket comes first, so that a flood from one source does not use up the common bucket.
         Self::bucket_for(&mut self.unproven, &mut self.swept_at, source, now)
             .is_none_or(|bucket| bucket.take(UNPROVEN_RATE, now))
             && self.all_unproven.take(ALL_UNPROVEN_RATE, now)

@@ -58,6 +58,7 @@ pub(crate) enum Action {
 struct Inbound {
     origin: Origin,
     session: Session,
+    /// The sequence numbers that were already accepted.
     window: Window,
     last_heard: Moment,
 }
@@ -71,7 +72,7 @@ struct SentDatagram {
     body: Vec<u8>,
 }
 
-/// The session in which this node sends to an address. All zeros until that address has sent a challenge.
+/// The session in which this node sends to an address. [`NO_SESSION`] until that address has sent a challenge.
 #[derive(Debug, Default)]
 struct Outbound {
     session: Session,
@@ -258,9 +259,9 @@ impl Outbound {
     fn encode_next(&mut self, origin: Origin, kind: Kind, body: Vec<u8>, now: Moment, random: Random<'_>) -> Vec<u8> {
         if self.session == NO_SESSION {
             // Without a session the sequence number is random, so that a replayed challenge cannot match it.
-            let mut cookie = [0; 8];
-            random(&mut cookie);
-            self.sequence = u64::from_be_bytes(cookie);
+            let mut bytes = [0; 8];
+            random(&mut bytes);
+            self.sequence = u64::from_be_bytes(bytes);
         } else {
             self.sequence += 1;
         }

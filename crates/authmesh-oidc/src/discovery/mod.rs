@@ -34,7 +34,6 @@ struct Discovery {
     issuer: String,
     well_known: WellKnownUrls,
     rediscover_after: Duration,
-    /// Locked only for single assignments, never across an await.
     cache: Mutex<Cache>,
     /// Locked during a discovery, so that waiting callers share its result.
     discovery_lock: tokio::sync::Mutex<()>,
@@ -96,7 +95,7 @@ impl Discovery {
             return match self.discover(http, true, attempts).await {
                 Ok(metadata) => resolve_endpoint(metadata, kind, true),
                 Err(_) => {
-                    // The cached metadata has not expired, so keep it despite this failure.
+                    // The failure may have cleared the cache. The metadata has not expired, so put it back.
                     self.cache.lock().cached.get_or_insert_with(|| cached.clone());
                     resolve_endpoint(cached.metadata, kind, false)
                 }
@@ -204,6 +203,7 @@ impl Discovery {
     }
 }
 
+/// `is_fresh`: whether discovery ran for this request.
 fn resolve_endpoint(
     metadata: Arc<Metadata>,
     kind: EndpointKind,

@@ -1,7 +1,12 @@
-//! Handles members' responses. A response claims what its sender has applied, and this node fetches what it lacks by
-//! stream (a *pull*). The claim then becomes *evidence*: this node has everything that the member had. A *statement*
-//! carries one revocation (*mark*) or invalidation. A *view* is a node's set of members, identified by their *origins*.
-//! A *full sync* compares all statement counters and all *buckets* (parts) of the revocation table.
+//! Handles the responses of other nodes (*members*). A response to a *poll* (a datagram) says what the member has
+//! applied: its *claim*. This node fetches what it lacks over a TCP stream (a *pull*). The claim then becomes
+//! *evidence*, which renews the lease: this node has everything that the member had when it was polled.
+//!
+//! - A *statement* carries one revocation (*mark*) or cache invalidation.
+//! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
+//! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
+//! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
+//!   the revocation table.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,13 +15,13 @@ use super::gone::ViewDigests;
 use super::message::{Answer, Change, Counted, Name, Request, State, Tell, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
-use crate::ident::{ChannelId, Digest, Origin, StatementName};
+use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
 use crate::marks::{BUCKETS, Revocations};
 use crate::statement::MarkKey;
 use crate::time::{Moment, Now};
 
-/// How many more of a member's statements this node may have applied than the member says that it has made. The member
-/// may have made that many since it responded.
+/// How many statements a member may have made since its response. If this node's count of the member's statements is
+/// further ahead of the member's own count, this node's count is wrong.
 const MAX_COUNT_LAG: u64 = 16_384;
 
 /// What a member's answer proves once this node has applied everything that the member had applied.
@@ -29,26 +34,26 @@ pub(super) struct Claim {
     /// The ages of the member's evidence of other members, and of its newest confirmed read of Redis.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
-    /// Whether the member has confirmed, since this node last registered, that this node is in its view.
+    /// Whether the member has confirmed, since this node last registered in Redis, that this node is in its view.
     pub(super) knows_me: bool,
-    /// Whether the member is coherent and has joined, so that a full sync with it yields the cluster's revocations.
+    /// Whether the member is coherent and has joined the cluster, so that a full sync with it yields all revocations.
     pub(super) coherent: bool,
     /// The digest of the member's view.
     pub(super) view: u64,
 }
 
-/// An exchange by stream with the member `from`, which may take several requests.
+/// A pull from the member `from`, which may take several requests.
 #[derive(Debug, Clone)]
 pub(super) struct PendingPull {
     pub(super) from: Origin,
-    /// What the finished exchange proves. `None`: nothing, because it only fetches the member's view.
+    /// What the finished pull proves. `None`: nothing, because it only fetches the member's view.
     pub(super) claim: Option<Claim>,
     pub(super) step: PullStep,
     /// The buckets (channel, bucket) whose revocations are still to be fetched.
     pub(super) missing_buckets: Vec<(u8, u8)>,
     /// The member's counters, which this node adopts at the end of a full sync.
     pub(super) counters: Option<Vec<Counted>>,
-    /// Whether the exchange covers everything that the member ever applied.
+    /// Whether the pull covers everything that the member ever applied.
     pub(super) is_full_sync: bool,
 }
 
@@ -62,6 +67,7 @@ pub(super) enum PullStep {
 }
 
 impl Gossip {
+    /// `exchange` is the ID of the request. `answer` is `None` if no response came.
     pub(super) fn on_response(&mut self, now: Now, exchange: u64, answer: Option<&[u8]>, marks: &Revocations) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match answer.map(Answer::decode) {
@@ -117,8 +123,8 @@ impl Gossip {
         })
     }
 
-    /// Whether a member has applied more of this node's statements than this node remembers making. New statements
-    /// would then reuse names, and members would ignore them as duplicates. Such a node must leave the cluster.
+    /// Whether a member has applied more of this node's statements (`yours`) than this node remembers making, as after
+    /// a restore of its VM. Members would ignore its new statements as duplicates, so this makes it leave the cluster.
     fn is_outdated(&mut self, state: &State) -> bool {
         let is_outdated = state.yours > self.made_count;
         if is_outdated && !self.view.forgotten {
@@ -142,11 +148,10 @@ impl Gossip {
         if tell.state.origin != from || self.is_outdated(&tell.state) {
             return;
         }
-        let confirmed = to_confirm
-            .iter()
-            .enumerate()
-            .filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
+        let requested = to_confirm.iter().enumerate();
+        let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, name)| (from, *name)).collect();
+        // The member has every statement of this node, which confirms all that callers are waiting for.
         if tell.state.yours >= self.made_count {
             confirmed = self.awaited.keys().map(|name| (from, *name)).collect();
         }
@@ -159,11 +164,11 @@ impl Gossip {
             return;
         };
         let Some(member) = self.view.get(&from) else { return };
-        // One exchange by stream at a time. A member whose statements are rejected here proves nothing.
+        // One pull at a time. If this node has rejected a statement, it cannot have everything that the member has.
         if member.active_pull.is_some() || !all_applied {
             return;
         }
-        let (since, synced) = (member.synced_version, member.synced);
+        let (since, has_full_sync) = (member.synced_version, member.synced);
         let mut pending = PendingPull {
             from,
             claim: Some(claim.clone()),
@@ -178,7 +183,7 @@ impl Gossip {
             self.start_pull(pending, &Request::View);
             return;
         }
-        // Only the member's view shows whether it has since learned of a removal, so the next poll fetches it again.
+        // The member has missed a node's removal. Drop the copy of its view, so that the next poll checks that again.
         if self.view.removed.is_unaware(&from)
             && let Some(member) = self.view.get_mut(&from)
         {
@@ -187,25 +192,28 @@ impl Gossip {
         let has_all_changes = tell
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
-        // Members of older versions do not list the revocations from their disks among their changes.
-        if has_all_changes && (synced || self.view.loaded) {
+        // Older releases omit the revocations from their snapshots from their changes. So the changes suffice only
+        // after a full sync, or once this node has `loaded` the cluster's revocations.
+        if has_all_changes && (has_full_sync || self.view.loaded) {
             self.finish_pull(now, pending, marks);
         } else if self.is_calm() && !to_confirm.is_empty() {
-            // This poll only delivered new statements, as it did to every member. Routine polls will catch up later.
-        } else if since == 0 && !synced {
+            // The node is in slow (*calm*) polling, and polled every member only to deliver new statements. It does not
+            // pull from all of them at once: its routine polls catch up later.
+        } else if since == 0 && !has_full_sync {
             self.full_sync(now.boot, pending, None, marks);
         } else {
             self.pull_changes(pending, since);
         }
     }
 
-    /// Applies changes. `false`: a statement is missing here.
+    /// Applies a member's changes, and adds the buckets to fetch to `buckets`. `false`: this node lacks a statement.
     fn apply_changes(&mut self, now: Now, changes: &[Change], buckets: &mut Vec<(u8, u8)>) -> bool {
         let mut all_applied = true;
         for change in changes {
             match change {
                 Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
                 Change::Marks { channel, bucket } => buckets.push((*channel, *bucket)),
+                // The member has invalidated the whole channel. `BumpChannel` does so for this node's L1.
                 Change::Void { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
                         && self.recent.note_invalidation(now.boot, channel, *id)
@@ -257,15 +265,12 @@ impl Gossip {
                     self.remove_if_earlier_run(peer);
                     self.view.learn_from_view(now.boot, peer, cap);
                 }
-                let is_coherent = self
-                    .view
-                    .get(&from)
-                    .is_some_and(|member| member.joined && member.coherent);
-                if is_coherent {
+                let sender = self.view.get(&from);
+                if sender.is_some_and(|member| member.joined && member.coherent) {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
                 let lists_gone_run = members.iter().any(|peer| self.view.gone.contains(&peer.origin));
-                // If its view changes before its next answer, this node asks for it again.
+                // While the member's view keeps these digests, this node need not fetch the view again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.merged_view = Some(digests);
                     member.lists_gone_run = lists_gone_run;
@@ -285,7 +290,8 @@ impl Gossip {
                 };
                 let all_applied = self.receive_all(now, Some(from), &statements);
                 if !(self.apply_changes(now, &changes, &mut pending.missing_buckets) && all_applied) {
-                    // The member no longer has a statement that it counts, or this node has rejected one.
+                    // Either the member no longer keeps a statement that it lists, or this node has rejected one. A
+                    // full sync helps only in the first case.
                     if all_applied {
                         self.full_sync(now.boot, pending, None, marks);
                     }
@@ -312,7 +318,8 @@ impl Gossip {
                 if !self.receive_all(now, Some(from), &statements) {
                     return;
                 }
-                if pending.counters.is_none() {
+                let is_first_page = pending.counters.is_none();
+                if is_first_page {
                     let Some(claim) = self.on_state(sent_at, from, &state) else {
                         return;
                     };
@@ -321,6 +328,7 @@ impl Gossip {
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
                 }
+                // A *dirty* channel was invalidated as a whole, and Redis does not show that yet.
                 for channel in dirty.into_iter().filter_map(ChannelId::new) {
                     if !self.dirty.contains(&channel) {
                         self.actions.push_back(Action::InvalidateChannel(channel));
@@ -361,7 +369,7 @@ impl Gossip {
         self.start_pull(pending, &request);
     }
 
-    /// Fetches the revocations that have no statement, then completes the exchange. All statements are applied.
+    /// Call this once all statements are applied. Fetches the buckets that still differ, then completes the pull.
     fn finish_pull(&mut self, now: Now, mut pending: PendingPull, marks: &Revocations) {
         let mut buckets = core::mem::take(&mut pending.missing_buckets);
         buckets.sort_unstable();
@@ -372,7 +380,7 @@ impl Gossip {
                 let (id, index) = parse_bucket(channel, number)?;
                 Some((channel, number, marks.digests(id)[index]))
             })
-            .take(64 * BUCKETS)
+            .take(CHANNELS * BUCKETS)
             .collect();
         if requests.is_empty() {
             self.accept_claim(now, pending);
@@ -397,6 +405,7 @@ impl Gossip {
             for channel in self.recent.adopt_counters(now.boot, &counters) {
                 self.actions.push_back(Action::BumpChannel(channel));
             }
+            // `TakenOver` reports a completed full sync.
             self.actions.push_back(Action::Tell(Event::TakenOver(from)));
         }
         let applied_count = self.recent.applied_count(&from);
@@ -416,7 +425,8 @@ impl Gossip {
             (member.synced_version, member.synced) = (0, false);
             return;
         }
-        // Set only now: before the member knew this node, it may have confirmed statements that this node lacked.
+        // Not set earlier: until the member knew this node, its receipts did not wait for it, so this node had to
+        // catch up first.
         member.knows_me |= claim.knows_me;
         member.synced_version = claim.version;
         member.synced |= is_full_sync;

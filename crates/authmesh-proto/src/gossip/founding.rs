@@ -1,5 +1,6 @@
 //! Decides which nodes may bootstrap (found) a cluster that has no Redis. Without the log in Redis, nothing else shows
-//! whether a cluster already exists.
+//! whether a cluster already exists. A node has *joined* once every member of its view (the nodes that it knows)
+//! also knows it. In names, *marks* are revocations.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,13 +14,13 @@ use crate::time::Moment;
 /// How long a starting node waits for all seeds, before a majority of them is enough.
 const SEED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The addresses that a node's seeds resolve to, and the nodes that respond there. The seeds point to the live cluster,
-/// so a node that has met at most half of them may see only a minority of that cluster.
+/// The nodes that respond at the configured seed addresses. If a cluster is running, it is at those addresses, so a
+/// node that has met at most half of the seeds may have missed it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seeds {
     /// Whether every seed could be resolved.
     pub resolved: bool,
-    /// For each address, the node that last responded there, which may be this node; `None`: no node responded.
+    /// For each address, the ID of the node that last responded there, possibly this node; `None`: no node responded.
     pub addresses: Vec<Option<Origin>>,
 }
 
@@ -55,14 +56,15 @@ impl View {
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
     /// have applied everything that the others have.
     pub(super) fn may_found(&self, now: Moment, config: &GossipConfig) -> bool {
-        // The sync may be old. That is safe, because the node gets a lease only from recent responses.
+        // `synced`: this node has once fetched everything from the member. It is safe if that was long ago, because the
+        // node gets a lease only from recent responses.
         let may_join = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
         let is_complete = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
         !self.awaits_cluster && is_complete && self.members.values().all(may_join)
     }
 
-    /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. The wait is needed because nodes that
-    /// are added to a running cluster can outnumber it, and may meet each other first.
+    /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. Without the wait, new nodes that
+    /// outnumber a running cluster could meet each other first, and found a second cluster.
     ///
     /// A node that no seed refers to does not count itself. Otherwise two such nodes, each with one half of the seeds,
     /// would both found a cluster.

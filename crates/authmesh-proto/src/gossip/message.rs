@@ -1,7 +1,11 @@
-//! The messages of gossip: requests, their responses, and broadcast items. A *statement* carries one revocation or
-//! invalidation, and is named by its *origin* (the run that made it), its channel and a counter. A *view* is the set of
-//! members that a node knows. *Evidence* of a member means that a node has everything that this member had applied at
-//! some instant, and a *Redis proof* means the same for the logs. A *bucket* is a part of the revocation table.
+//! The messages of gossip: requests, their responses, and broadcast items.
+//!
+//! - A *view* is the set of nodes (*members*) that a node knows. An *origin* identifies one *run* of a node's process.
+//! - A *statement* carries one revocation (*mark*) or invalidation. Its origin, channel and counter identify it.
+//! - A member numbers the [`Change`]s that it applies. A *version* is such a number, unless it is a *wire version*.
+//! - *Evidence* of a member means that a node has everything that this member had applied at some instant. A *Redis
+//!   proof* means the same for the logs.
+//! - A *bucket* is a part of the revocation table.
 //!
 //! All messages are encrypted, and sent between members that have proven that they have the key ring. Their sizes are
 //! limited all the same, since a member may be broken.
@@ -99,15 +103,15 @@ pub enum Change {
 /// A poll: what have you applied since this version?
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Ask {
-    /// The requester has applied the responder's changes up to this *version* (their sequence number); 0: none.
+    /// The requester has applied the responder's changes up to this version; 0: none.
     pub since: u64,
     /// Statements of the requester, for the other member to apply.
     pub push: Vec<Vec<u8>>,
     /// Statements of the requester (channel, counter), which the member should confirm if it has applied them.
     pub confirm: Vec<(u8, u64)>,
     /// Whether the requester needs evidence of the other members, because it has no fresh Redis proof. Evidence takes
-    /// one byte per member, which adds up in a large cluster. The responder then polls at full speed for one lease, so
-    /// the requester also sets this if it has news that the responder should fetch.
+    /// one byte per member, which adds up in a large cluster. This flag also makes the responder poll at full speed
+    /// for one lease, so the requester sets it as well if it has changes that the responder should fetch.
     pub evidence: bool,
 }
 
@@ -139,7 +143,7 @@ pub struct State {
     pub knows_you: bool,
     /// Whether it is coherent.
     pub coherent: bool,
-    /// Whether it has joined the cluster.
+    /// Whether it has joined the cluster, which means that every member of its view has known it.
     pub joined: bool,
     /// The digest of its view.
     pub view: u64,
@@ -155,9 +159,9 @@ pub struct State {
 /// What a member understands.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Hash, Encode, Decode)]
 pub struct Speaks {
-    /// Wire versions. Numbers from 128 on are feature flags.
+    /// Wire versions. Numbers from 128 on are not versions, but announce optional features.
     pub versions: Vec<u8>,
-    /// Statement kinds, and settings that are encoded as kinds.
+    /// Statement kinds. The list also carries numbers that announce settings, such as the lifetime of revocations.
     pub kinds: Vec<u16>,
 }
 

@@ -9,8 +9,8 @@
 //!
 //! All of them are pure: time and random numbers are arguments, and the caller executes the actions that they return.
 //!
-//! - A JWKS is refreshed before its normal (*soft*) lifetime ends, so callers with a usable JWKS never wait.
-//! - An unknown `kid` causes a refresh, within a budget of attempts. If the budget is spent, the caller immediately
+//! - A JWKS is refreshed before its normal lifetime ends, so callers with a usable JWKS never wait.
+//! - An unknown `kid` causes a refresh, within a rate limit. If the limit is reached, the caller immediately
 //!   gets "unavailable", and never "unknown key".
 //! - A `kid` that is missing from a fresh JWKS is negatively cached for a short time.
 //! - A JWKS is trusted up to a hard maximum age, even if the issuer is down or nodes restart.

@@ -4,6 +4,9 @@
 //! Only registered nodes can get a lease from reading Redis. A node that lists the members after a commit therefore
 //! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
 //! node assumes for one lease that unlisted nodes may be coherent.
+//!
+//! The *follower* reads the revocation logs. `shares_log` means that the logs are in Redis, and not in this node's
+//! memory. Each [`Rule`] is a safety rule that is always on, unless the simulator tests what breaks without it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -34,7 +37,7 @@ struct RecordState {
     changed_at: Moment,
     /// Whether this node has seen `sequence` change. Until then, `changed_at` is when it first read the record.
     has_changed: bool,
-    /// The kinds of statements that the member supports, and the other numbers that it announces.
+    /// The kinds of statements that the member supports. The list also carries numbers that announce its settings.
     kinds: Vec<u16>,
     name: String,
     /// Whether the member has a gossip address. It may then hold a lease without Redis.
@@ -75,10 +78,10 @@ pub(super) struct Registration {
     departed: BTreeMap<Origin, Moment>,
     /// Members that have announced that they leave, and when their leases end.
     left: BTreeMap<Origin, Moment>,
-    sealed: BTreeMap<Origin, UnreadableRecord>,
+    unreadable: BTreeMap<Origin, UnreadableRecord>,
     /// After a loss of registrations: until when nodes without a record may be coherent.
     unlisted_until: Moment,
-    /// See [`Members::server`].
+    /// Identifies the Redis server since it last became a primary. A change means that records may have been lost.
     server_id: Vec<u8>,
     /// The statements that wait for the read of the members that is in flight. They were committed before that read.
     current_batch: Option<Vec<StatementName>>,
@@ -99,7 +102,7 @@ impl Registration {
             has_tried: false,
             departed: BTreeMap::new(),
             left: BTreeMap::new(),
-            sealed: BTreeMap::new(),
+            unreadable: BTreeMap::new(),
             unlisted_until: Moment::ORIGIN,
             server_id: Vec::new(),
             current_batch: None,
@@ -136,7 +139,7 @@ impl Registration {
 
     /// Whether all members have been read, and every live one announces that it knows a statement kind.
     pub(super) fn all_know_kind(&self, now: Now, kind: u16) -> bool {
-        self.listed_at.is_some() && self.sealed.is_empty() && !self.denies_kind(now, kind)
+        self.listed_at.is_some() && self.unreadable.is_empty() && !self.denies_kind(now, kind)
     }
 
     /// Whether a member has not written its registration for `limit`, or has none. `None`: a new read is needed.
@@ -155,14 +158,13 @@ impl Registration {
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = Origin> + '_ {
-        self.states.keys().chain(self.sealed.keys()).copied()
+        self.states.keys().chain(self.unreadable.keys()).copied()
     }
 
     /// The members whose records this node cannot decrypt, and for how long each has not changed by `at`.
     pub(super) fn sealed(&self, at: Moment) -> impl Iterator<Item = (Origin, Duration)> + '_ {
-        self.sealed
-            .iter()
-            .map(move |(origin, state)| (*origin, at.since(state.changed_at)))
+        let records = self.unreadable.iter();
+        records.map(move |(origin, state)| (*origin, at.since(state.changed_at)))
     }
 
     /// Whether a member has left, and its lease has ended.
@@ -197,8 +199,8 @@ impl Registration {
         (at.since(state.changed_at), state.has_changed)
     }
 
-    /// The other members that may be coherent without a statement that was committed before these records were read.
-    /// `None`: not known.
+    /// The members that must confirm a statement that was committed before these records were read: all others that may
+    /// be coherent. `None`: some may be unknown.
     fn required_confirmers(&self, now: Now, me: Origin) -> Option<Vec<Origin>> {
         // A node may have a gossip lease, although its registration has lapsed.
         let has_gossip = self.states.iter().any(|(id, state)| *id != me && state.has_gossip);
@@ -211,7 +213,7 @@ impl Registration {
 }
 
 impl<S: Rules> NodeMachine<S> {
-    /// Writes the registration if it is due. `at`: the time by [`SharedState::elapsed`](super::SharedState::elapsed).
+    /// Writes the registration if it is due. `at`: the time by a clock that runs even if a test has stopped `now`.
     pub(super) fn register(&mut self, now: Now, at: Moment) {
         // The write is overdue, as after a suspend of the host, so other members may have removed the record.
         let has_lapsed = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
@@ -221,6 +223,7 @@ impl<S: Rules> NodeMachine<S> {
         if at < self.registration.poll_timeout() {
             return;
         }
+        // The record lists the members that this node knows by gossip: its *view*.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
         let registration = &mut self.registration;
         registration.in_flight = true;
@@ -234,8 +237,7 @@ impl<S: Rules> NodeMachine<S> {
         self.call(now, call, CallPurpose::Register);
     }
 
-    /// The registration was written. `existed`: whether the previous one still existed. `None`: it may not have been
-    /// written.
+    /// Handles the result of a write. `existed`: whether the previous record still existed; `None` if the call failed.
     pub(super) fn on_registered(&mut self, now: Now, at: Moment, sent_at: Moment, existed: Option<bool>) {
         self.registration.in_flight = false;
         self.registration.has_tried = true;
@@ -315,12 +317,9 @@ impl<S: Rules> NodeMachine<S> {
         }
         match self.registration.own_record {
             Some(record) if self.follower.proven() >= Some(record.since) => {
-                let registered = record
-                    .written_at
-                    .plus(self.config.register_period.saturating_mul(VALID_PERIODS));
-                until
-                    .min(record.found_at.plus(self.config.follower.lease))
-                    .min(registered)
+                let record_lifetime = self.config.register_period.saturating_mul(VALID_PERIODS);
+                let found_until = record.found_at.plus(self.config.follower.lease);
+                until.min(found_until).min(record.written_at.plus(record_lifetime))
             }
             _ => Moment::ORIGIN,
         }
@@ -344,7 +343,7 @@ impl<S: Rules> NodeMachine<S> {
     pub(super) fn on_members(&mut self, now: Now, sent_at: Moment, members: Option<Members>) {
         let names = self.registration.current_batch.take().unwrap_or_default();
         let Some(mut members) = members else {
-            // Every coherent node has these statements after one lease anyway.
+            // The read failed. No retry is needed: every coherent node has these statements after one lease anyway.
             return;
         };
         if members.server != self.registration.server_id {
@@ -365,7 +364,8 @@ impl<S: Rules> NodeMachine<S> {
             self.work
                 .push_back(Work::Gossip(gossip::Input::Registered(sent_at, registered)));
         }
-        // `remove_old_runs` waits for this: an earlier run that registers again must find this run's record.
+        // `remove_old_runs` waits until this run is listed, so that an earlier run of this node that registers again
+        // finds this run's record.
         self.registration.listed_at = is_listed.then_some(sent_at);
         self.require_confirmations(now, &names);
     }
@@ -394,14 +394,14 @@ impl<S: Rules> NodeMachine<S> {
         }
         registration.states.retain(|origin, _| origins.contains(origin));
         registration.departed.retain(|_, until| *until > now.boot);
-        let sealed = members.sealed.into_iter().map(|(origin, last_bytes)| {
-            let changed_at = match registration.sealed.get(&origin) {
+        let unreadable = members.sealed.into_iter().map(|(origin, last_bytes)| {
+            let changed_at = match registration.unreadable.get(&origin) {
                 Some(old) if old.last_bytes == last_bytes => old.changed_at,
                 _ => now.boot,
             };
             (origin, UnreadableRecord { last_bytes, changed_at })
         });
-        registration.sealed = sealed.collect();
+        registration.unreadable = unreadable.collect();
         let registered = members.records.into_iter().map(|(origin, record)| {
             let (unchanged_for, has_changed) = self.registration.observe(now, sent_at, origin, &record);
             Registered {

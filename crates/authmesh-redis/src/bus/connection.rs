@@ -26,8 +26,7 @@ const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 /// The longest timeout of a heartbeat, and the timeout of a subscription.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1);
-/// The shortest timeout, for servers that reply promptly. A frozen primary is detected within this time and one
-/// heartbeat.
+/// The timeout for servers that reply promptly. A frozen primary is detected within this time plus one heartbeat.
 const MIN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// State that all connections of a subscription share.
@@ -61,7 +60,8 @@ impl SubscriptionState {
 
 /// A connection and its subscribed channels. It closes when this value is dropped.
 pub(super) struct SubscriberConnection {
-    /// The sequence number that the server's shared command connection had when this connection was opened.
+    /// Each server also has one shared connection for commands, whose number rises with each reconnect. This is the
+    /// number that it had when this connection was opened.
     shared_connection_number: u64,
     connection: Connection,
     has_ended: Arc<AtomicBool>,
@@ -72,7 +72,7 @@ pub(super) struct SubscriberConnection {
 
 pub(super) struct SubscribeRequest {
     pub(super) channel: ChannelId,
-    /// The pub/sub channels: one for the log's entries, and one for messages to this member if it has the same slot.
+    /// The pub/sub channels: one for the log's entries, and the one for messages to this node if it is in that slot.
     pub(super) names: Vec<String>,
     /// The key of the channel's log.
     pub(super) log: String,
@@ -229,18 +229,15 @@ fn receive(push: PushInfo, state: &SubscriptionState, has_ended: &AtomicBool) {
                 return;
             };
             *state.last_message_at.lock() = Instant::now();
-            if notification.len() <= MAX_NOTIFICATION_BYTES
-                && state
-                    .notifications
-                    .try_send(BusEvent::Bell(notification.clone()))
-                    .is_ok()
-            {
+            // `Bell` is the event that carries a notification.
+            let event = || BusEvent::Bell(notification.clone());
+            if notification.len() <= MAX_NOTIFICATION_BYTES && state.notifications.try_send(event()).is_ok() {
                 return;
             }
             state.has_loss.store(true, Ordering::Release);
         }
-        // The server cancels a subscription when its slot moves away. The library mistakes this message for the reply
-        // to some request, so later replies on this connection cannot be trusted. Notifications still can.
+        // The server cancels a subscription when its slot moves away. The `redis` crate mistakes this message for the
+        // reply to a request, so later replies on this connection cannot be trusted. Notifications still can.
         PushKind::Disconnection | PushKind::SUnsubscribe => has_ended.store(true, Ordering::Release),
         _ => return,
     }

@@ -19,6 +19,7 @@ pub(super) fn explain(code: &str, details: &str) -> String {
         }
         "READONLY" => return "it is a replica and accepts no writes: connect to the primary (READONLY)".into(),
         "LOADING" => return "it is still loading its data: wait until it is done (LOADING)".into(),
+        // The scripts of authmesh return this code, with their own advice.
         "BADKEY" => return sanitize(details),
         "BUSY" => "it is running a long script from another client: wait, or stop the script with SCRIPT KILL",
         "MISCONF" => "it accepts no writes because it cannot save to disk: check the free space and the Redis log",
@@ -63,7 +64,8 @@ fn explain_missing_command(command: &str, details: &str) -> String {
     )
 }
 
-/// The name of the command that the server lacks. For a command inside a script, Redis does not report the name.
+/// The words that follow "it has no command": the command's name or, inside a script, where Redis does not report the
+/// name, a description.
 fn missing_command(details: &str) -> Option<String> {
     let message = details.to_ascii_lowercase();
     // Redis writes "Unknown Redis command", and Valkey "Unknown command".

@@ -18,6 +18,7 @@ use crate::keys::Keys;
 use crate::link::SlotId;
 
 const NONCE: Nonce = Nonce([1; 16]);
+/// The ID of the scratch log's history. A real log gets a new epoch when it has lost writes.
 const EPOCH: Epoch = Epoch([1; 16]);
 const PAYLOAD: &[u8] = b"trial";
 const VALUE_TTL: Duration = Duration::from_secs(60);
@@ -49,7 +50,7 @@ async fn try_server(adapter: &RedisAdapter, server: &mut Server) -> Result<(), P
     let channels: Vec<ChannelId> = ChannelId::all()
         .filter(|channel| serves(SlotId::for_channel(*channel)))
         .collect();
-    let has_registry = serves(SlotId::MEMBERS);
+    let has_member_registry = serves(SlotId::MEMBERS);
     let mut result = Ok(Vec::new());
     // No log can be created in a migrating slot, so a second channel gets a chance.
     for channel in channels.into_iter().take(2) {
@@ -59,7 +60,7 @@ async fn try_server(adapter: &RedisAdapter, server: &mut Server) -> Result<(), P
         }
     }
     server.limitations = result?;
-    if has_registry {
+    if has_member_registry {
         let result = try_registry(adapter).await;
         result.and(adapter.forget(PAYLOAD.to_vec()).await)?;
     }
@@ -95,7 +96,7 @@ impl ChannelTrial<'_> {
         limitations.and_then(|limitations| deletion.map(|()| limitations))
     }
 
-    /// The name of a cache entry in the channel.
+    /// The name of a cache entry in the channel. The first six bits of a name select its channel.
     fn entry(&self) -> EntryName {
         let mut name = [0; 32];
         name[0] = self.channel.number() << 2;
@@ -106,10 +107,13 @@ impl ChannelTrial<'_> {
         let commit = Commit {
             channel: self.channel,
             nonce: NONCE,
+            // The epoch to use if the log is empty.
             birth: EPOCH,
+            // Redis then decides by its own clock which revocations have expired.
             now: u64::MAX,
             effect,
             statement: PAYLOAD.to_vec(),
+            // No earlier attempt has returned `Partly`.
             bare_done: false,
         };
         match self.adapter.commit(commit).await {
@@ -121,6 +125,7 @@ impl ChannelTrial<'_> {
 
     async fn try_log(&self) -> Result<(), PortError> {
         let (adapter, channel) = (self.adapter, self.channel);
+        // Creates the log.
         adapter.mint(channel, None, EPOCH, NONCE).await?;
         // This revocation expired long ago, so the script also runs the commands that remove expired revocations.
         let mark = StoredMark {
@@ -137,11 +142,9 @@ impl ChannelTrial<'_> {
             nonce: NONCE,
         };
         Log::read(adapter, channel, start, 1).await?;
-        // With digests, the script loads the table.
-        adapter
-            .load(channel, Some(std::array::from_fn(|_| Digest([1; 16]))))
-            .await?;
-        Ok(())
+        // Passing digests makes the adapter load the table with its script, which is what the trial must test.
+        let digests = std::array::from_fn(|_| Digest([1; 16]));
+        adapter.load(channel, Some(digests)).await.map(drop)
     }
 
     async fn try_l2(&self) -> Result<(), PortError> {
@@ -161,6 +164,7 @@ impl ChannelTrial<'_> {
         let mut events = self.adapter.subscribe().await?;
         self.commit(Effect::Drop(self.entry())).await?;
         let link = self.adapter.link();
+        // `Broken` only reports a reconnect, so wait for any other event.
         let message = async { while events.next().await.is_some_and(|event| event == BusEvent::Broken) {} };
         let arrival = tokio::time::timeout(link.config().response_timeout, message).await;
         arrival.map_err(|_| PortError::Unavailable(format!("{} did not deliver a test message in time", link.peer())))
@@ -177,10 +181,8 @@ impl ChannelTrial<'_> {
         ] {
             let mut delete = redis::cmd("DEL");
             delete.arg(key);
-            self.adapter
-                .link()
-                .command(SlotId::for_channel(channel), &delete)
-                .await?;
+            let slot = SlotId::for_channel(channel);
+            self.adapter.link().command(slot, &delete).await?;
         }
         Ok(())
     }

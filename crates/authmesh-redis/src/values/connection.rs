@@ -1,5 +1,5 @@
-//! The connection for cached values to a node of a Redis Cluster. It is separate from the *shared connection* for other
-//! commands, so that large values do not delay the reads of the revocation log.
+//! The connection for cached values to one server of a Redis Cluster. It is separate from the *shared connection* for
+//! other commands, so that large values do not delay the reads of the revocation log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ const CLIENT_NAME: &str = "authmesh-values";
 
 impl RedisServer {
     /// Sends a pipeline, skips `offset` replies and returns the next `count`. `is_importing`: the server is still
-    /// importing the pipeline's slot.
+    /// importing the pipeline's slot, so each command needs `ASKING`.
     pub(super) async fn send_values(
         &self,
         commands: &Pipeline,
@@ -34,16 +34,15 @@ impl RedisServer {
         let replies = match is_importing {
             false => connection.redis.req_packed_commands(commands, offset, count).await,
             true => {
-                pipeline(commands.cmd_iter(), true)
-                    .query_async(&mut connection.redis)
-                    .await
+                let commands = pipeline(commands.cmd_iter(), is_importing);
+                commands.query_async(&mut connection.redis).await
             }
         };
         replies.map_err(|error| error::from_no_reply(self.peer(), &error))
     }
 
     /// Opens the connection if there is none, or if the shared connection was replaced, which means that the server
-    /// failed.
+    /// failed. To detect that, the connection is cached with the shared connection's sequence `number`.
     async fn connect_for_values(&self) -> Result<CommandConnection, PortError> {
         let if_usable = |cached: &Option<(u64, CommandConnection)>, number| match cached {
             Some((n, connection)) if *n == number && !connection.is_closed() => Some(connection.clone()),

@@ -1,4 +1,5 @@
-//! Users, operators and other members that need a JWKS. They wait for refreshes as callers of the SDK do.
+//! The simulated *callers* that need a node's JWKS: users, operators and other nodes (*members*). They wait for
+//! refreshes as in the SDK. A fetch that began after a caller arrived is a *proof*: a key that it lacks does not exist.
 
 use core::time::Duration;
 
@@ -17,7 +18,7 @@ const MAX_ROUNDS: u8 = 2;
 /// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemberRequest {
-    /// The JWKS must have been fetched after this time, unless a key or a generation is requested.
+    /// The JWKS must have been fetched (`asked`) after this time, unless a key or a generation is requested.
     pub(super) newer_than: Unix,
     /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
     pub(super) generation: u64,
@@ -70,8 +71,10 @@ pub(super) struct Caller {
     pub(super) goal: Goal,
     /// When the caller arrived.
     pub(super) since: Nanos,
-    /// The awaited refresh, and whether its result can prove that a key does not exist.
-    waits_for: (u64, bool),
+    /// The number of the awaited refresh.
+    waits_for: u64,
+    /// Whether that refresh begins after the caller arrived, so that it can be a proof.
+    can_prove: bool,
     /// The number of the last refresh that ended while the caller waited, or 0. Later ones began after it arrived.
     last_refresh: u64,
     /// How many refreshes it has waited for.
@@ -85,7 +88,8 @@ impl KeyWorld {
         let caller = Caller {
             goal,
             since: self.now,
-            waits_for: (0, false),
+            waits_for: 0,
+            can_prove: false,
             last_refresh: 0,
             rounds: 0,
             is_cold: false,
@@ -142,21 +146,19 @@ impl KeyWorld {
             Need::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey, true),
             Need::NotNow { .. } => self.respond(id, &caller, KeyOutcome::Unavailable, false),
             Need::Fetch(refresh) => {
-                caller.waits_for = (refresh.number, true);
+                (caller.waits_for, caller.can_prove) = (refresh.number, true);
                 cache.callers.push(caller);
                 self.begin_refresh(id, refresh, asks_owners);
             }
             Need::Wait { refresh, proves } => {
-                caller.waits_for = (
-                    refresh,
-                    proves || (caller.last_refresh > 0 && refresh > caller.last_refresh),
-                );
+                caller.waits_for = refresh;
+                caller.can_prove = proves || (caller.last_refresh > 0 && refresh > caller.last_refresh);
                 cache.callers.push(caller);
             }
         }
     }
 
-    /// Reports the end of a refresh to the state machine and then to its callers. Returns when the next one may start.
+    /// Reports the end of a refresh to the state machine and then to its callers. Returns the earliest retry time.
     pub(super) fn on_refresh_end(&mut self, id: CacheId, refresh: RefreshRequest, end: End, proof: bool) -> Moment {
         let now = self.local_time(id.node).boot;
         let jitter = self.rng.next() as u32;
@@ -175,19 +177,17 @@ impl KeyWorld {
         let callers = core::mem::take(&mut cache.callers);
         let (finished_callers, waiting_callers): (Vec<_>, Vec<_>) = callers
             .into_iter()
-            .partition(|caller| caller.waits_for.0 <= refresh.number);
+            .partition(|caller| caller.waits_for <= refresh.number);
         cache.callers = waiting_callers;
         self.note(id, || format!("node {}: {:?} ends with {end:?}", id.node, refresh.why));
         for caller in finished_callers {
-            let (number, proves) = caller.waits_for;
-            let proof = proof && (proves || refresh.number > number);
+            let proof = proof && (caller.can_prove || refresh.number > caller.waits_for);
             self.resume_caller(id, caller, refresh.number, has_succeeded, proof);
         }
         retry_at
     }
 
-    /// Responds to a caller after its refresh, or makes it wait for another one. With `proof`, the refresh began after
-    /// the caller arrived, so a missing key does not exist.
+    /// Responds to a caller after its refresh, or makes it wait for another one.
     fn resume_caller(&mut self, id: CacheId, mut caller: Caller, refresh: u64, has_succeeded: bool, proof: bool) {
         let is_served = self.is_goal_met(id, &caller.goal)
             || match caller.goal {
@@ -204,6 +204,7 @@ impl KeyWorld {
         if proof && !caller.is_cold {
             let now = self.local_time(id.node).boot;
             if let Goal::Verify(kid) = caller.goal {
+                // Not a query: this adds the key ID to the negative cache.
                 self.cache_mut(id).machine.is_absent(now, &kid.to_string());
             }
             return self.respond(id, &caller, KeyOutcome::UnknownKey, true);
@@ -212,7 +213,6 @@ impl KeyWorld {
         self.serve(id, caller);
     }
 
-    /// `proof` means that the JWKS was fetched after the caller arrived.
     fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
         match caller.goal {
             Goal::Verify(kid) => self.check_outcome(id, caller, kid, outcome),

@@ -17,6 +17,7 @@ impl Node {
     pub fn start(&mut self, now: Now, snapshot: &[Mark], is_existing: bool) {
         for mark in snapshot {
             let mut revocations = self.shared.revocations.borrow_mut();
+            // `apply_kept` is for revocations from disk, which stay in effect a while after their expiry.
             revocations.apply_kept(now, mark.clone(), names::namer());
             self.outputs.push(Output::RevocationApplied(mark.key, mark.not_before));
         }
@@ -24,6 +25,7 @@ impl Node {
         if self.has_snapshot {
             self.machine.restored();
         }
+        // A defect is a bug that a test injects, to show that the simulation finds it.
         if is_existing && !self.rules.has_defect(Control::ExistingIgnored) {
             self.machine.expect_revocations();
             self.machine.await_cluster(!self.has_snapshot);
@@ -41,6 +43,7 @@ impl Node {
     pub fn snapshot(&self) -> Option<Vec<Mark>> {
         let revocations = self.revocations();
         let marks = ChannelId::all().flat_map(|channel| revocations.of_channel(channel));
+        // A `Tag` invalidates cached data, which does not survive a restart.
         let marks = marks.filter(|mark| mark.kind != ScopeKind::Tag);
         (!self.machine.awaits_cluster()).then(|| marks.collect())
     }

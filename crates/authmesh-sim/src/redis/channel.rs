@@ -3,9 +3,11 @@
 //! A script is a pure function from a state to effects and a response. Redis replicates the effects, one whole script
 //! at a time.
 //!
-//! A *statement* carries a revocation (`Mark`) or a key invalidation (`Drop`). The *head* is the last entry of the log.
-//! L2 values count only if they have the head's *epoch* (`Incarnation`), which changes after lost writes, and its
-//! *generation*. A *log-only entry* was appended during a slot migration, without updating the table or L2.
+//! A *statement* carries a revocation (`Mark`) or an invalidation of a cache key (`Drop`). The *head* describes the
+//! last entry of the log. It has an *epoch* (`Incarnation`), which changes after lost writes, a *generation*, which
+//! rises when the whole channel is invalidated, and the *root* digest of the table. An L2 value counts only if it has
+//! the head's epoch and generation. A *log-only entry* was appended during a slot migration, without updating the
+//! table or L2. An `Origin` identifies one run of a node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -23,10 +25,10 @@ use super::{Answer, CallError, LogSlice, Op, Table};
 use crate::clock::Nanos;
 use crate::names;
 
-/// How old a log-only entry may be to be returned with the table, in milliseconds.
-const MAX_LOG_ONLY_AGE: u64 = 9 * 24 * 3600 * 1000;
-/// How long before the last new epoch a log-only entry may have been appended to be returned, in milliseconds.
-const LOG_ONLY_BEFORE_EPOCH: u64 = 600 * 1000;
+/// A node that loads the table also gets the log-only entries up to this age.
+const MAX_LOG_ONLY_AGE_MILLIS: u64 = 9 * 24 * 3600 * 1000;
+/// It does not get those that were appended more than this long before the current epoch began.
+const LOG_ONLY_BEFORE_EPOCH_MILLIS: u64 = 600 * 1000;
 
 /// Identifies an element of the revocation table: the hour of its expiry, and the bytes that say what it revokes.
 pub type MarkId = (u64, [u8; 33]);
@@ -37,7 +39,6 @@ pub type SealingKey = u8;
 /// An element of the revocation table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
-    /// The revocation.
     pub mark: Rc<Mark>,
     pub digest: Digest,
     /// The key that encrypted it.
@@ -45,7 +46,6 @@ pub struct Element {
 }
 
 impl Element {
-    /// Encrypts a revocation with `key`.
     #[must_use]
     pub fn new(mark: &Mark, key: SealingKey) -> Self {
         Self {
@@ -60,7 +60,6 @@ impl Element {
     }
 }
 
-/// The content of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
     Statement {
@@ -71,7 +70,6 @@ pub enum Payload {
     NewEpoch,
 }
 
-/// One entry of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub channel: ChannelId,
@@ -83,7 +81,6 @@ pub struct Entry {
 /// An effect of a script, as it is replicated.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Appended to the log.
     Append(Rc<Entry>),
     /// Wrote a value with its expiry.
     Put(EntryName, Vec<u8>, Nanos),
@@ -100,7 +97,6 @@ pub enum Effect {
     Collect(MarkId),
 }
 
-/// The Redis data of one channel.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     log: VecDeque<Rc<Entry>>,
@@ -111,7 +107,6 @@ pub struct State {
 }
 
 impl State {
-    /// The head of the last entry.
     pub fn head(&self) -> Option<Head> {
         self.log.back().map(|entry| entry.head)
     }
@@ -121,7 +116,6 @@ impl State {
         self.marks.values().map(|element| &*element.mark)
     }
 
-    /// The revocation table, with digests and keys.
     pub fn elements(&self) -> impl Iterator<Item = &Element> + '_ {
         self.marks.values()
     }
@@ -144,12 +138,12 @@ impl State {
             .fold(Digest::EMPTY, |root, element| root.toggled(element.digest))
     }
 
-    pub fn apply(&mut self, effect: &Effect, cap: usize) {
+    pub fn apply(&mut self, effect: &Effect, max_log_len: usize) {
         match effect {
             Effect::Append(entry) => {
                 self.last_id = Some(entry.head.position.id);
                 self.log.push_back(Rc::clone(entry));
-                while self.log.len() > cap {
+                while self.log.len() > max_log_len {
                     self.log.pop_front();
                 }
             }
@@ -212,12 +206,10 @@ impl State {
         }
     }
 
-    /// Runs a script.
-    ///
-    /// # Errors
-    /// [`CallError`] if Redis rejects the script. Nothing was changed.
+    /// Runs the script for `op`. Fails, without a change, if Redis rejects it.
     pub fn run(&self, op: &Op, script: Script) -> Result<(Answer, Vec<Effect>), CallError> {
         match op {
+            // This call covers all channels of a primary, so the primary handles it.
             Op::Heads => Err(CallError),
             Op::Read(_, from) => Ok((Answer::Slice(self.slice(*from)), Vec::new())),
             Op::Look(name) => {
@@ -246,10 +238,9 @@ impl State {
             Op::IsListed(origin) => Ok((Answer::Listed(self.members.contains_key(origin)), Vec::new())),
             Op::Forget(origin) => Ok((Answer::Done, vec![Effect::Forget(*origin)])),
             Op::List => {
-                let members = self
-                    .members
-                    .iter()
-                    .map(|(origin, record)| (*origin, (**record).clone()));
+                let records = self.members.iter();
+                let members = records.map(|(origin, record)| (*origin, (**record).clone()));
+                // The primary replaces the 0 with the ID of its replication history.
                 Ok((Answer::Members(members.collect(), 0), Vec::new()))
             }
             Op::Load(channel) => {
@@ -304,11 +295,8 @@ impl State {
                 Ok((Answer::Done, effects))
             }
             Op::Release { name, nonce } => {
-                let owns = self.holds(name, *nonce, script.elapsed);
-                Ok((
-                    Answer::Done,
-                    if owns { vec![Effect::Delete(*name)] } else { Vec::new() },
-                ))
+                let is_holder = self.holds(name, *nonce, script.elapsed);
+                Ok((Answer::Done, Vec::from_iter(is_holder.then_some(Effect::Delete(*name)))))
             }
         }
     }
@@ -327,7 +315,7 @@ impl State {
         if self.head().is_none_or(|head| head.generation == 0) {
             return Vec::new();
         }
-        let mut oldest = now_millis.saturating_sub(MAX_LOG_ONLY_AGE);
+        let mut oldest = now_millis.saturating_sub(MAX_LOG_ONLY_AGE_MILLIS);
         let mut entries = Vec::new();
         for entry in self.log.iter().rev() {
             let millis = entry.head.position.id.millis;
@@ -335,7 +323,7 @@ impl State {
                 break;
             }
             match entry.payload {
-                Payload::NewEpoch => oldest = oldest.max(millis.saturating_sub(LOG_ONLY_BEFORE_EPOCH)),
+                Payload::NewEpoch => oldest = oldest.max(millis.saturating_sub(LOG_ONLY_BEFORE_EPOCH_MILLIS)),
                 Payload::Statement { whole: false, .. } => entries.push(Rc::clone(entry)),
                 Payload::Statement { whole: true, .. } => {}
             }
@@ -448,6 +436,7 @@ impl State {
         (Answer::EpochStarted(true), vec![Effect::Append(Rc::new(entry))])
     }
 
+    /// Takes the fill lease. It may overwrite a value that equals `replaceable`. `Unborn`: the channel has no log yet.
     fn lease(
         &self,
         name: EntryName,
@@ -459,9 +448,9 @@ impl State {
         let Some(head) = self.head() else {
             return (LeaseOutcome::Unborn, Vec::new());
         };
-        let is_void = replaceable.is_some() && self.value(&name, now) == replaceable;
+        let may_replace = replaceable.is_some() && self.value(&name, now) == replaceable;
         match self.current_value(&name, now).map(|stored| stored.content) {
-            Some(Content::Record { .. }) if !is_void => return (LeaseOutcome::Present, Vec::new()),
+            Some(Content::Record { .. }) if !may_replace => return (LeaseOutcome::Present, Vec::new()),
             Some(Content::Lease(holder)) if holder != nonce => return (LeaseOutcome::Held(holder), Vec::new()),
             Some(_) | None => {}
         }
@@ -477,12 +466,12 @@ impl State {
     }
 }
 
-/// The conditions under which a script runs.
+/// The conditions under which a script runs. To simulate long periods, a scenario can skip (*fast-forward*) time.
 #[derive(Debug, Clone, Copy)]
 pub struct Script {
-    /// The exact virtual time, without fast-forwarded time.
+    /// The virtual time, without the skipped time.
     pub now: Nanos,
-    /// The exact virtual time, including fast-forwarded time. Values expire by this clock.
+    /// The virtual time, including the skipped time. Values expire by this clock.
     pub elapsed: Nanos,
     /// The primary's clock in milliseconds, for stream IDs.
     pub millis: u64,

@@ -13,12 +13,13 @@ impl Scenario {
         let nodes = rng.between(3, 5) as usize;
         let mut scenario = Self::with_nodes(seed, nodes + 1);
         scenario.clear_faults();
-        // With few writes, an outdated value stays outdated for long.
+        // The rate is low, so that no later write hides a cached value that missed its invalidation.
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
-        // A node joins but cannot register for a while.
+        // The last node joins late, and cannot register for a while.
+        let joiner = nodes;
         let (join_at, duration) = (rng.between(4 * SECOND, 8 * SECOND), rng.between(4 * SECOND, 8 * SECOND));
-        let outages = (0..scenario.shards).map(|shard| Fault::NoNotifications(nodes, shard, duration));
-        let faults = outages.chain([Fault::NoRegistration(nodes, duration), Fault::Join(nodes)]);
+        let outages = (0..scenario.shards).map(|shard| Fault::NoNotifications(joiner, shard, duration));
+        let faults = outages.chain([Fault::NoRegistration(joiner, duration), Fault::Join(joiner)]);
         scenario.faults.extend(faults.map(|fault| (join_at, fault)));
         let mut at = rng.between(5 * SECOND, 7 * SECOND);
         while at < scenario.faults_end - 5 * SECOND {
@@ -26,6 +27,7 @@ impl Scenario {
             let revoker = (node + 1 + rng.index(nodes - 1)) % nodes;
             let duration = rng.between(SECOND, 5 * SECOND);
             scenario.add_late_node(&mut rng, at, duration, node);
+            // Meanwhile, another node submits revocations and invalidations: one of each per `Burst`.
             for burst in 1..10 {
                 let burst_at = at + burst * duration / 10 + rng.below(100 * MS);
                 scenario.faults.push((burst_at, Fault::Burst(revoker)));
@@ -44,9 +46,11 @@ impl Scenario {
             .map(|shard| (at, Fault::NoNotifications(node, shard, duration)));
         self.faults.extend(outages);
         match rng.below(4) {
+            // The node restarts.
             0 => self.faults.push((at, Fault::Crash(node, rng.below(SECOND / 2)))),
-            // Its registration is lost.
+            // Redis shard 0 loses all its data, including the registrations.
             1 => self.faults.push((at + 50 * MS, Fault::Flush(0))),
+            // The node restarts, and a failover that takes `down` then loses the last `lose` writes.
             2 => {
                 let (shard, lose, down) = (0, rng.between(1, 40) as usize, rng.between(MS, 50 * MS));
                 self.faults.push((at, Fault::Crash(node, rng.below(SECOND / 4))));

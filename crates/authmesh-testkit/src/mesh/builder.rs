@@ -23,8 +23,9 @@ pub fn key_ring() -> KeyRing {
     }
 }
 
-/// Short intervals for reading the revocation log, so that tests finish quickly: for polling it, catching up, retrying,
-/// restarting it after lost writes, and comparing tables. The coherence lease keeps its default of 3 s.
+/// Short intervals for the reader of the revocation log, so that tests finish quickly. They apply to polling the log
+/// (`watermark`), catching up (`repair`), retrying, restarting the log after lost writes (`mint`), and comparing tables
+/// (`audit`). The coherence lease keeps its default of 3 s.
 #[must_use]
 pub fn quick() -> FollowerConfig {
     FollowerConfig {
@@ -125,6 +126,7 @@ impl MeshBuilder {
     pub async fn start(self) -> TestMesh {
         let clock = self.clock.unwrap_or_default();
         let issuer = self.issuer.unwrap_or_else(|| TestIssuer::at(as_dyn_clock(&clock)));
+        // The in-memory replacements for Redis and for the gossip network.
         let cluster = Cluster::with(Limits::default(), as_dyn_clock(&clock));
         let hub = Hub::new();
         let settings = Settings {

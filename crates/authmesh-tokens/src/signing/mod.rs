@@ -1,6 +1,7 @@
 //! The keys that sign access tokens. Each is in the JWKS before it signs, and until its last token has expired.
 //!
 //! Private keys are stored in the table, encrypted with the table's key ring. A process without the ring cannot sign.
+//! A key is *live* while it is in the JWKS, and its row gets an `ended_at` time when it is removed.
 
 mod claims;
 mod plan;
@@ -186,7 +187,7 @@ impl SigningKeys {
     }
 
     /// Reads the keys and, if this process has the ring, adds or removes keys as the schedule requires. Returns the
-    /// JWKS, and whether it changed any key.
+    /// JWKS, and whether this call changed any key.
     pub(crate) async fn load(&self) -> Result<(Arc<str>, bool), Error> {
         let mut has_changed = false;
         let mut retries = 1..MAX_ATTEMPTS;
@@ -228,7 +229,7 @@ impl SigningKeys {
         }
     }
 
-    /// Changes a key's row. With `ended_at`, the key leaves the JWKS. Returns `false` if the row has changed meanwhile.
+    /// Changes a key's row by compare-and-swap. Returns `false` if the row has changed meanwhile.
     async fn update(&self, key: &Key, ended_at: Option<Unix>, signs_at: Unix) -> Result<bool, Error> {
         let public = PublicKeyInfo {
             signs_at,
@@ -326,7 +327,7 @@ impl SigningKeys {
             let mut signs_at = now;
             // `false` means that another node changed the keys first.
             let is_scheduled = match successor {
-                // The key does not sign, so it needs no successor. Succeed, so the caller still notifies the nodes.
+                // The old key does not sign, so it needs no successor. Succeed, so the caller still notifies the nodes.
                 _ if old_key.row.ended_at.is_some() || !is_signer => true,
                 Some(successor) => {
                     signs_at = start_time(successor.row.created_at).min(successor.public.signs_at);

@@ -236,9 +236,8 @@ impl RoutePolicy {
     fn final_error(&self) -> Option<PolicyError> {
         self.error().or_else(|| {
             let pointer = self.roles_at.as_ref()?;
-            let is_used =
-                |requirement: &Requirement| matches!(&requirement.kind, RequirementKind::Roles(Some(roles_pointer)) if roles_pointer == pointer);
-            let is_unused = !self.demands.requirements.iter().any(is_used);
+            let kind = RequirementKind::Roles(Some(pointer.clone()));
+            let is_unused = self.demands.requirements.iter().all(|r| r.kind != kind);
             is_unused.then(|| PolicyError::NoRolesFollow(pointer.clone()))
         })
     }
@@ -293,7 +292,7 @@ impl Requirement {
         }
     }
 
-    /// The rejection for a verdict that lacks the required roles or claim values. Its note for the log names those
+    /// The rejection for a verdict that lacks the required roles or claim values. For the log, it names the required
     /// values and the claim that was read, but no value from the token.
     #[cold]
     fn reject(&self, verdict: &Verdict) -> Rejection {
@@ -365,9 +364,6 @@ impl Demands {
     }
 
     /// Checks that each required claim is a named claim of at least one issuer.
-    ///
-    /// # Errors
-    /// [`PolicyError::UnknownClaim`].
     pub(crate) fn check_names(&self, verifier: &Verifier) -> Result<(), PolicyError> {
         let issuers = &verifier.policy().issuers;
         let is_known = |name: &str| {

@@ -70,7 +70,7 @@ pub enum VerifyError {
     /// A claim has the wrong JSON type or an impossible value.
     #[error("the claim {0} has an invalid value (RFC 7519)")]
     InvalidClaim(&'static str),
-    /// The policy demands another value of a claim ([`Rules::claim_equals`](crate::Rules::claim_equals)).
+    /// The policy requires a different value for this claim ([`Rules::claim_equals`](crate::Rules::claim_equals)).
     #[error("the claim {0} has a value that is not accepted here")]
     WrongClaim(String),
     /// The token is bound to a key (`cnf`, RFC 7800), but came as a bearer token, or DPoP is off.
@@ -249,7 +249,7 @@ pub enum RevokeError {
     /// This node is not configured with the issuer.
     #[error("the issuer is not configured here, so there is nothing to revoke")]
     UnknownIssuer,
-    /// A value is empty or longer than 1,024 bytes, or a note longer than 256.
+    /// A value is empty or longer than 1,024 bytes, or the author or the reason is longer than 256.
     #[error("{0}")]
     BadValue(&'static str),
     /// The issuer's current JWKS has no key with this `kid`, or several.

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::shared_clock::SharedClock;
 use crate::ports::{Bus, Clock, Entropy, Gossip, Log, Members, PortError, Store};
 
+/// The four ports to Redis: the revocation log, pub/sub, the L2 cache, and the registry of nodes.
 pub(crate) type Adapters = (Arc<dyn Log>, Arc<dyn Bus>, Arc<dyn Store>, Arc<dyn Members>);
 
 #[derive(Debug)]

@@ -22,7 +22,7 @@ pub(crate) struct WriteQueue {
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) marks: Vec<Mark>,
-    /// Counts the additions to the queue, up to and including those of this batch.
+    /// The number of additions to the queue so far. A finished batch covers all batches with lower numbers.
     number: u64,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct PendingWrite {
     last_finished: watch::Receiver<u64>,
 }
 
-/// Invalidations of cache tags are left out, since the caches do not survive a restart.
+/// A mark can also invalidate a cache tag. Those are left out, since the caches do not survive a restart.
 pub(crate) fn belongs_in_snapshot(mark: &Mark) -> bool {
     mark.kind != ScopeKind::Tag
 }

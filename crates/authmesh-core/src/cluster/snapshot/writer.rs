@@ -1,5 +1,5 @@
 //! The task that writes the node's revocations (*marks*) to its snapshot file. It rewrites the whole file periodically
-//! if they have changed. Without Redis, `revoke` waits until its revocation is on disk, so that is appended at once.
+//! if they have changed. Without Redis, `revoke` waits until its revocation is on disk, so it is appended at once.
 
 use std::io;
 use std::path::Path;
@@ -19,11 +19,12 @@ use crate::cluster::node::{Node, belongs_in_snapshot};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after a rewrite, however long it took.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The pause after a rewrite, as a multiple of its duration.
+/// The pause after a rewrite, as a multiple of its duration, so that rewriting takes about 1 % of the time.
 const PAUSE_FACTOR: u32 = 100;
 
 pub(crate) struct SnapshotWriter {
     snapshot: Snapshot,
+    /// Which node holds the file's lock. Nodes that share the file leave the writing to that node.
     owner: Owner,
     /// Whether the existing file could be read. If not, it is renamed instead of overwritten.
     is_readable: bool,
@@ -109,7 +110,7 @@ impl SnapshotWriter {
             }
             self.last_rewrite = None;
         } else if Instant::now() < self.next_rewrite_at {
-            // The last rewrite failed, and it is too early to retry. `on_disk` already shows that nothing is saved.
+            // The last rewrite failed, and it is too early to retry. `node.on_disk` already reports the failure.
             return;
         }
         self.rewrite_if_changed(node).await;

@@ -1,4 +1,9 @@
-//! Gossip metrics. The metric table in `base::telemetry` says what each one means.
+//! Gossip metrics. `base::telemetry::catalog` describes each one. The less obvious names:
+//!
+//! - `taken`: accepted. `unopened`: could not be decrypted. `found`: the members that respond.
+//! - `waits_for`: the members that do not know this node yet.
+//! - `evidence` and `redis_proof`: the proofs, by gossip and by Redis, that this node has every revocation.
+//! - `ring`: the recent revocations and invalidations that are kept for other nodes. `unpositioned`: not yet in Redis.
 
 use std::sync::Arc;
 

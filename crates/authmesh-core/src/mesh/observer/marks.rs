@@ -14,9 +14,11 @@ use crate::verify::verifier::{VerdictEntry, VerifierState};
 /// A verdict that L1 would serve although a revocation covers it.
 pub(super) struct MissedRevocation {
     entry: Arc<VerdictEntry>,
+    /// The revocation that covers the verdict.
     revocation: Voided,
 }
 
+/// Returns the verdicts of `sample` that miss a revocation, and counts the compared verdicts in `checked`.
 pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut Checked) -> Vec<MissedRevocation> {
     let mut suspects = Vec::new();
     for entry in sample {
@@ -34,7 +36,8 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
     suspects
 }
 
-/// Whether a hit would serve the verdict without checking the revocations again.
+/// Whether a hit would serve the verdict without reading the revocation table: the token is within its lifetime, the
+/// entry was not invalidated, its JWKS or provider response is current, and no revocation was applied since its check.
 fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
     let now = node.now();
     let jwks_change_count = entry.key_edition.load(Ordering::Acquire);
@@ -53,6 +56,7 @@ impl MissedRevocation {
             && node.find_revocation(&self.entry.verdict.revocable()).is_some()
     }
 
+    /// Describes the difference by the hash (*scope*) of the revoked value, such as the subject, or else of the token.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let scopes = || self.entry.verdict.revocable_by.iter();
         let revoked_scope = scopes().find(|(kind, _)| *kind == self.revocation.kind);

@@ -1,4 +1,5 @@
-//! One round of consistency checks. It follows each difference until it disappears or has lasted long enough to count.
+//! One round of consistency checks: compares this node's L1 and revocations (*marks*) with each other, with Redis and
+//! with other nodes. A difference may be an update in flight, so it counts only if it lasts for the *settle* time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ const MAX_COUNTER_DELAY: Duration = Duration::from_secs(1);
 /// How long a revocation may be known only by gossip: if the node that made it has died, other nodes wait up to 6 s
 /// before they commit it.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(8);
-/// How many times a difference is checked again during the `settle` time, for which it must last to count.
+/// How many times a difference is checked again during the settle time.
 const RECHECKS: u32 = 4;
 /// How many differences each comparison tracks.
 pub(super) const MAX_TRACKED: usize = 200;
@@ -26,6 +27,7 @@ pub(super) const MAX_TRACKED: usize = 200;
 struct Suspects {
     in_l1: Vec<marks::MissedRevocation>,
     in_l2: Vec<level2::L2Mismatch>,
+    /// Between this node's revocation table and that in Redis.
     in_table: Vec<table::TableMismatch>,
     at_peers: Vec<peers::PeerMismatch>,
 }
@@ -35,7 +37,7 @@ impl Suspects {
         self.in_l1.len() + self.in_l2.len() + self.in_table.len() + self.at_peers.len()
     }
 
-    /// Moves the differences that have lasted long enough to `findings`. `settle` is how long most kinds must last.
+    /// Moves the differences that have lasted long enough to `findings`.
     fn collect_lasting(
         &mut self,
         node: &Node,
@@ -60,7 +62,7 @@ impl Suspects {
         let node = &shared.node;
         self.in_l1.retain(|suspect| suspect.is_still_served(shared));
         if !node.coherence().is_coherent() {
-            // A blind node may lack revocations.
+            // A blind node may differ from Redis and from other nodes, so only the differences within this node count.
             *self = Self {
                 in_l1: std::mem::take(&mut self.in_l1),
                 ..Self::default()

@@ -47,10 +47,7 @@ impl Breaker {
         self.open.is_some()
     }
 
-    /// Lets a request through, and returns whether it is a probe.
-    ///
-    /// # Errors
-    /// Returns how long to wait if the breaker is open.
+    /// Lets a request through, and returns whether it is a probe. The error is how long a rejected request should wait.
     pub(crate) fn enter(&mut self, now: Moment) -> Result<bool, Duration> {
         match &mut self.open {
             None => Ok(false),

@@ -36,8 +36,8 @@ impl InactiveStreak {
 
     /// Adds an inactive token. Returns whether this has made the streak suspect.
     ///
-    /// Valid tokens are served from the cache for `lifetime`. During that time, the provider may be called only about
-    /// invalid tokens, although the setup works.
+    /// A streak is not suspect within `lifetime` after an active token. Valid tokens are cached for that long, so even
+    /// with a correct setup, all calls in that time may be about invalid tokens.
     fn add(&mut self, token: EntryName, now: Moment, lifetime: Duration) -> bool {
         if self.tokens.len() < MIN_TOKENS && !self.tokens.contains(&token) {
             self.tokens.push(token);
@@ -52,7 +52,6 @@ impl InactiveStreak {
 }
 
 impl Upstream {
-    /// Records a response about an active token.
     pub(super) fn record_active(&self, node: &Node) {
         self.streak.lock().reset(node.boot());
     }

@@ -1,4 +1,5 @@
-//! A token as a request presents it.
+//! A token as a request presents it. A *bound* token is valid only with a DPoP *proof* that is signed by a certain key
+//! (RFC 9449), or with a certain client certificate (RFC 8705).
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -17,7 +18,7 @@ pub struct Presentation<'a> {
     /// The request's method and URI, if known.
     pub(super) request: Option<(&'a str, RequestUri<'a>)>,
     certificate: Certificate<'a>,
-    /// Remembers the proof that this request has already used.
+    /// See [`Presentation::within`].
     pub(super) used_proof: Option<&'a RequestProof>,
 }
 
@@ -32,7 +33,6 @@ pub enum Scheme {
     Unnamed,
 }
 
-/// The source of the client's certificate.
 #[derive(Clone, Copy)]
 enum Certificate<'a> {
     Sha256([u8; 32]),
@@ -234,13 +234,13 @@ impl RequestProof {
         Self::default()
     }
 
-    pub(super) fn record(&self, proof: [u8; 16]) {
+    pub(super) fn record(&self, proof_id: [u8; 16]) {
         // Only the first proof is recorded. Any other proof of the request can be checked only once.
-        let _ = self.0.set(proof);
+        let _ = self.0.set(proof_id);
     }
 
-    pub(super) fn has_recorded(&self, proof: &[u8; 16]) -> bool {
-        self.0.get() == Some(proof)
+    pub(super) fn has_recorded(&self, proof_id: &[u8; 16]) -> bool {
+        self.0.get() == Some(proof_id)
     }
 }
 

@@ -81,7 +81,7 @@ pub struct RecheckStatus {
 }
 
 impl Rechecker {
-    /// `all_verdicts` is the cache tag that all verdicts have.
+    /// `all_verdicts` is the cache tag that all verdicts have, so that one invalidation can clear them all.
     pub(crate) fn new(
         issuer: &str,
         provider: Arc<dyn TokenSource>,

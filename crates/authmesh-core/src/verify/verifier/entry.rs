@@ -19,12 +19,12 @@ pub(crate) struct VerdictEntry {
     pub(crate) state: RowState,
     pub(crate) verdict: Arc<Verdict>,
     pub(crate) source: VerdictSource,
-    /// The invalidation versions of this entry and of all verdicts, captured before the verification. An invalidation
+    /// Two versions, read before the verification: that of this entry, and one that all verdicts share. An invalidation
     /// increments one of them, which makes the entry unusable.
     pub(crate) stamps: [Stamp; 2],
     /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
-    /// The issuer's edition (this node's count of JWKS changes) when the signing key was last found in the JWKS.
+    /// This node's count of the issuer's JWKS changes (the *edition*) when the signing key was last found in the JWKS.
     pub(crate) key_edition: AtomicU64,
     /// When the signature was verified, or the provider was asked.
     pub(crate) verified_at: Moment,

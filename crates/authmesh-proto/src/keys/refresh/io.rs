@@ -1,5 +1,6 @@
-//! Inputs and actions of a JWKS refresh. Only the node that holds the *lease*, a short lock in L2, calls the issuer. It
-//! then leaves a *ticket* with the outcome. The *machine* is the [`KeyMachine`](crate::keys::KeyMachine).
+//! Inputs and actions of a JWKS refresh. Here, a *lease* is the single-flight lock in L2, not the coherence lease. Its
+//! holder calls the issuer, and then replaces the lease with a *ticket* that records the outcome for the other nodes
+//! (*members*). The *machine* is the [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -53,19 +54,18 @@ pub struct SharedSet {
     pub newer: bool,
     /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed.
     pub holds: bool,
-    /// Whether the JWKS was fetched after this refresh began. Only a member's response can set this.
+    /// Whether the JWKS was fetched after this refresh began. Counts only in the response of a member.
     pub proof: bool,
 }
 
-/// The state of the L2 entry that holds the fetch lease during a fetch, and afterwards the *ticket*: the outcome of
-/// that fetch.
+/// The state of the L2 entry that holds the lease during a fetch, and the ticket afterwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TicketState {
     /// L2 does not answer, or there is none.
     Unknown,
     /// There is no valid ticket or lease. Contains the entry's bytes if it exists but is invalid.
     Nothing(Option<Vec<u8>>),
-    /// A node is fetching, under this lease.
+    /// A node is fetching. The nonce identifies its lease.
     By(Nonce),
     /// A node has fetched, under this lease. `Some`: the fetch failed, and how long to wait before asking again.
     Ticket(Nonce, Option<Duration>),
@@ -93,11 +93,11 @@ pub enum FetchEnd {
         asked: Moment,
         /// How long the issuer allows the JWKS to be used, if it says so.
         max_age: Option<Duration>,
-        /// Whether the JWKS needs a new generation: it differs from the current one, or the cluster has announced a
-        /// newer generation and no known JWKS of that generation has this content.
+        /// Whether the JWKS needs a new generation. It does if it differs from the current JWKS or the cluster has
+        /// announced a newer generation, unless another node has already given this content an up-to-date generation.
         changed: bool,
-        /// Whether the JWKS may be too old: keys of the current one are missing or have changed, or the cluster has
-        /// announced a newer generation since the request was sent.
+        /// Whether a second fetch must confirm the JWKS, because an HTTP cache may have served an old one: current keys
+        /// are missing or have changed, or the cluster has announced a newer generation since the request was sent.
         removed: bool,
     },
     /// No usable response.
@@ -132,8 +132,8 @@ pub enum Input {
     Answered(Result<SharedSet, Option<Duration>>),
     /// The response to [`Action::Fetch`].
     Fetched(FetchEnd),
-    /// The response to [`Action::Hold`]: whether this node still has the lease. Also `false` if L2 does not respond,
-    /// which the next L2 read reveals.
+    /// The response to [`Action::Hold`]: whether this node still has the lease. Also `false` if L2 does not respond.
+    /// The next L2 read tells the two cases apart.
     Holds(bool),
     /// [`Action::Publish`] is done. `true`: L2 has the JWKS.
     Published(bool),
@@ -154,8 +154,8 @@ pub enum Source {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Read the ticket **first** and then the JWKS, or both at one instant; respond with [`Input::Looked`]. In the
-    /// other order, a new ticket could vouch for the JWKS from before its fetch, and a new kid would be taken for
-    /// absent.
+    /// other order, a fetch could end between the reads. The old JWKS would then pass for the result of that fetch, and
+    /// a new kid would be rejected as unknown.
     Look,
     /// Take the lease; respond with [`Input::Leased`]. `Some`: it may replace an invalid entry with exactly these
     /// bytes.
@@ -174,8 +174,8 @@ pub enum Action {
     /// from memory, so nodes never wait for each other.
     Search,
     /// Ask the issuer once; respond with [`Input::Fetched`]. Send the entity tag of the current JWKS, unless the
-    /// refresh expects a new one ([`Why::no_cache`](crate::keys::Why::no_cache)). Cancel the request when another
-    /// action follows, since the deadline has passed.
+    /// refresh expects a new one ([`Why::no_cache`](crate::keys::Why::no_cache)). If another action follows before the
+    /// response, the deadline has passed: cancel the request.
     Fetch {
         /// Whether the request must bypass caches.
         no_cache: bool,

@@ -151,10 +151,8 @@ pub(crate) fn describe_limit(max_age_seconds: u64) -> String {
 fn cleanup(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let response = AdminClient::new(client, io)?.post("v1/cleanup", &json!({}))?;
     let CleanupResponse { verdicts, entries } = response.check_status(&[])?.parse()?;
-    let (verdicts, entries) = (
-        count(verdicts, "expired token", "expired tokens"),
-        count(entries, "expired data entry", "expired data entries"),
-    );
+    let verdicts = count(verdicts, "expired token", "expired tokens");
+    let entries = count(entries, "expired data entry", "expired data entries");
     writeln!(io.stdout, "removed {verdicts} and {entries}")?;
     Ok(Exit::Yes)
 }
@@ -179,11 +177,7 @@ fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &
     AdminClient::new(client, io)?
         .post("v1/cache/limit", &request)?
         .check_status(&[])?;
-    writeln!(
-        io.stdout,
-        "for the next {}, {}",
-        format_duration(for_seconds),
-        describe_limit(age)
-    )?;
+    let (duration, effect) = (format_duration(for_seconds), describe_limit(age));
+    writeln!(io.stdout, "for the next {duration}, {effect}")?;
     Ok(Exit::Yes)
 }

@@ -6,10 +6,8 @@ use crate::config::base::problem::ConfigProblem;
 
 /// A part of the typed configuration that is filled from settings.
 pub(crate) trait FromSettings: Sized {
-    /// `index` is the index of a repeated section, and 0 for other sections.
-    ///
-    /// # Errors
-    /// If the value of a setting was rejected or does not match the type of its field.
+    /// `index` is the index of a repeated section, and 0 for other sections. Fails if the value of a setting was
+    /// rejected or does not match the type of its field.
     fn from_settings(settings: &ValueMap, index: usize) -> Result<Self, ConfigProblem>;
 }
 
@@ -33,8 +31,8 @@ pub(crate) trait HasSection: FromSettings {
 /// }
 /// ```
 ///
-/// After `=` come the default (a `Fallback`) and the `ValueKind`.
-/// `FromValue` converts the value to the type of the field.
+/// After `=` come the default (a `Fallback`, here the fixed value `5s`) and the `ValueKind` (here a duration of 0 to
+/// 600 s). `FromValue` converts the value to the type of the field.
 ///
 /// A second form fills a type of the SDK. The defaults come from the value after `..`:
 ///

@@ -69,8 +69,8 @@ impl Activity {
     pub(super) async fn wait_for_shutdown(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         let stop_time = Instant::now();
-        // GOAWAY tells an HTTP/2 client which requests were accepted. On HTTP/1, a request in flight becomes the last
-        // one.
+        // HTTP/2 need not wait, because GOAWAY tells the client which requests were accepted. Nor does HTTP/1 with a
+        // request in flight, because its response says `Connection: close`.
         let is_http2 = || self.has_had_request.load(Ordering::Relaxed) && !self.is_http1.load(Ordering::Relaxed);
         while !is_http2() && self.in_flight.load(Ordering::Relaxed) == 0 {
             let last_response = *self.last_response.lock();

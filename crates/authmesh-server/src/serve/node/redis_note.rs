@@ -30,6 +30,7 @@ const MAX_NOTE_BYTES: u64 = 64 * 1024;
 /// If a note shows that the cluster has revocations, returns the message that explains why the node waits for them.
 pub(super) fn wait_reason(config: &Config, note: &RedisNote) -> Option<String> {
     let has_snapshot = config.marks.snapshot.as_ref().is_some_and(|path| path.exists());
+    // If `cluster.existing` is set, it decides whether the node waits.
     if has_snapshot || config.cluster.existing.is_some() {
         return None;
     }
@@ -90,7 +91,7 @@ impl RedisNote {
         Some(note.servers.join(", "))
     }
 
-    /// Ignores a note that belongs to another cluster.
+    /// Ignores a note that belongs to another cluster. A node without Redis has no prefix to compare.
     fn read(&self) -> Option<NoteContent> {
         let mut text = Vec::new();
         File::open(&self.path)
@@ -106,6 +107,7 @@ impl RedisNote {
         let mut delay = POLL_INTERVAL;
         while stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_some() {
             delay = POLL_INTERVAL;
+            // A counter that rises whenever the revocation table changes.
             let revision = mesh.revocations_revision();
             if written_revision == Some(revision) {
                 continue;

@@ -15,9 +15,9 @@ pub(crate) async fn open(settings: &config::Tokens, ring: KeyRing) -> Result<Tab
     };
     let table = database::open(settings).await?.ring(ring).signature(signature);
     let table = table.brand(&settings.prefix).map_err(ServeError::new)?;
-    Ok(if settings.imported {
-        table.with_imported()
-    } else {
-        table
+    // `imported`: whether API keys that were imported from another system are accepted.
+    Ok(match settings.imported {
+        true => table.with_imported(),
+        false => table,
     })
 }

@@ -72,11 +72,10 @@ impl Resources {
     pub(crate) fn lookup(&self, path: &str, host: Option<&str>) -> Option<Response<String>> {
         let path = path.strip_suffix('/').filter(|path| *path == PATH).unwrap_or(path);
         let host = host.map(normalize_host);
-        let mut candidates = self.0.iter().filter(|resource| {
-            resource.path == path
-                && host
-                    .as_ref()
-                    .is_none_or(|host| host.is_some() && resource.host == *host)
+        let mut candidates = self.0.iter().filter(|resource| match &host {
+            None => resource.path == path,
+            // An invalid host matches no resource.
+            Some(host) => resource.path == path && host.is_some() && resource.host == *host,
         });
         let resource = candidates.next()?;
         if host.is_none() && candidates.next().is_some() {

@@ -1,7 +1,8 @@
 //! Finds the rules that apply to a request. A *rule* is a configured route with the guard that checks its tokens.
 //!
-//! If the proxy does not send enough to rule out a route, that route applies. A *mode* is one way in which a service
-//! may match paths, such as ignoring case. [`path_aliases`] lists the modes.
+//! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
+//! `No < Maybe < Yes`, so `min` means "and". A *mode* is one way in which a service may match paths, such as ignoring
+//! case. The service's mode is unknown, so the rules of all modes apply. [`Modes`] is a bit set of them.
 
 use std::iter;
 use std::sync::Once;
@@ -89,7 +90,8 @@ impl Routes {
         })
     }
 
-    /// Returns the path and counters of each route that tries out the cache with `share` or `shadow`.
+    /// Returns the path and counters of each route that uses the cache only for a `share` of its requests, or only to
+    /// compare results (`shadow`).
     pub(crate) fn rollouts(&self) -> impl Iterator<Item = (&str, RolloutStats)> {
         self.rules
             .iter()
@@ -118,6 +120,7 @@ impl Routes {
         let match_path = |path: &[u8]| self.matching_rules(original, &override_methods, path);
         let indexes = match original.path().or(self.default_path) {
             _ if !self.differ_by_path => match_path(b"/"),
+            // Services decode and normalize a path differently, so each of its interpretations is matched.
             Some(path) if path.starts_with('/') => merge_indexes(interpretations::results(path, match_path)?),
             Some(_) => return Err("the path of the original request does not begin with a slash"),
             None => {
@@ -127,7 +130,7 @@ impl Routes {
                 );
             }
         };
-        // Do not warn if the ambiguity comes from the client's request.
+        // Warn only if the proxy's configuration causes the ambiguity, and not the client's request.
         if indexes.len() > 1 && !original.has_method_and_host() && (self.differ_by_method || self.differ_by_host()) {
             self.missing_headers_warning.call_once(|| {
                 tracing::warn!(
@@ -172,7 +175,8 @@ impl Routes {
             return Match::Yes;
         }
         let head_rules = self.rules.iter().filter(|other| other.lists_method(HEAD));
-        let head_rules = head_rules.filter(|other| covers(rule.path.as_str(), other.path.as_str().as_bytes(), true));
+        let (prefix, ignore_case) = (rule.path.as_str(), true);
+        let head_rules = head_rules.filter(|other| covers(prefix, other.path.as_str().as_bytes(), ignore_case));
         let matches = head_rules.map(|other| match other.path.covers(path) & modes {
             0 => Match::No,
             common_modes if common_modes == modes => other.matches(original, Some(HEAD)),
@@ -194,7 +198,7 @@ impl Routes {
         matches: &mut Vec<(usize, Modes)>,
     ) {
         let first_new = matches.len();
-        let (mut undecided_modes, mut exclusive_modes) = (self.modes, 0);
+        let (mut undecided_modes, mut excluded_modes) = (self.modes, 0);
         for rule in &self.rules {
             let modes = rule.path.covers(path) & undecided_modes;
             let outcome = match rule.matches(original, method) {
@@ -209,19 +213,20 @@ impl Routes {
             }
             matches.push((rule.canonical_index, modes));
             if outcome == Match::Yes {
-                exclusive_modes |= rule.path.exclusive_modes(path, modes);
+                excluded_modes |= rule.path.exclusive_modes(path, modes);
                 undecided_modes &= !modes;
                 if undecided_modes == 0 {
                     break;
                 }
             }
         }
-        // Drop the new matches that hold only in modes which an exact match of another rule has ruled out.
-        if exclusive_modes != 0 {
+        // An exact match excludes looser ones: if `/logo.png` has a route, the route for `/logo` does not apply to it.
+        // Drop the new matches that hold only in such excluded modes.
+        if excluded_modes != 0 {
             let mut index = 0;
             matches.retain(|(_, modes)| {
                 index += 1;
-                index <= first_new || modes & !exclusive_modes != 0
+                index <= first_new || modes & !excluded_modes != 0
             });
         }
     }
@@ -297,9 +302,9 @@ pub(crate) fn restrict_to_audiences(
                 .collect(),
             None => audiences.to_vec(),
         };
-        // Issuers without a common audience are removed, so their tokens are rejected.
         *rules = rules.with_audiences(common_audiences);
     }
+    // Issuers without a common audience are removed, so their tokens are rejected.
     policy
         .issuers
         .retain(|_, rules| rules.audiences().is_some_and(|list| !list.is_empty()));

@@ -35,6 +35,7 @@ impl<T: Bus + ?Sized> Faulty<T> {
         let kind = MessageKind {
             to_call: |notification: &BusEvent| Call::Bell(notification.clone()),
             copy: |notification| Some(notification.clone()),
+            // A fault delivers this instead of the notification. It means that notifications may have been lost.
             replacement: || Some(BusEvent::Broken),
         };
         Ok(Box::pin(FaultyStream::new(notifications, self.faults.clone(), kind)))

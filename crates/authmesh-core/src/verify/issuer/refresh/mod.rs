@@ -9,6 +9,8 @@
 //! rank before it, so no two nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
+//!
+//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members.
 
 mod fetch;
 mod level2;
@@ -55,7 +57,8 @@ pub(super) struct Refresh {
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
-    /// The version of the revocation log under which the lease is valid. `None` until this refresh takes the lease.
+    /// The L2 version (`Place`) under which this refresh took the lease, if it did. The ticket is written under the
+    /// same version, so it is void if Redis has lost writes or the channel was invalidated since.
     lease_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
@@ -308,6 +311,7 @@ impl Refresh {
         let set = &response.parsed.set;
         let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);
         tracing::debug!(target: "authmesh::issuer", issuer = &*self.issuer.url, changed, "refresh: fetched the JWKS");
+        // `added_to` returns the current keys that the fetched JWKS lacks.
         let keys_removed = current.is_some_and(|keys| keys.set.added_to(set).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
@@ -319,12 +323,13 @@ impl Refresh {
         }
     }
 
-    /// Assigns a generation (cluster-wide version number) to a fetched JWKS. Returns whether it is new to the cluster.
+    /// Assigns a generation to a fetched JWKS. Returns whether it is new to the cluster.
     fn assign_generation(&mut self, response: &JwksResponse, changed: bool) -> bool {
         let current = self.issuer.current_keys();
         let local = current.map_or(0, |keys| keys.generation());
         let announced = self.issuer.announced_generation(&self.node);
-        // Another node may have shared the same content.
+        // Another node may have given the same content a generation: in L2, or in a JWKS that this node has rejected
+        // because of clock skew.
         let from_l2 = self
             .from_l2
             .as_ref()
@@ -361,11 +366,12 @@ impl Refresh {
         self.issuer.install(&self.node, parsed, source);
     }
 
-    /// Reports the result to the issuer. `proves_absence` says that the JWKS was fetched after this refresh began.
+    /// Reports the result to [`Issuer`]. `proves_absence` says that the JWKS was fetched after this refresh began.
     fn end(&mut self, end: End, proves_absence: bool) {
         self.has_ended = true;
         let outcome = match &end {
             End::Fetched { .. } => "fetched",
+            // Another node fetched the JWKS.
             End::Taken { .. } => "taken",
             End::Failed { .. } => "failed",
             End::Refused { .. } => "refused",
@@ -407,9 +413,10 @@ fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: b
         false => Vec::new(),
     };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
-    let search = node.gossip().is_some() && !issuer.is_trusted(node.boot());
-    let refresh = KeyRefresh::among(config, request, nonce, owners.len(), search, has_l2, Moment::ORIGIN);
-    (owners, refresh)
+    let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.boot());
+    let (count, start) = (owners.len(), Moment::ORIGIN);
+    let machine = KeyRefresh::among(config, request, nonce, count, may_ask_any_member, has_l2, start);
+    (owners, machine)
 }
 
 impl Drop for Refresh {

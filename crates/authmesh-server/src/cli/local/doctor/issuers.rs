@@ -1,5 +1,5 @@
 //! The `authmesh doctor` checks of each issuer: its JWKS, its clock, its introspection or userinfo endpoint (the
-//! "upstream"), and sign-out at the provider.
+//! "upstream"), and sign-out, which terminates a user's sessions at the provider.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -155,9 +155,10 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
         if client.ends_subjects() {
             client.end_subject(&random_uuid).await?;
         }
-        // Clerk and WorkOS may reject a made-up session ID as malformed. For them, `end_subject` has listed the user's
-        // sessions, which already tested the credentials.
-        if client.ends_sessions() && !(plan.subject.is_empty() && client.lists_sessions()) {
+        // Clerk and WorkOS have no request for a whole user, so `end_subject` has listed the user's sessions. That has
+        // tested the credentials, and these providers may reject a made-up session ID as malformed.
+        let has_listed_sessions = plan.subject.is_empty() && client.lists_sessions();
+        if client.ends_sessions() && !has_listed_sessions {
             client.end_session(&random_uuid).await?;
         }
         Ok::<_, authmesh::ports::UpstreamError>(())

@@ -212,12 +212,8 @@ pub(super) async fn forget(
             format!("{PARTITION_WARNING}. Nothing was forgotten"),
         ));
     }
-    let was_forgotten = app
-        .node
-        .mesh
-        .forget_member(&member.incarnation)
-        .await
-        .map_err(store_problem)?;
+    let result = app.node.mesh.forget_member(&member.incarnation).await;
+    let was_forgotten = result.map_err(store_problem)?;
     *app.member_cache.0.lock().await = None;
     if !was_forgotten {
         return Err(not_found());

@@ -1,4 +1,5 @@
-//! Decides whether a client's request is allowed, and which identity headers it gets.
+//! Decides whether a client's request is allowed, and which identity headers it gets. A *rule* is a configured route,
+//! and its *guard* checks the token against the route's requirements.
 
 use authmesh::possession::{RequestProof, RequestUri};
 use authmesh_tower::guard::Guard;
@@ -77,7 +78,7 @@ struct AuthRequest<'a> {
     original: OriginalRequest<'a>,
     /// Empty if the route is public.
     rules: Vec<&'a RouteRule>,
-    /// Remembers the check of the request's proof of possession, which several rules may need.
+    /// Remembers the request's DPoP proof, so that several guards can check it without a replay error.
     proof: RequestProof,
 }
 
@@ -142,11 +143,8 @@ impl ClientRequest for AuthRequest<'_> {
         let PeerCertificate(certificate) = self.head.extensions.get()?;
         // If Envoy's message has no certificate, `None` makes the guard read the configured header. That is safe only
         // for `FORWARDED_CERTIFICATE`, which Envoy replaces or removes. A client could forge any other header.
-        let is_forwarded = self
-            .settings
-            .cert_header
-            .as_ref()
-            .is_some_and(|name| name == FORWARDED_CERTIFICATE);
-        (!certificate.is_empty() || !is_forwarded).then_some(&**certificate)
+        let header = self.settings.cert_header.as_ref();
+        let is_header_safe = header.is_some_and(|name| name == FORWARDED_CERTIFICATE);
+        (!certificate.is_empty() || !is_header_safe).then_some(&**certificate)
     }
 }

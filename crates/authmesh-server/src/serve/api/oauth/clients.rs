@@ -18,7 +18,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, with_challenge};
 use crate::serve::routing::routes::restrict_to_audiences;
 
-/// Limits the logging of rejected credentials, for each reason.
+/// How often rejected credentials are logged. Each reason for a rejection has its own limit.
 const MAX_LOGS_PER_MINUTE: u32 = 10;
 
 pub(crate) struct OAuthClient {

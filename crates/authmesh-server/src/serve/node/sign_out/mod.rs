@@ -26,7 +26,8 @@ pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
 pub(crate) use self::sessions::{PROVIDER_TIMEOUT, SessionOwner, SessionsProgress};
 
-/// How far a revocation's cutoff may lag behind the cluster's time without an error. Both are rounded estimates.
+/// A revocation covers the tokens that were issued up to its *cutoff*. The cutoff may lag this far behind the cluster's
+/// time without an error, because both are rounded estimates.
 const CLOCK_TOLERANCE_SECONDS: u64 = 5;
 
 #[derive(Debug, Clone)]
@@ -46,10 +47,11 @@ pub(crate) struct SignOutRequest {
     pub(crate) at: Option<usize>,
     /// `None` for a token that is given by its value.
     pub(crate) issuer: Option<String>,
-    /// The subject as given, percent-decoded and trimmed. Empty unless the subject is the only target.
+    /// The subject's spellings: as given, percent-decoded, and trimmed. Empty unless the subject is the only target.
     pub(crate) subjects: Vec<String>,
-    /// Whether the caller chose the *cutoff*: the time of issue up to which tokens are revoked.
+    /// Whether the caller chose the cutoff.
     pub(crate) has_cutoff: bool,
+    /// Warnings if the ID probably matches no token.
     pub(crate) id_check: IdCheck,
     /// Whose sessions to terminate at the provider. `None` skips that step.
     pub(crate) sessions: Option<SessionOwner>,
@@ -126,7 +128,8 @@ impl SignOutService {
         let requests: Arc<[SignOutRequest]> = requests.into();
         let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
         let cluster_time = self.mesh.cluster_time();
-        // A node without the database only looks up in L2 who has it. That changes nothing, and need not wait.
+        // Without the database, `revoke_all_records` only checks in L2 whether another node has it. That changes
+        // nothing, so it can run in parallel with the revocation.
         let lookups = async {
             Ok(match self.tokens {
                 None => Some(self.revoke_all_records(&requests).await),
@@ -175,17 +178,10 @@ impl SignOutService {
             .tokens
             .as_ref()
             .and_then(|tokens| Some((tokens.issuer(), tokens.session_of(value)?.to_string())));
-        let (target, issuer, selector) = match session {
-            Some((issuer, id)) => (
-                Session::new(issuer, &id).into(),
-                Some(issuer.to_owned()),
-                RecordSelector::Session(id),
-            ),
-            None => (
-                Token::new(value).into(),
-                None,
-                RecordSelector::FullToken(value.to_owned()),
-            ),
+        let issuer = session.as_ref().map(|(issuer, _)| (*issuer).to_owned());
+        let (target, selector) = match session {
+            Some((issuer, id)) => (Session::new(issuer, &id).into(), RecordSelector::Session(id)),
+            None => (Token::new(value).into(), RecordSelector::FullToken(value.to_owned())),
         };
         let selectors = vec![selector];
         (target, RecordSet { issuer, selectors })
@@ -199,7 +195,8 @@ impl SignOutService {
 
     /// The result after the first step. `cluster_time` was read before the revocation was made.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
-        // Only a cutoff from this node's clock can reveal a slow clock. A `collapsed` receipt is for the whole subject.
+        // Only a cutoff that this node has just read from its clock can reveal a slow clock. A `collapsed` receipt has
+        // the cutoff of a wider revocation, which covers the whole subject.
         let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
         let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
         SignOutResult {

@@ -191,6 +191,8 @@ fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {
         warning,
         verdicts,
     } = check;
+    // `likely`: whether the ID resembles the issuer's IDs, or `None` if unknown. `doubt` explains why it may not, and
+    // is left out if it repeats `warning`.
     let doubt = doubt.as_ref().filter(|_| doubt != warning).map(|doubt| match likely {
         None => Effect::new(Effect::ID_WARNING, Info, "ID not checked: no tokens seen yet"),
         Some(_) => Effect::new(Effect::ID_WARNING, Warning, doubt),
@@ -245,7 +247,7 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
             Warning,
             Some("a node with access to the database will revoke the token records shortly"),
         ),
-        // "not ended". Older nodes send no reason, and for them the cause is always the one below.
+        // "not ended". Older nodes send no reason, so the consequence is described instead.
         _ => (
             Failed,
             records_reason

@@ -148,8 +148,8 @@ impl SignOutService {
         }
     }
 
-    /// Terminates the sessions for as many entries of an already revoked list as possible before the timeout, and stops
-    /// at the first failure. It continues if the caller disconnects.
+    /// Terminates the sessions for a list that is already revoked, until the timeout or the first failure. It continues
+    /// if the caller disconnects. One *entry* of the list has several requests if it applies to several issuers.
     pub(crate) async fn terminate_listed_sessions(&self, requests: Vec<SignOutRequest>) -> SessionsProgress {
         let service = self.clone();
         let task = tokio::spawn(async move { service.terminate_until_failure(&requests).await });
@@ -193,18 +193,18 @@ impl SignOutService {
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut steps = terminations.into_iter().zip(receipts);
         for entry in requests[..steps.len()].chunk_by(|a, b| a.at == b.at) {
-            let (mut is_unknown, mut is_known) = (false, false);
+            let (mut is_unknown_somewhere, mut is_known_somewhere) = (false, false);
             for (request, (termination, receipt)) in entry.iter().zip(&mut steps) {
                 let mut result = self.new_result(request, receipt, cluster_time);
                 if let Some(termination) = termination {
-                    is_unknown |= termination.outcome.state == "not found";
-                    is_known |= termination.settle_time.is_some();
+                    is_unknown_somewhere |= termination.outcome.state == "not found";
+                    is_known_somewhere |= termination.settle_time.is_some();
                     result.provider = Some(termination.into_outcome(&result.receipt));
                 }
                 progress.receipts.push(self.complete_listed(request, result));
             }
             progress.done += 1;
-            progress.unknown += usize::from(is_unknown && !is_known);
+            progress.unknown += usize::from(is_unknown_somewhere && !is_known_somewhere);
         }
         progress
     }
@@ -226,11 +226,7 @@ impl SignOutService {
                 Err(ProviderError::Other(_)) => "failed",
             };
             let (ProviderId::Subject(id) | ProviderId::Session(id)) = id;
-            let message = if response.is_ok() {
-                "signed out"
-            } else {
-                "could not sign out"
-            };
+            let message = response.as_ref().map_or("could not sign out", |_| "signed out");
             tracing::info!(
                 target: "authmesh::audit",
                 whom = &*without_tokens(id), issuer, by = &*by, result, "{message} at the provider"

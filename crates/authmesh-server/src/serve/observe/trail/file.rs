@@ -77,7 +77,7 @@ struct FileWriter {
     node: String,
     stderr_has_copy: bool,
     file: Option<Appender<File>>,
-    /// Set once the error has been reported.
+    /// Whether the last write failed. Only the first failure in a row is reported.
     is_failing: bool,
 }
 

@@ -155,7 +155,7 @@ target_request! {
 
 pub(crate) struct ParsedTarget {
     pub(crate) target: Target,
-    /// Set if the revocation must be confirmed.
+    /// Set if the request must repeat the target in its field `confirm`.
     broad: Option<BroadTarget>,
     /// The token records to revoke, if the target is a token that is given in full.
     records: Option<RecordSet>,
@@ -256,16 +256,12 @@ impl RevokeRequest {
     }
 
     pub(crate) fn wait(&self) -> Result<Wait, Problem> {
+        let detail = "`deadline_seconds` must be a number between 0 and 60";
         let timeout = self.deadline_seconds.map(|seconds| {
             Duration::try_from_secs_f64(seconds)
                 .ok()
                 .filter(|timeout| *timeout <= MAX_DEADLINE)
-                .ok_or_else(|| {
-                    Problem::new(
-                        problem::REVOCATION,
-                        "`deadline_seconds` must be a number between 0 and 60",
-                    )
-                })
+                .ok_or_else(|| Problem::new(problem::REVOCATION, detail))
         });
         Ok(Wait {
             confirm: self.wait_for.unwrap_or_default(),
@@ -273,7 +269,7 @@ impl RevokeRequest {
         })
     }
 
-    /// The ID as given, percent-decoded and trimmed. The last spelling is most likely what the caller meant.
+    /// The spellings of an ID: as given, percent-decoded, and trimmed. The last is most likely what the caller meant.
     fn spellings(&self, id: &str) -> Vec<String> {
         if self.exact { vec![id.to_owned()] } else { id::forms(id) }
     }
@@ -311,7 +307,7 @@ impl RevokeRequest {
         Some(RecordSet { issuer, selectors })
     }
 
-    /// Returns whose sessions to terminate at the provider. Token records have no provider.
+    /// Returns whose sessions to terminate at the provider. The issuers of token records have no provider.
     async fn session_owner(&self, app: &AdminState, sender: &Sender) -> Option<SessionOwner> {
         let ids = match (&self.subject, &self.session) {
             (Some(subject), _) => self.spellings(subject).into_iter().map(ProviderId::Subject).collect(),
@@ -337,20 +333,18 @@ impl RevokeRequest {
 
     /// The session that `except_session` or `except_token` excludes.
     async fn kept_session(&self, app: &AdminState) -> Option<String> {
-        if let Some(session) = &self.except_session {
-            return Some(if self.exact {
-                session.clone()
-            } else {
-                id::cleaned(session)
-            });
+        match &self.except_session {
+            Some(session) if self.exact => return Some(session.clone()),
+            Some(session) => return Some(id::cleaned(session)),
+            None => {}
         }
         let token = parse_token("except_token", self.except_token.as_deref()?).ok()?;
         let verdict = app.node.mesh.verifier().verify(token).await.ok()?;
         verdict.session().map(str::to_owned)
     }
 
-    /// Validates the request, and returns a sign-out for each of its issuers. `at` is its index in the caller's list.
-    /// `count_cached` also counts the cached tokens that it will evict.
+    /// Validates the request, and returns a sign-out for each of its issuers. `at` is the request's index in a batch.
+    /// With `count_cached`, each sign-out also counts the cached tokens that it will evict.
     pub(super) async fn into_sign_outs(
         self,
         app: &AdminState,
@@ -363,6 +357,7 @@ impl RevokeRequest {
             let sign_out = request.into_sign_out(app, sender, count_cached).await?;
             sign_outs.push(SignOutRequest { at, ..sign_out });
         }
+        // An `IdCheck` warns if the ID is unlike the issuer's IDs. With several issuers, one match is enough.
         IdCheck::accept_any_match(sign_outs.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
         Ok(sign_outs)
     }
@@ -402,32 +397,26 @@ impl RevokeRequest {
     ) -> Result<SignOutRequest, Problem> {
         let ParsedTarget { target, broad, records } = self.parse_target(app)?;
         let is_confirmation = |name: &str, confirm: &str| confirm == name || confirm == id::cleaned(name);
+        let confirm = self.confirm.as_deref();
         if let Some(broad) = broad
-            && !self
-                .confirm
-                .as_ref()
-                .is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
+            && !confirm.is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
         {
-            let (has_confirm, is_permanent) = (self.confirm.is_some(), self.revokes_all_api_keys(app));
-            return Err(broad
-                .into_problem(&app.node.mesh, target, has_confirm, is_permanent)
-                .await);
+            let (has_confirm, is_permanent) = (confirm.is_some(), self.revokes_all_api_keys(app));
+            let problem = broad.into_problem(&app.node.mesh, target, has_confirm, is_permanent);
+            return Err(problem.await);
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
         let warning = self
             .check_ids(names::warning)
             .or(self.revokes_all_api_keys(app).then(api_keys_warning));
+        // A *suspicion* says why the ID probably matches no token.
         let suspicion = self.check_ids(names::suspicion).or_else(|| self.find_token_as_id());
         let id_check = IdCheck::run(&app.node.mesh, &target, suspicion, warning, count_cached).await;
-        let (sessions, records) = (
-            self.session_owner(app, sender).await,
-            records.or_else(|| self.records(app)),
-        );
+        let sessions = self.session_owner(app, sender).await;
+        let records = records.or_else(|| self.records(app));
         let issuer = self.issuer(app).filter(|_| self.token.is_none()).map(str::to_owned);
-        let subject = self
-            .subject
-            .as_deref()
-            .filter(|_| self.ids().count() + self.claims.len() == 1);
+        let has_one_target = self.ids().count() + self.claims.len() == 1;
+        let subject = self.subject.as_deref().filter(|_| has_one_target);
         let subjects = subject.map(|subject| self.spellings(subject)).unwrap_or_default();
         let mut order = RevocationOrder::new(target).by(sender.author(self.by));
         if let Some(reason) = self.why {
