@@ -29,7 +29,6 @@ const MAX_LISTED: usize = 5;
 /// A revocation's propagation time is measured only if every node was queried this soon after the revocation.
 const MAX_FIRST_CHECK_MICROS: u64 = 250_000;
 
-/// The guaranteed bounds.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// How long after a committed revocation a node may still accept the token without reporting that it is blind. The
@@ -37,19 +36,17 @@ pub struct Bounds {
     pub blindness: Duration,
 }
 
-/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// The rule, as in the table above.
     pub rule: String,
-    /// What happened.
+    /// A description for the report.
     pub what: String,
 }
 
 /// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Findings {
-    /// The violated guarantees.
     pub violations: Vec<Violation>,
     /// The number of requests to verify a token.
     pub questions: usize,
@@ -121,7 +118,6 @@ impl Revocation {
     }
 }
 
-/// Checks a history.
 pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
     let mut findings = Findings::default();
     let mut violations = ViolationLog::default();

@@ -1,5 +1,6 @@
 //! Faults of the network between the nodes. Each node has its own network namespace (*space*), in which the kernel
-//! drops packets; `affected_packets` counts the dropped packets, as proof that a fault happened.
+//! drops packets; `affected_packets` counts the dropped packets, as proof that a fault happened. A `Drill` is a running
+//! scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value with its limit.
 
 use std::time::{Duration, Instant};
 
@@ -45,7 +46,6 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// Every ordered pair of nodes.
 pub(super) fn node_pairs(drill: &Drill) -> Vec<(usize, usize)> {
     let nodes = drill.world.shape.nodes;
     let pairs_from = |from| (0..nodes).filter(move |to| *to != from).map(move |to| (from, to));
@@ -85,7 +85,7 @@ async fn partition(drill: &mut Drill) {
     drill.wait(Duration::from_secs(30)).await;
     let (lost, refused) = (lost_packets(drill), drill.world.refused_by_redis());
     drill.world.spaces().heal();
-    // Redis remains unavailable, so the nodes must find each other by gossip.
+    // `heal` has also restored Redis. Cut it off again, so that the nodes must find each other by gossip.
     drill.world.refuse_redis();
     let recovery_time = drill.world.until_healthy().await;
     let proof = format!("{lost} packets lost, {refused} refused");

@@ -1,6 +1,9 @@
-//! The identity provider is slow, unavailable or wrong, or rotates its keys. The mock provider (`idp`) responds in the
-//! [`MockBehavior`] that a scenario sets, and `key_sets` counts the JWKS requests that it has received. `rotate(true)` adds a
-//! signing key and keeps the old ones. `excuse_errors` allows nodes to return 503 throughout a scenario.
+//! The identity provider is slow, unavailable or wrong, or rotates its keys. On the mock provider (`idp`), `key_sets`
+//! counts the JWKS requests, and `rotate(true)` adds a signing key and keeps the old ones.
+//!
+//! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value
+//! with its limit. `excuse_errors` allows 503s throughout a scenario. A *reserved* token is one that the background
+//! `load` does not use. `end_fault` takes the evidence (*proof*) that the fault really happened.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -83,7 +86,6 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// The verdicts of all nodes about a token.
 async fn verify_everywhere(drill: &Drill, token: TokenId) -> Vec<Verdict> {
     let mut verdicts = Vec::new();
     for node in drill.world.fleet.running() {
@@ -102,12 +104,12 @@ async fn provider_fails(drill: &mut Drill) {
     let errors_before = drill.findings().errors;
     let idp = Arc::clone(&drill.world.idps[0]);
     let began = Instant::now();
-    for (name, manner) in [
+    for (name, mock_behavior) in [
         ("500 to every request", MockBehavior::Failing(500)),
         ("no answer", MockBehavior::Silent),
     ] {
         let (fault, fetches_before, since) = (drill.begin_fault(name), idp.key_sets(), Instant::now());
-        idp.behave(manner);
+        idp.behave(mock_behavior);
         // After each failure, nodes back off for longer. So the next fault begins as soon as a node has noticed this
         // one.
         while idp.key_sets() == fetches_before && since.elapsed() < Duration::from_secs(7) {
@@ -117,9 +119,8 @@ async fn provider_fails(drill: &mut Drill) {
         let fetches = idp.key_sets() - fetches_before;
         drill.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
     }
-    drill
-        .wait(Duration::from_secs(12).saturating_sub(began.elapsed()))
-        .await;
+    let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
+    drill.wait(time_until(12)).await;
     let errors = drill.findings().errors - errors_before;
     drill.check(
         errors == 0 && began.elapsed() < Duration::from_secs(15),
@@ -129,9 +130,7 @@ async fn provider_fails(drill: &mut Drill) {
     drill.excuse_errors();
     let fault = drill.begin_fault("every connection is refused until the keys are too old");
     idp.down().await;
-    drill
-        .wait(Duration::from_secs(22).saturating_sub(began.elapsed()))
-        .await;
+    drill.wait(time_until(22)).await;
     let verdicts = verify_everywhere(drill, valid_token).await;
     drill.end_fault(fault, "its port is closed");
     let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
@@ -181,10 +180,8 @@ async fn cold_start(drill: &mut Drill) {
     }
     drill.world.until_healthy().await;
     let verdicts = verify_everywhere(drill, valid_token).await;
-    drill.end_fault(
-        fault,
-        proof_if(deletions > 0, format!("{deletions} values in L2 were deleted")),
-    );
+    let proof = format!("{deletions} values in L2 were deleted");
+    drill.end_fault(fault, proof_if(deletions > 0, proof));
     let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
     drill.check(all_unavailable, "unverified", || {
         format!("nodes without keys answered {verdicts:?}")
@@ -267,7 +264,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     drill.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&drill.world.idps[0]);
     let fetches_before = idp.key_sets();
-    // The provider delays its responses until the manner changes.
+    // The provider delays its responses until its behavior is changed.
     idp.behave(MockBehavior::Held);
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
@@ -310,7 +307,7 @@ async fn fetcher_killed(drill: &mut Drill) {
 async fn garbage(drill: &mut Drill) {
     let valid_token = drill.load.tokens().issue_reserved();
     let idp = Arc::clone(&drill.world.idps[0]);
-    for (name, manner) in [
+    for (name, mock_behavior) in [
         ("an empty set", MockBehavior::Instead("{\"keys\":[]}")),
         ("an empty body", MockBehavior::Instead("")),
         ("an empty object", MockBehavior::Instead("{}")),
@@ -319,14 +316,13 @@ async fn garbage(drill: &mut Drill) {
         ("always 304", MockBehavior::NotModified),
     ] {
         let (fault, calls_before) = (drill.begin_fault(name), idp.key_sets());
-        idp.behave(manner);
+        idp.behave(mock_behavior);
         force_refresh(drill, 0, async || idp.key_sets() > calls_before).await;
         let verdicts = verify_everywhere(drill, valid_token).await;
-        drill.check(
-            verdicts.iter().all(|verdict| *verdict == Verdict::Accepted),
-            "keys-lost",
-            || format!("after {name}, the nodes answered {verdicts:?}"),
-        );
+        let all_accepted = verdicts.iter().all(|verdict| *verdict == Verdict::Accepted);
+        drill.check(all_accepted, "keys-lost", || {
+            format!("after {name}, the nodes answered {verdicts:?}")
+        });
         drill.end_fault(fault, format!("sent {} times", idp.key_sets() - calls_before));
         let calls_before = idp.key_sets();
         idp.behave(MockBehavior::Prompt);

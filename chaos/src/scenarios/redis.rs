@@ -1,5 +1,7 @@
-//! Scenarios in which Redis loses nodes, writes, or all data. A *space* is the network namespace of one process. A
-//! *proof* is evidence that a fault happened; without one, the scenario is *not staged* and tests nothing.
+//! Scenarios in which Redis loses nodes, writes, or all data. A `Drill` is a running scenario, and a `Shape` describes
+//! its cluster. `drill.time` reports a duration with its goal. The methods of `drill.load` set requests per second.
+//! A *space* is the network namespace of one process. A *proof* is evidence that a fault happened; without one, the
+//! scenario is *not staged* and tests nothing.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,7 @@ use crate::world::{Network, Shape};
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let kernel = || Shape::on(Network::Kernel);
+    let in_namespaces = || Shape::on(Network::Kernel);
     vec![
         scenario!(
             "1",
@@ -63,7 +65,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "one-redis-black-holed",
             "nodes cannot reach one primary",
             "gossip keeps the nodes coherent",
-            kernel,
+            in_namespaces,
             black_hole_primary
         ),
         scenario!(
@@ -79,7 +81,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "lost-writes",
             "acknowledged writes are lost in a failover",
             "revocations survive",
-            kernel,
+            in_namespaces,
             lost_writes
         ),
         scenario!(
@@ -87,7 +89,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "minority-primary",
             "a primary in a minority keeps accepting writes",
             "nothing is lost after the partition",
-            kernel,
+            in_namespaces,
             isolate_primary
         ),
         scenario!(
@@ -111,11 +113,8 @@ async fn control(drill: &mut Drill) {
     let findings = drill.findings();
     for (name, fraction, limit) in [("median", 0.5, None), ("p99", 0.99, Some(50))] {
         let time = findings.propagation_at(fraction).unwrap_or_default();
-        drill.time(
-            &format!("from the request to the last node, {name}"),
-            time,
-            limit.map(Duration::from_millis),
-        );
+        let limit = limit.map(Duration::from_millis);
+        drill.time(&format!("from the request to the last node, {name}"), time, limit);
     }
     drill.check(findings.revocations > 20, "load", || {
         format!("only {} revocations", findings.revocations)
@@ -153,19 +152,11 @@ async fn kill_primary(drill: &mut Drill) {
     };
     let promoted_at = Instant::now();
     drill.wait(Duration::from_secs(6)).await;
-    let failover_time = promoted_at - began;
-    drill.end_fault(
-        fault,
-        format!(
-            "node {new_primary} took over from node {primary} after {} ms",
-            failover_time.as_millis()
-        ),
-    );
-    drill.time(
-        "blind after the failover",
-        drill.blind_for(promoted_at),
-        Some(Duration::from_millis(100)),
-    );
+    let failover_ms = (promoted_at - began).as_millis();
+    let proof = format!("node {new_primary} took over from node {primary} after {failover_ms} ms");
+    drill.end_fault(fault, proof);
+    let limit = Duration::from_millis(100);
+    drill.time("blind after the failover", drill.blind_for(promoted_at), Some(limit));
 }
 
 async fn promote_replicas(drill: &mut Drill) {
@@ -179,11 +170,8 @@ async fn promote_replicas(drill: &mut Drill) {
     }
     let after = redis.primaries().await;
     let changed = after.iter().filter(|node| !before.contains(node)).count();
-    let proof = proof_if(
-        changed == before.len(),
-        format!("the primaries changed from {before:?} to {after:?}"),
-    );
-    drill.end_fault(fault, proof);
+    let proof = format!("the primaries changed from {before:?} to {after:?}");
+    drill.end_fault(fault, proof_if(changed == before.len(), proof));
 }
 
 async fn move_slots(drill: &mut Drill) {
@@ -211,10 +199,8 @@ async fn move_slots(drill: &mut Drill) {
         }
     }
     drill.wait(Duration::from_secs(2)).await;
-    drill.end_fault(
-        fault,
-        proof_if(keys > 0, format!("{slots} slots with {keys} keys moved")),
-    );
+    let proof = format!("{slots} slots with {keys} keys moved");
+    drill.end_fault(fault, proof_if(keys > 0, proof));
 }
 
 async fn freeze_primary(drill: &mut Drill) {
@@ -235,11 +221,8 @@ async fn freeze_primary(drill: &mut Drill) {
     drill.world.redis().resume(primary);
     drill.wait(Duration::from_secs(2)).await;
     drill.end_fault(fault, format!("Redis node {primary} was frozen for 6 s"));
-    drill.time(
-        "until the first node noticed",
-        detection_time,
-        Some(Duration::from_millis(600)),
-    );
+    let limit = Duration::from_millis(600);
+    drill.time("until the first node noticed", detection_time, Some(limit));
 }
 
 async fn black_hole_primary(drill: &mut Drill) {
@@ -277,9 +260,10 @@ async fn wipe_redis(drill: &mut Drill) {
     redis.revive().await;
     let revived_at = Instant::now();
     drill.world.until_healthy().await;
+    let recovery_time = revived_at.elapsed();
     drill.time(
         "until all nodes were coherent after Redis returned",
-        revived_at.elapsed(),
+        recovery_time,
         None,
     );
     drill.end_fault(fault, "all six were killed and keep nothing on disk");
@@ -316,7 +300,7 @@ async fn check_restored(drill: &mut Drill) {
     }
     drill.world.until_healthy().await;
     drill.end_fault(fault, "all nodes were killed");
-    // Right after the restart, nodes are still blind.
+    // Tolerates 503s, because nodes are still blind right after the restart.
     drill.excuse_errors();
 }
 
@@ -346,6 +330,7 @@ async fn lost_writes(drill: &mut Drill) {
     if acknowledged < 5_000 {
         drill.not_staged(format!("only {acknowledged} revocations were committed"));
     } else if lost_bytes > 0 {
+        // A node either detects the loss itself, or adopts the restarted log of a node that has detected it.
         let channels = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
         drill.check(channels > 0, "noticed", || "no node noticed the lost writes".to_owned());
     }
@@ -375,10 +360,8 @@ async fn isolate_primary(drill: &mut Drill) {
     let drops = spaces.affected_packets(0, 1);
     spaces.heal();
     drill.wait(Duration::from_secs(2)).await;
-    drill.end_fault(
-        fault,
-        proof_if(drops > 0, format!("the minority accepted {accepted} revocations")),
-    );
+    let proof = format!("the minority accepted {accepted} revocations");
+    drill.end_fault(fault, proof_if(drops > 0, proof));
 }
 
 async fn cut_l2_connections(drill: &mut Drill) {

@@ -1,4 +1,4 @@
-//! The extractors that give a handler the authenticated caller. A node is *blind* while it may be missing revocations.
+//! The extractors that give a handler the authenticated caller. A `Head` is a request without its body.
 
 use std::fmt;
 use std::future::Future;

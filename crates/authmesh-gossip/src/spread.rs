@@ -1,4 +1,5 @@
-//! Broadcasts *items* (opaque messages). Each node forwards each new item, local or received, in a few *rounds*.
+//! Broadcasts *items* (opaque messages of at most `MAX_SMALL` bytes) to the members, whose IDs are `Origin`s. Each node
+//! forwards each new item, local or received, in a few *rounds*.
 //!
 //! The SWIM library foca has its own broadcast, but there adding an item takes time in proportion to the backlog, new
 //! items displace older ones, and items near the packet limit are never sent. This module sends every item.
@@ -121,7 +122,7 @@ impl Broadcaster {
             if self.pending.len() >= MAX_PENDING {
                 self.pending.pop_first();
             }
-            let (rounds_left, due) = match bodies.push(&item) {
+            let (rounds_left, due) = match bodies.try_push(&item) {
                 true => (ROUNDS - 1, now.plus(SECOND_ROUND_DELAY)),
                 false => (ROUNDS, now.plus(MIN_ROUND_GAP)),
             };
@@ -131,7 +132,7 @@ impl Broadcaster {
             self.last_round = now;
             while let Some(first) = self.pending.first_entry() {
                 // An item that no longer fits stays due, and comes first next time.
-                if first.key().0 > now || !bodies.push(&first.get().item) {
+                if first.key().0 > now || !bodies.try_push(&first.get().item) {
                     break;
                 }
                 let mut pending = first.remove();
@@ -168,13 +169,14 @@ impl Broadcaster {
     }
 }
 
-/// Bodies of datagrams, filled one after another.
+/// Bodies of datagrams, filled one after another. Each item is preceded by its length in 2 bytes.
 #[derive(Debug, Default)]
 struct Bodies(Vec<Vec<u8>>);
 
 impl Bodies {
     /// Returns `false` if all bodies are full.
-    fn push(&mut self, item: &[u8]) -> bool {
+    fn try_push(&mut self, item: &[u8]) -> bool {
+        // `Broadcaster::add` has limited the length, so this never skips an item.
         let Ok(length) = u16::try_from(item.len()) else {
             return true;
         };

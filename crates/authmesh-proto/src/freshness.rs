@@ -86,8 +86,8 @@ impl InvalidationVersions {
     /// The stamp of a slot at the time of the snapshot; `None` if anything in its channel was invalidated since.
     #[must_use]
     pub fn capture_since(&self, snapshot: &VersionSnapshot, slot: Slot) -> Option<Stamp> {
-        // Reads the version before the channel's count, because a bump increments them in the opposite order. A bump
-        // that had incremented only the count before the snapshot invalidates this stamp in its second step.
+        // A bump increments the channel's count and then the version, so this reads them in the opposite order. A bump
+        // that began after the snapshot thus cannot go unnoticed. One that began earlier precedes the source's read.
         let stamp = self.capture(slot);
         let channel = slot.channel.index();
         (self.channel_bumps[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)

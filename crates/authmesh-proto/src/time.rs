@@ -1,4 +1,4 @@
-//! Time as an argument.
+//! The types for time. The state machines read no clock, and get the time as an argument.
 //!
 //! There are two clocks. A [`Moment`] comes from the monotonic clock, which also runs while the machine is suspended
 //! (`CLOCK_BOOTTIME` on Linux). It measures leases, backoff and ages. [`Unix`] seconds come from the wall clock, which

@@ -14,7 +14,8 @@ const LIB: &str = include_str!("scripts/lib.lua");
 const APPEND: &str = include_str!("scripts/append.lua");
 const LOG_ONLY_ENTRIES: &str = include_str!("scripts/log_only_entries.lua");
 
-/// Each script is described at the top of its file in `scripts/`.
+/// The scripts for the revocation log (`commit` to `head`), for L2 (`lease` to `counter`), and for the registry of
+/// nodes and their statistics (`figures`). Each script is described at the top of its file in `scripts/`.
 pub(crate) struct Scripts {
     pub(crate) commit: Script,
     pub(crate) log_only: Script,
@@ -59,9 +60,9 @@ impl Scripts {
             unhold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/unhold.lua")]),
             insert: script(&[WRITES, LIB, include_str!("scripts/insert.lua")]),
             increment: script(&[WRITES, include_str!("scripts/increment.lua")]),
-            // This script can delete the counter, which frees memory.
+            // `ALLOW_OOM`, because this script can delete the counter, which frees memory.
             counter: script(&[ALLOW_OOM, include_str!("scripts/counter.lua")]),
-            // A node that cannot register cannot prove that it has every revocation.
+            // `ALLOW_OOM`, because a node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),
             publish_figures: script(&[WRITES, include_str!("scripts/publish_figures.lua")]),

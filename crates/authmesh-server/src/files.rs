@@ -2,8 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-/// The soft limit to try if the system does not accept the hard limit, which may be unlimited.
-const OPEN_MAX: u64 = 10_240;
+/// The soft limit to try if the system rejects the hard limit, as macOS does if that is unlimited.
+const FALLBACK_SOFT_LIMIT: u64 = 10_240;
 
 /// Raises the soft limit to the hard limit. Returns the resulting limit, or `usize::MAX` if it is unknown.
 ///
@@ -20,7 +20,10 @@ pub(crate) fn raise_limit() -> usize {
         // Skip the call if it would change nothing, because a sandbox may forbid it.
         *soft == current || setrlimit(Resource::Nofile, rlimit).is_ok()
     };
-    let limit = [maximum, Some(OPEN_MAX), current].into_iter().find(try_set).flatten();
+    let limit = [maximum, Some(FALLBACK_SOFT_LIMIT), current]
+        .into_iter()
+        .find(try_set)
+        .flatten();
     limit.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX))
 }
 

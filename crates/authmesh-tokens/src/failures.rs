@@ -17,7 +17,7 @@ const PROBE_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     /// The latest error of a call that requests depend on. Only a successful probe clears it, because the success of
-    /// one statement says nothing about the others.
+    /// one SQL statement says nothing about the others.
     latest: Mutex<Option<StoreError>>,
     /// The errors that were logged within [`LOG_INTERVAL`].
     logged: Mutex<Vec<(StoreError, Instant)>>,

@@ -1,4 +1,5 @@
-//! Finds out which keys of the table's key ring are still needed, so that an operator can remove the others.
+//! Finds out which keys of the token table's key ring (*ring keys*) are still needed, so that an operator can remove
+//! the others. Ring keys create the MACs of tokens, and encrypt the *signing keys* with which authmesh issues JWTs.
 //!
 //! The MAC of a refresh token or a one-time code does not show which key created it, so each row lists the key IDs.
 
@@ -107,24 +108,25 @@ impl KeyUses {
     /// Counts each signing key for the ring key that encrypts it. Skips a signing key whose successor already signs,
     /// because its private part is no longer needed.
     fn add_signing_keys(&mut self, rows: &[Row], now: Unix) {
-        let keys = rows.iter().filter_map(|row| {
+        let signing_keys = rows.iter().filter_map(|row| {
             let Some(Secret::Key(sealed)) = Secret::from_row(row) else {
                 return None;
             };
             let public: PublicKeyInfo = serde_json::from_str(&row.data).ok()?;
             Some((&row.owner, public.signs_at, key_of(Kind::KeySet, &sealed).ok()?))
         });
-        let keys: Vec<_> = keys.collect();
-        for (issuer, signs_at, key) in &keys {
-            let mut issuer_keys = keys.iter().filter(|(other, ..)| other == issuer);
+        let signing_keys: Vec<_> = signing_keys.collect();
+        for (issuer, signs_at, ring_key) in &signing_keys {
+            let mut issuer_keys = signing_keys.iter().filter(|(other, ..)| other == issuer);
             if !issuer_keys.any(|(_, other_signs_at, _)| signs_at < other_signs_at && *other_signs_at <= now) {
-                self.keys.entry(*key).or_default().signing_keys += 1;
+                self.keys.entry(*ring_key).or_default().signing_keys += 1;
             }
         }
     }
 
     pub(crate) async fn read(store: &dyn Store, now: Unix) -> Result<Self, Error> {
         let (mut uses, mut signing_keys) = (Self::default(), Vec::new());
+        // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
         let mut after = TokenId::lower_bound(now);
         loop {
             let rows = store.page(after, MAX_ROWS as u32).await?;
@@ -135,10 +137,8 @@ impl KeyUses {
                     signing_keys.push(row);
                 }
             }
-            match next {
-                Some(next) => after = next,
-                None => break,
-            }
+            let Some(next) = next else { break };
+            after = next;
         }
         uses.add_signing_keys(&signing_keys, now);
         Ok(uses)

@@ -82,6 +82,7 @@ pub async fn admit<'g>(
     let credentials = match RequestCredentials::find(head, guard.source()) {
         Ok(candidate) => candidate.ok_or_else(Rejection::no_credential)?,
         Err(conflict) => {
+            // The request has several tokens (*rivals*). Verify all of them, and then choose one.
             let rivals = Rivals::of(head, guard.source(), conflict)?;
             let mut answers = Vec::with_capacity(rivals.tokens().len());
             // Each guard checks the chosen token again below, which is then a cache hit.
@@ -102,7 +103,7 @@ pub async fn admit<'g>(
                 let answer = guard.answer(verifier, &credentials, proof).await;
                 if let Ok(answer) = &answer {
                     let agent = head.headers.get(USER_AGENT).map(HeaderValue::as_bytes);
-                    verifier.came_from(answer, agent);
+                    verifier.came_from(answer, agent); // Records the user agent of an L1 miss.
                 }
                 answer
             }

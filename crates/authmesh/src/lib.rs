@@ -92,7 +92,7 @@
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
-mod off;
+mod off; // Placeholders for the methods of disabled features, so that the compiler's error names the feature.
 
 #[doc(inline)]
 pub use authmesh_core::*;

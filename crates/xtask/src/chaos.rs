@@ -16,7 +16,7 @@ pub(crate) struct ChaosOptions {
     arguments: Vec<String>,
 }
 
-/// Flags with which the suite only prints information and runs no scenario.
+/// Flags with which the suite only prints information, so that it needs no server build.
 const INFO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
 
 pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
@@ -25,11 +25,11 @@ pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
 
 /// Builds the server and the suite, then runs the suite. Its output and exit code are passed through.
 pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit> {
-    // `--help` and `--list` should not wait for a server build.
     let runs_scenarios = !options
         .arguments
         .iter()
         .any(|argument| INFO_FLAGS.contains(&argument.as_str()));
+    // The suite needs the same external programs as `cargo xtask soak`.
     let tools = if runs_scenarios {
         Tools::prepare(workspace, Need::Soak)?
     } else {

@@ -10,6 +10,7 @@ use crate::workspace::Workspace;
 use crate::{Error, Result};
 
 /// The package that turns on the tests' features in every build. It has no code, so it is left out of the comparison.
+/// The final space ends the name in the output of `cargo tree`.
 const FEATURES_PACKAGE: &str = "authmesh-test-features ";
 
 pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {

@@ -12,13 +12,10 @@ use crate::shell::{capture, program};
 pub(crate) struct Machine {
     /// CPU cores that this process may use.
     cores: usize,
-    /// Model name of the processor, or `unknown`.
     cpu: String,
     /// Operating system and architecture, as Rust names them.
     system: String,
-    /// Output of `rustc --version`, or `unknown`.
     rustc: String,
-    /// Full hash of the commit, or `unknown`.
     commit: String,
     /// Whether the working tree differs from that commit. `None` if git cannot tell.
     modified: Option<bool>,

@@ -31,7 +31,7 @@ fn prose_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// The links to other files or headings of this repository.
+/// The links to files or headings of this repository. A target with `:` is an external URL, and is skipped.
 pub(crate) fn links(text: &str) -> Vec<Link<'_>> {
     let mut links = Vec::new();
     for (start, line) in prose_lines(text) {

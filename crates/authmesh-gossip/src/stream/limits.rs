@@ -1,4 +1,4 @@
-//! Limits for incoming streams.
+//! Limits for incoming TCP connections (*streams*). One is *unproven* until its peer shows that it has the key ring.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub(crate) const MAX_STREAMS: usize = 64;
-/// Limit on streams whose peer has not yet proven that it has the key ring. The other slots are reserved for members.
+/// The other slots are reserved for members.
 pub(crate) const MAX_UNPROVEN: usize = 48;
 pub(crate) const MAX_UNPROVEN_PER_IP: usize = 8;
 
 #[derive(Debug, Default)]
 struct OpenStreams {
     total: usize,
-    /// For each address, the number of streams whose peer has not yet proven that it has the key ring.
+    /// The number of unproven streams from each address.
     unproven: BTreeMap<IpAddr, usize>,
 }
 
@@ -65,7 +65,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        // Only releases the slot for unproven streams, if this stream still has one.
+        // Proves nothing here: it only removes the stream from the unproven counts, if it is still in them.
         self.mark_proven();
         self.limits.0.lock().total -= 1;
     }

@@ -54,6 +54,7 @@ async fn exchange(
         seal: acceptor.seal,
         counters: Arc::clone(&acceptor.counters),
     };
+    // The peer must repeat the nonce in its encrypted frames, which proves that it has the key ring and is no replay.
     frames.stream.write_all(&nonce).await?;
     let first = frames.read_first(Direction::Request, nonce, None);
     let mut message = timeout(FIRST_FRAME_TIMEOUT, first)
@@ -76,7 +77,7 @@ async fn exchange(
         limit: MAX_LARGE,
         answer: sender,
     };
-    drop(message.bytes);
+    drop(message.bytes); // Frees the buffer before the waits below.
     let result = acceptor.events.send(GossipEvent::Asked(event)).await;
     result.map_err(|_| StreamError::NoResponse)?;
     let answer = answer.await.map_err(|_| StreamError::NoResponse)?;

@@ -1,4 +1,4 @@
-//! The schema of the TOML files that define the presets. [`Preset`](super::Preset) documents most fields.
+//! The schema of the TOML files that define the presets: ready-made settings for known identity providers.
 
 use std::collections::BTreeMap;
 
@@ -98,8 +98,7 @@ pub(super) struct LogoutSettings {
     pub(super) without_expiry: bool,
 }
 
-/// The requests that end a user's sessions, with parameters in braces. [`SignOutPlan`](super::SignOutPlan)
-/// documents the other fields.
+/// The requests to the provider's API that terminate a user's sessions, with parameters in braces.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SignOutRequests {
@@ -119,8 +118,10 @@ pub(super) struct SignOutRequests {
     /// Whether the refresh tokens of a session outlive the requests in `session`.
     #[serde(default)]
     pub(super) session_keeps_refresh_tokens: bool,
+    /// The requests that list a user's sessions.
     #[serde(default)]
     pub(super) lists: Vec<ListSettings>,
+    /// With `scope` and `audience`: where and how to get an access token for these requests (client credentials grant).
     pub(super) token_url: Option<String>,
     pub(super) scope: Option<String>,
     pub(super) audience: Option<String>,

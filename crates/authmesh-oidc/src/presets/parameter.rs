@@ -1,4 +1,5 @@
-//! The kinds of a preset's parameters. Each restricts its values so that they cannot change other parts of a URL.
+//! The kinds of parameters, such as a tenant, that a provider's preset inserts into its URL templates. Each kind
+//! restricts its values so that they cannot change other parts of the URL.
 
 use std::fmt;
 
@@ -54,7 +55,6 @@ impl ParameterKind {
         }
     }
 
-    /// The value as the preset's templates use it.
     pub(super) fn normalize(self, value: &str) -> String {
         match self {
             Self::Base => value.trim_end_matches('/').to_owned(),

@@ -257,7 +257,8 @@ impl SignOut {
                     None => {
                         has_new_sessions = true;
                         let result = match self.end_session(&session).await {
-                            // An outage, a wrong setting or a rate limit would fail the other sessions too.
+                            // Only an error response (`Answer`) is specific to this session. An outage, a wrong setting
+                            // or a rate limit would fail the other sessions too.
                             Err(error) if error.fault != UpstreamFault::Answer || error.retry_after.is_some() => {
                                 return Err(error);
                             }

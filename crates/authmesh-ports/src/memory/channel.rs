@@ -1,10 +1,11 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
-//! A *mark* is a revocation. A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2
-//! while a writer changes its source. The log's *head* is its state after the last entry. Its *epoch* (`incarnation`)
-//! changes when writes were lost, and its *generation* rises to invalidate all L2 values. An L2 value is valid only
-//! while it has both values of the head. A *bucket* groups revocations by expiry hour. A `Mint` entry starts an epoch,
-//! and a channel without a log is `Unborn`.
+//! - A *mark* is a revocation. A *bucket* groups revocations by expiry hour.
+//! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 while its source is written.
+//! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
+//! - The head's *epoch* (`incarnation`) changes when writes were lost. A `Mint` entry starts an epoch.
+//! - A `Bare` entry is in the log without its effect on the table or L2. It increments the head's *generation*.
+//! - An L2 value is valid only while it has the head's epoch and generation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,11 +22,6 @@ use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
 
 /// The expiry hour and the encoded key (its Redis hash field) of a revocation, which identify it in the table.
 type MarkId = (u64, [u8; 33]);
-
-/// Whether the entry is in the log without its effect on the table or L2. Such a `Bare` entry raises the generation.
-const fn is_log_only(entry: &LogEntry) -> bool {
-    matches!(entry.payload, Payload::Bare(_))
-}
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
     Stored {
@@ -56,7 +52,7 @@ pub(super) struct Channel {
     marks: BTreeMap<MarkId, StoredMark>,
     /// One element for each entry of `log`.
     undo: VecDeque<Undo>,
-    /// The digests of all revocations in `marks`, combined. Nodes compare it with their own to detect losses.
+    /// The XOR (`toggled`) of the digests of all `marks`. Nodes compare it with their own to detect losses.
     root: Digest,
     pub(super) values: Values,
     /// Whether the channel belongs to a node without a cluster. There is no failover to simulate, and the node already
@@ -96,7 +92,7 @@ impl Channel {
         self.undo.push_back(undo);
     }
 
-    /// Adds a revocation, unless the table has one with the same [`MarkId`] and an equal or higher `rank`.
+    /// Adds a revocation, unless the table has one with the same [`MarkId`] and an equal or later cutoff time (`rank`).
     fn merge(&mut self, mark: StoredMark) -> Undo {
         let id = (mark.hour, mark.field);
         let previous = self.marks.get(&id).cloned();
@@ -228,15 +224,17 @@ impl Channel {
             .marks
             .values()
             .filter(|mark| !same_buckets.contains(bucket_of_hour(mark.hour)));
+        let is_bare = |entry: &&LogEntry| matches!(entry.payload, Payload::Bare(_));
         MarkTable {
             head: self.head(),
             marks: marks.cloned().collect(),
             same: same_buckets,
-            bare: self.log.iter().filter(|entry| is_log_only(entry)).cloned().collect(),
+            bare: self.log.iter().filter(is_bare).cloned().collect(),
         }
     }
 
-    /// Removes these revocations, except those that have changed since the caller read them.
+    /// Removes these revocations, except those that have changed since the caller read them. As in Redis, `root` is
+    /// corrected only by the next epoch.
     pub(super) fn purge(&mut self, elements: &[StoredMark]) {
         for element in elements {
             let id = (element.hour, element.field);

@@ -10,7 +10,7 @@ use crate::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, Upstrea
 /// next fetch.
 pub struct FixedKeys(Mutex<FixedKeysState>);
 
-// Users may pass it to `catch_unwind`, and `parking_lot` does not implement this marker.
+// Users may pass the source to `catch_unwind`, and the mutex of `parking_lot` does not implement this trait.
 impl std::panic::RefUnwindSafe for FixedKeys {}
 
 struct FixedKeysState {

@@ -1,8 +1,10 @@
-//! In-memory implementations of the ports, except `TokenSource`.
+//! In-memory implementations of the *ports*, the traits through which a node does its I/O, except `TokenSource`.
 //!
 //! [`Cluster`] replaces Redis for the nodes of one process: it has the log, notifications, L2 and registrations of
 //! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
-//! network between the nodes. [`ports`](crate::ports#terms) defines the terms, such as statement, mark and hold.
+//! network between the nodes. A *statement* carries a revocation (*mark*) or an invalidation. A *lease* is the
+//! single-flight lock of an L2 entry, and a *hold* keeps an entry out of L2 while its source is written. To *mint* is
+//! to start a new *epoch* (`incarnation`) of a log after lost writes. [`ports`](crate::ports) documents each method.
 
 mod channel;
 mod fixed;
@@ -17,7 +19,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position};
+use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::marks::Digests;
 use authmesh_proto::time::Moment;
@@ -78,7 +80,7 @@ struct Inner {
     max_value_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     clock: Arc<dyn Clock>,
     state: Mutex<ClusterState>,
-    /// Messages with their recipient: `None` for a log notification, `Some` for a notice to one member.
+    /// Pub/sub messages (*bells*) with their recipient: `None` for a log entry, `Some` for a notice to one member.
     notifications: broadcast::Sender<(Option<Origin>, Vec<u8>)>,
     /// Incremented when a fill lease may have ended, to wake the callers of [`Store::gone`].
     lease_changes: watch::Sender<u64>,
@@ -277,11 +279,13 @@ impl Cluster {
         let mut state = self.writable()?;
         let id = state.next_id();
         let channel = &mut state.channels[commit.channel.index()];
+        // A revocation is removed only an hour after it has expired by both clocks, this one and the caller's.
         let hour = self.0.clock.now().wall.min(commit.now) / 3600;
         channel.apply_effect(commit.effect, hour.saturating_sub(1));
         let (nonce, cap) = (commit.nonce, self.0.limits.log_entries);
         let payload = Payload::Statement(commit.statement);
-        let entry = channel.append(commit.channel, Position { id, nonce }, commit.birth, payload, cap);
+        let first_epoch = commit.birth;
+        let entry = channel.append(commit.channel, Position { id, nonce }, first_epoch, payload, cap);
         self.publish(&entry);
         drop(state);
         self.wake_lease_waiters();
@@ -304,9 +308,9 @@ impl Cluster {
 }
 
 impl ClusterState {
-    fn next_id(&mut self) -> authmesh_proto::ident::StreamId {
+    fn next_id(&mut self) -> StreamId {
         self.last_id_millis += 1;
-        authmesh_proto::ident::StreamId {
+        StreamId {
             millis: self.last_id_millis,
             sequence: 0,
         }
@@ -568,7 +572,7 @@ impl Store for Cluster {
         let channels = state.channels.iter_mut().filter(|channel| channel.is_single_node);
         let evicted: Vec<_> = channels.map(|channel| channel.values.take_cached()).collect();
         drop(state);
-        drop(evicted);
+        drop(evicted); // Frees the memory outside of the lock.
     }
 }
 

@@ -59,7 +59,7 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// As [`Gossip::ask`]; [`PortError::Unavailable`] when connecting failed.
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>>;
 
-    /// Suggests peers that were found through their registrations in Redis. The adapter contacts them like seeds.
+    /// Suggests peers that have registered their addresses in Redis. The adapter contacts them like seeds.
     fn suggest(&self, peers: Vec<GossipPeer>);
 
     /// Announces that this node is leaving. Takes at most 1 s.
@@ -82,7 +82,7 @@ pub trait Gossip: fmt::Debug + Send + Sync {
 /// A node, as its gossip adapter knows it.
 #[derive(Debug, Clone)]
 pub struct GossipNode {
-    /// The ID of this run of the node.
+    /// The node's random ID, which is new after each start.
     pub origin: Origin,
     /// Its configured name.
     pub name: String,
@@ -111,7 +111,7 @@ pub trait DatagramSeal: fmt::Debug + Send + Sync {
 /// A member, as others reach it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GossipPeer {
-    /// The ID of this run of the member.
+    /// The member's random ID, which is new after each start.
     pub origin: Origin,
     /// Where its datagrams and streams go.
     pub address: SocketAddr,
@@ -126,7 +126,7 @@ pub enum GossipEvent {
     Up(GossipPeer),
     /// SWIM has declared a member down: it may be dead, or unreachable from this node.
     Down(Origin),
-    /// A member has left gracefully. This run of the member will not return.
+    /// A member has left gracefully. If it restarts, it has another ID.
     Left(Origin),
     /// A broadcast item of some member.
     Item(Vec<u8>),

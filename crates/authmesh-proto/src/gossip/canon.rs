@@ -1,4 +1,5 @@
-//! Hashes [`Gossip`] for the model checker, so that states that will behave alike get the same hash.
+//! Hashes [`Gossip`] for the model checker, the test that explores all states of a small cluster. States that will
+//! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -23,11 +24,11 @@ const fn zero_if_unlimited(limit: Duration) -> Duration {
 }
 
 impl Gossip {
-    /// Hashes everything that decides what this machine does from `now` on. Instants count as ages, and all ages beyond
-    /// the limits are equal. The numbers of exchanges and the random choice of members are left out. So machines with
-    /// equal hashes do the same on the same inputs if `fanout` reaches every member.
+    /// Hashes everything that decides what this state machine does from `now` on. Instants are hashed as ages, and all
+    /// ages beyond their timeout hash alike. Request IDs, the random state and the node's name are left out. So equal
+    /// hashes mean equal behavior only if each round polls every member (`fanout`), which makes no random choice.
     ///
-    /// The name of the node is left out as well. Call it when [`Gossip::poll`] has returned `None`.
+    /// Call it when [`Gossip::poll`] has returned `None`.
     pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
@@ -51,7 +52,7 @@ impl Gossip {
             next_round,
             rounds: _,
             next_trim,
-            random: _,
+            rng_state: _,
             made_count,
             dirty,
             is_view_complete,
@@ -112,17 +113,8 @@ impl PendingPull {
                 view,
                 knows_me,
             } = claim;
-            (
-                now.since(*sent_at),
-                version,
-                made_count,
-                ages,
-                redis_age,
-                coherent,
-                view,
-                knows_me,
-            )
-                .hash(hasher);
+            (now.since(*sent_at), version, made_count, ages).hash(hasher);
+            (redis_age, coherent, view, knows_me).hash(hasher);
         }
         match step {
             PullStep::View => 0_u8.hash(hasher),
@@ -194,7 +186,8 @@ impl View {
             (synced_version, synced, merged_view, speaks, active_pull.is_some()).hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
-            // This time is compared with the start of a gap in the counters, and any future gap starts later.
+            // After the join, `completed_at` is only compared with the start of a *gap*: a missing statement counter.
+            // Any future gap starts after it, so it matters only while there is a gap.
             if has_gaps || !has_joined {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);
@@ -203,35 +196,25 @@ impl View {
         }
         removed.canonical(now).hash(hasher);
         (&gone.origins, changes.len(), forgotten, joined, vouched, loaded).hash(hasher);
+        let redis_limit = zero_if_unlimited(config.redis_limit);
         for (origin, at) in dropped {
-            (
-                origin,
-                age(now, Some(*at), zero_if_unlimited(config.redis_limit).saturating_mul(2)),
-            )
-                .hash(hasher);
+            (origin, age(now, Some(*at), redis_limit.saturating_mul(2))).hash(hasher);
         }
         let max_idle = config.gone_after.saturating_add(lease);
         age(now, *reregistered_at, zero_if_unlimited(max_idle)).hash(hasher);
-        age(now, *known_at, zero_if_unlimited(config.redis_limit)).hash(hasher);
+        age(now, *known_at, redis_limit).hash(hasher);
         let join_seeds = seeds.as_ref().filter(|_| !has_joined);
         join_seeds.map(|seeds| (seeds.resolved, &seeds.addresses)).hash(hasher);
-        (
-            newest_proof.is_some(),
-            age(now, *newest_proof, zero_if_unlimited(config.redis_limit).max(lease)),
-        )
-            .hash(hasher);
+        (newest_proof.is_some(), age(now, *newest_proof, redis_limit.max(lease))).hash(hasher);
         age(now, *own_proof, lease).hash(hasher);
-        (
-            registered_at.is_some(),
-            age(now, *registered_at, zero_if_unlimited(config.registration_life)),
-        )
-            .hash(hasher);
+        let registration_age = age(now, *registered_at, zero_if_unlimited(config.registration_life));
+        (registered_at.is_some(), registration_age).hash(hasher);
         (listed_at.is_some(), listed_at >= reregistered_at).hash(hasher);
     }
 }
 
 impl RecentStatements {
-    /// `None` if nothing is ever removed for its age, because the duration then has no effect.
+    /// Returns `duration`, or `None` if statements are never removed for their age, so that their times do not matter.
     fn if_trimming(&self, duration: Duration) -> Option<Duration> {
         (self.retention != Duration::MAX).then_some(duration)
     }

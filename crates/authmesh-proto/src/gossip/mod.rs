@@ -1,13 +1,13 @@
 //! Gossip: how nodes stay coherent without Redis.
 //!
-//! A pure state machine that works like [`follower`](crate::follower): the driver gives it inputs ([`Gossip::handle`]),
-//! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
-//! revocations, but only the driver changes them.
+//! A pure state machine, like the [`follower`](crate::follower) that reads the logs in Redis. The event loop gives it
+//! inputs ([`Gossip::handle`]), carries out its actions ([`Gossip::poll`]), and calls it again at
+//! [`Gossip::poll_timeout`]. It reads the node's revocations (*marks*), but only the event loop changes them.
 //!
 //! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
 //! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
 //! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
-//! Redis.
+//! Redis. While Redis renews its lease, a node is *calm*, and polls less often.
 //!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
 //! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
@@ -58,9 +58,9 @@ pub use message::{Peer, Speaks, VoidId};
 #[cfg(test)]
 mod tests;
 
-/// The longest plausible lifetime of a revocation (*mark*), in seconds. Longer than any node would choose.
+/// The longest plausible lifetime of a revocation, in seconds. Longer than any node would choose.
 const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
-/// How many seconds a `not_before` may be ahead of its origin's clock, which allows for skew of the issuer's clock.
+/// How many seconds a revocation's cutoff time may be ahead of its origin's clock, because the issuer's clock may be.
 const MAX_NOT_BEFORE_AHEAD: Unix = 3600;
 /// By how many seconds an origin's clock must be ahead to be reported.
 const CLOCK_WARNING_THRESHOLD: Unix = 300;
@@ -77,10 +77,11 @@ pub struct Gossip {
     recent: RecentStatements,
     view: View,
     actions: VecDeque<Action>,
-    /// Polls in flight: the member, when the poll was sent, and the statements that the member should confirm.
+    /// Polls in flight, by exchange ID: the member, when the poll was sent, and the statements that it should confirm.
     polls: BTreeMap<u64, (Origin, Moment, Vec<StatementName>)>,
     /// Exchanges by stream (*pulls*) by their IDs, at most one for each member.
     pulls: BTreeMap<u64, PendingPull>,
+    /// The next ID for an *exchange*: a request and its response.
     next_exchange: u64,
     /// Own statements that a caller waits for, and the members that have confirmed them.
     awaited: BTreeMap<StatementName, BTreeSet<Origin>>,
@@ -95,17 +96,16 @@ pub struct Gossip {
     /// Counts rounds of polls from a random start, and so decides whose turn it is.
     rounds: u64,
     next_trim: Moment,
-    /// The state of the random number generator.
-    random: u64,
+    rng_state: u64,
     /// How many statements this node has made.
     made_count: u64,
-    /// The channels that this node has invalidated, and that wait for a new epoch in Redis.
+    /// The channels that this node has invalidated. Each waits for a restart of its log in Redis (a new *epoch*).
     dirty: Vec<ChannelId>,
-    /// The last result of [`View::is_complete`].
+    /// Whether, at the last tick, a confirmation by the whole view meant a confirmation by all nodes.
     is_view_complete: bool,
     /// When a member was last removed from the view.
     last_departure: Option<Moment>,
-    /// The end of the follower's lease, as last reported.
+    /// The end of the lease from this node's own Redis proof, as the follower last reported it.
     follower_until: Moment,
     has_left: bool,
     next_clock_warning: Moment,
@@ -136,7 +136,7 @@ impl Gossip {
             next_round: now,
             rounds: config.seed,
             next_trim: now.plus(TRIM_PERIOD),
-            random: config.seed | 1,
+            rng_state: config.seed | 1,
             made_count: 0,
             dirty: Vec::new(),
             is_view_complete: false,
@@ -155,8 +155,8 @@ impl Gossip {
         &self.config
     }
 
-    /// Until when the node is coherent, by Redis or by gossip. `redis_end`: the end of the follower's lease.
-    /// [`Moment::ORIGIN`]: it never was.
+    /// Until when the node is coherent, by Redis or by gossip; [`Moment::ORIGIN`] (time zero) if it never was.
+    /// `redis_end` is the end of the lease from this node's own Redis proof.
     #[must_use]
     pub fn coherent_until(&self, now: Moment, redis_end: Moment) -> Moment {
         let (by_redis, by_gossip) = self.leases(now, redis_end);
@@ -164,7 +164,7 @@ impl Gossip {
     }
 
     /// Like [`Gossip::coherent_until`], for a node that has a lease until `old_end`. A new member does not shorten that
-    /// lease, although there is no evidence of it yet.
+    /// lease, although this node has no evidence of that member yet.
     #[must_use]
     pub fn renewed(&self, old_end: Moment, now: Moment, redis_end: Moment) -> Moment {
         match self.forgotten() {
@@ -198,7 +198,7 @@ impl Gossip {
         self.view.forgotten
     }
 
-    /// Sets the resolved seeds. Without a log, the node does not bootstrap a cluster until most seeds have responded.
+    /// Sets the resolved seeds. Without Redis, the node does not bootstrap a cluster until most seeds have responded.
     /// If this is never called, the node bootstraps as soon as it has met the expected number of nodes.
     pub fn set_seeds(&mut self, seeds: Seeds) {
         self.view.seeds = Some(seeds);
@@ -224,7 +224,7 @@ impl Gossip {
     }
 
     /// Whether this node has applied everything that any node had applied at `since`. That holds if all members have
-    /// responded to a later poll, and no member has left since `proof_time`.
+    /// responded to a later poll, and no member has left since the Redis proof at `proof_time`.
     #[must_use]
     pub fn heard_all(&self, since: Moment, proof_time: Option<Moment>) -> bool {
         let mut members = self.view.iter();
@@ -390,7 +390,11 @@ impl Gossip {
             }
             Input::Merged(channel, bucket) => self.recent.note_merged(at, channel, bucket),
             Input::Dirty(channels) => self.dirty = channels,
-            Input::Item(item) => self.on_item(now, &item),
+            Input::Item(broadcast) => {
+                if let Ok(item) = Item::decode(&broadcast) {
+                    self.receive_all(now, None, &item.statements);
+                }
+            }
             Input::Asked {
                 token,
                 from,
@@ -494,17 +498,11 @@ impl Gossip {
     }
 
     fn on_made(&mut self, now: Moment, statement: &Statement) {
-        // Own statements are never rejected, because the outbox is smaller than the limit on recent statements.
+        // Own statements are never rejected, because fewer of them can be uncommitted than `recent` can keep.
         self.recent.offer(now, statement, false);
         self.made_count += 1;
         self.unsent.push(statement.name);
         self.flush_at = self.flush_at.min(self.last_flush.plus(BATCH_DELAY).max(now));
-    }
-
-    fn on_item(&mut self, now: Now, item: &[u8]) {
-        if let Ok(item) = Item::decode(item) {
-            self.receive_all(now, None, &item.statements);
-        }
     }
 
     /// Applies statements from gossip. `false`: this node cannot apply one of them.
@@ -531,11 +529,12 @@ impl Gossip {
                 return false;
             }
         };
-        if statement.name.counter == 0 || self.recent.contains(&statement.name) {
+        // A *restated* revocation is already in force, and is only being committed again to a log that lacks it.
+        if statement.name.counter == StatementName::RESTATED || self.recent.contains(&statement.name) {
             return true;
         }
         if let Body::Mark(mark) = &statement.body {
-            // Uses the origin's clock: rejecting a statement only because of clock skew would make this node blind.
+            // Uses the later of the two nodes' clocks: rejecting a statement for clock skew would make this node blind.
             let made_at = mark.note.at.max(now.wall);
             if mark.expires > made_at.saturating_add(MAX_MARK_LIFETIME)
                 || mark.not_before > made_at.saturating_add(MAX_NOT_BEFORE_AHEAD)
@@ -601,12 +600,14 @@ impl Gossip {
         self.awaited.keys().copied().collect()
     }
 
+    /// Drops old statements from `recent`. The loop handles those that were dropped although the log lacks them.
     fn trim(&mut self, now: Moment) {
         let (view, recent) = (&self.view, &mut self.recent);
         for statement in recent.trim(now, |origin| view.contains(origin)) {
             let channel = statement.name.channel;
             // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere.
-            if invalidates_l2(&statement) {
+            let is_invalidation = crate::commit::Voids::of(&statement.body).is_some();
+            if is_invalidation {
                 self.actions.push_back(Action::InvalidateChannel(channel));
                 self.actions.push_back(Action::Tell(Event::Overflow(channel)));
             }
@@ -614,7 +615,8 @@ impl Gossip {
         }
     }
 
-    /// Gives up statements that no member has, although later ones of the same origin arrived.
+    /// Gives up statements that no member has, although later ones of the same origin arrived. They may have been
+    /// invalidations, so their channels are invalidated: in this node's L1 (`BumpChannel`), and on all nodes.
     fn give_up_lost(&mut self, now: Moment) {
         for (name, since) in self.recent.gaps(now) {
             let all_polled = self
@@ -660,15 +662,10 @@ impl Gossip {
 
     /// The next number from SplitMix64. The choice of members need not be secret.
     fn next_random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.rng_state;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
-}
-
-/// Whether the statement is a key or tag invalidation. No revocation table shows that such a statement is missing.
-fn invalidates_l2(statement: &Statement) -> bool {
-    crate::commit::Voids::of(&statement.body).is_some()
 }

@@ -1,6 +1,8 @@
 //! Decides which L2 values are valid. A value is read together with the *head* (the last entry) of its channel's log.
 //! An invalidation has a *position* once this node has read it from that log, and a channel is *settled* while it needs
 //! no repair. A *statement* is the message that carries an invalidation, and a *tag* invalidates a group of entries.
+//! A head's *place* is its epoch (`incarnation`) and generation; a change of either invalidates the channel's values.
+//! Each `Rule` is a safety check that is always on, except when the simulator shows why it is needed.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -26,7 +28,7 @@ pub struct L2Read {
 /// How a node judges an L2 value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement {
-    /// The record is valid until this second.
+    /// The value (*record*) is valid until this second.
     Counts(Record, Unix),
     /// Outdated for every node that has applied as much as this one, so a fill may replace it.
     Void,
@@ -69,18 +71,16 @@ impl<S: Rules> NodeMachine<S> {
             return None;
         }
         let tag_states: Vec<(bool, bool)> = shared.read(|table| {
-            let tag_states = tags
-                .iter()
-                .map(|tag| (table.tag_is_stated(tag.tag), table.tag_allows(tag.tag, tag.applied)));
-            tag_states.collect()
+            let state = |tag: &TagPosition| (table.tag_is_stated(tag.tag), table.tag_allows(tag.tag, tag.applied));
+            tags.iter().map(state).collect()
         });
         let mut all_valid = true;
-        for (TagPosition { tag, applied }, (has_statement, is_newer)) in tags.iter().zip(tag_states) {
+        for (TagPosition { tag, applied }, (was_invalidated, is_newer)) in tags.iter().zip(tag_states) {
             let channel = tag.slot().channel;
-            if has_statement && self.rules.on(Rule::SettledTags) {
+            if was_invalidated && self.rules.on(Rule::SettledTags) {
                 self.follower.settled(channel)?;
             }
-            if has_statement && self.rules.on(Rule::KnownTags) {
+            if was_invalidated && self.rules.on(Rule::KnownTags) {
                 all_valid &= applied.is_some_and(|(_, position)| self.follower.knows(channel, &position));
             }
             all_valid &= is_newer;
@@ -95,9 +95,8 @@ impl<S: Rules> NodeMachine<S> {
 
 /// Judges the value that a read has found.
 ///
-/// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given the log's
-/// epoch, the L2 generation and the expiry; its error becomes the result. `namespace_tag` is on every entry of the
-/// namespace.
+/// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given its place
+/// and expiry; its error becomes the result. `namespace_tag` is the tag that all entries of this cache must have.
 pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     machine: impl Fn() -> M,
     now: Now,

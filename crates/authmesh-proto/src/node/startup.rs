@@ -1,4 +1,6 @@
-//! Whether a node that has just started has the revocations of its cluster, or may serve without them.
+//! Whether a node that has just started has the revocations of its cluster, or may serve without them. The *follower*
+//! reads the revocation logs: from Redis if `shares_log` is set, and otherwise from the node's own memory. `standing`
+//! says whether the node has `loaded` the revocations, or is `cut_off` by an outage and so may serve without them.
 
 use super::{NodeMachine, Rules};
 use crate::gossip::Gossip;
@@ -6,8 +8,7 @@ use crate::time::Now;
 
 impl<S: Rules> NodeMachine<S> {
     /// Sets whether this node is known to lack revocations. If so, it creates no log in Redis, bootstraps no cluster
-    /// and serves no request until the log or a coherent member supplies them. Call it before the first
-    /// [`NodeMachine::tick`].
+    /// and serves no request until the log or a coherent member supplies them. Call it before the first `tick`.
     pub const fn await_cluster(&mut self, should_wait: bool) {
         self.awaits_cluster = should_wait;
         if should_wait {
@@ -43,6 +44,7 @@ impl<S: Rules> NodeMachine<S> {
     /// alone and expects no revocations.
     pub(super) fn has_revocations(&self) -> bool {
         let log_is_source = self.config.shares_log || self.gossip.is_none() && !self.awaits_cluster;
+        // `has_read_all` also counts channels that have no log in Redis. The snapshot stands in for those.
         let has_read_log = self.follower.loaded() || self.has_snapshot && self.follower.has_read_all();
         log_is_source && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
@@ -52,6 +54,7 @@ impl<S: Rules> NodeMachine<S> {
         if !self.standing.loaded {
             // A log in this node's own memory shows nothing about other nodes.
             let by_log = self.config.shares_log && has_answered;
+            // `is_held_back`: a reachable member has not admitted this node, perhaps because revocations are missing.
             let by_gossip = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.is_held_back();
             let has_response = by_log || self.gossip.as_ref().is_some_and(by_gossip);
             self.standing.cut_off = self.outage.asked(now.boot, has_response);

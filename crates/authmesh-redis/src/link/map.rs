@@ -17,7 +17,7 @@ pub(super) const MAX_SERVERS: usize = 1024;
 pub(crate) struct SlotMap {
     /// Redis is one server, not a Redis Cluster.
     pub(crate) is_single: bool,
-    /// Indexed by [`SlotId`]: the 64 channels (shards of the revocation log), then the registry of nodes.
+    /// Indexed by [`SlotId`]. authmesh uses 65 hash slots: one for each channel, and one for the registry of nodes.
     primaries: Vec<Option<Address>>,
     /// All servers that can report a newer map.
     pub(crate) servers: BTreeSet<Address>,

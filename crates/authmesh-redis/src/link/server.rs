@@ -1,5 +1,5 @@
-//! One server and its *shared connection*, which carries all commands that need no connection of their own. It is
-//! replaced when it breaks, after a demotion, and at regular intervals (a *renewal*).
+//! One Redis server and its *shared connection*, which carries all commands that need no connection of their own. That
+//! connection is replaced when it breaks, when the server becomes a replica, and at regular intervals (a *renewal*).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 1024;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// After how many sixths of `reconnect_after` to open the next connection, so that it is ready in time.
+/// The next connection is opened at 5/6 of the maximum age (`reconnect_after`), so that it is ready in time.
 const RENEW_AFTER_SIXTHS: u32 = 5;
 /// The shortest life of a connection whose server rejects writes. Without it, every failed write would reconnect.
 const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
@@ -45,8 +45,7 @@ struct ServerState {
     certificate_name: CertificateName,
     config: Arc<RedisConfig>,
     state: Mutex<ConnectionState>,
-    /// The warning that this primary accepts writes while it is cut off has been logged.
-    has_warned: AtomicBool,
+    has_warned_of_isolated_writes: AtomicBool,
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
     /// Notifies the pub/sub subscriptions that the shared connection was replaced.
@@ -57,7 +56,7 @@ struct ServerState {
     commits: CommitPool,
     /// The client-side cache of each log's last entry.
     tracking: Mutex<TrackingState>,
-    /// The connection for cached values, with the number that the shared connection had when it was opened.
+    /// The connection for L2 values. It is stored with the shared connection's `number` at the time that it was opened.
     values_connection: tokio::sync::Mutex<Option<(u64, CommandConnection)>>,
 }
 
@@ -147,7 +146,7 @@ impl RedisServer {
             certificate_name: CertificateName::default(),
             config,
             state: Mutex::default(),
-            has_warned: AtomicBool::new(false),
+            has_warned_of_isolated_writes: AtomicBool::new(false),
             is_renewing: AtomicBool::new(false),
             reconnections,
             attempts: tokio::sync::Mutex::new(ConnectBackoff {
@@ -220,7 +219,6 @@ impl RedisServer {
         }
     }
 
-    /// Sends commands in one pipeline. `is_importing`: the server is still importing their slot.
     pub(crate) async fn commands(&self, commands: &[Cmd], is_importing: bool) -> Result<Replies, Failure> {
         let mut shared = self.shared_connection().await?;
         self.send_on(&mut shared, commands, is_importing).await
@@ -334,7 +332,7 @@ impl RedisServer {
         }
     }
 
-    /// Replaces the shared connection if a new one may work better.
+    /// Replaces the shared connection if it broke, or if the address may now lead to a new primary.
     pub(super) fn on_failure(&self, shared: &SharedConnection, failure: &Failure) {
         if failure.is_connection_broken {
             self.discard(shared);
@@ -442,7 +440,8 @@ impl RedisServer {
                 let number = state.number;
                 drop(state);
                 self.0.reconnections.send_modify(|count| *count += 1);
-                if facts.accepts_isolated_writes && !self.0.has_warned.swap(true, Ordering::Relaxed) {
+                if facts.accepts_isolated_writes && !self.0.has_warned_of_isolated_writes.swap(true, Ordering::Relaxed)
+                {
                     tracing::warn!(
                         server = self.peer(),
                         "if this primary is cut off from its replicas, it keeps accepting writes, and nodes on its \
@@ -484,7 +483,7 @@ impl RedisServer {
             .exchange(&mut connection, &mut checks)
             .await
             .map_err(|failure| match failure.error {
-                // No request of a caller was sent yet.
+                // `Unknown` would mean that a caller's request may have run, but none was sent yet.
                 PortError::Unknown(text) => PortError::Unavailable(text),
                 error => error,
             })?;

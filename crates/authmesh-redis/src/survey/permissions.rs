@@ -1,4 +1,5 @@
-//! Tests whether the Redis user has the permissions that the adapter needs.
+//! Tests whether the Redis user has the permissions that the adapter needs. It is part of the *survey*, the diagnosis
+//! of a Redis setup. The error `Silent` means that the server could not be examined.
 
 use redis::{Cmd, RedisError, Value};
 
@@ -12,8 +13,8 @@ const SCRATCH_TTL_SECONDS: usize = 60;
 /// Every command that the adapter and its scripts send, in a harmless form on the survey's own keys. This is the list
 /// in the crate's documentation, without what the survey itself needs (`hello`, `info`) and what a node can do without
 /// (`client|setinfo`).
-fn commands(root: &str, cluster: bool) -> Vec<(&'static str, Cmd)> {
-    let key = |suffix: &str| format!("{root}{suffix}");
+fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
+    let key = |suffix: &str| format!("{key_prefix}{suffix}");
     let (stream, hash, value, notification) = (key("log"), key("hash"), key("value"), key("bell"));
     let mut commands: Vec<(&'static str, Vec<&str>)> = vec![
         ("ping", vec!["PING"]),
@@ -45,7 +46,7 @@ fn commands(root: &str, cluster: bool) -> Vec<(&'static str, Cmd)> {
         ("ssubscribe", vec!["SSUBSCRIBE", &notification]),
         ("sunsubscribe", vec!["SUNSUBSCRIBE", &notification]),
     ];
-    if cluster {
+    if is_cluster {
         commands.push(("cluster|slots", vec!["CLUSTER", "SLOTS"]));
         commands.push(("cluster|info", vec!["CLUSTER", "INFO"]));
         commands.push(("asking", vec!["ASKING"]));
@@ -60,23 +61,20 @@ fn commands(root: &str, cluster: bool) -> Vec<(&'static str, Cmd)> {
     commands.collect()
 }
 
-pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, cluster: bool) -> Result<Permissions, Silent> {
-    let root = keys.survey();
-    let user = match redis::cmd("ACL")
-        .arg("WHOAMI")
-        .query_async(&mut client.connection)
-        .await
-    {
+pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, is_cluster: bool) -> Result<Permissions, Silent> {
+    let key_prefix = keys.survey();
+    let mut whoami = redis::cmd("ACL");
+    let user = match whoami.arg("WHOAMI").query_async(&mut client.connection).await {
         Ok(user) => Some(user),
         Err(_) => client.config.username.clone(),
     };
-    let commands = commands(&root, cluster);
+    let commands = commands(&key_prefix, is_cluster);
     let (tested, refusals) = match &user {
         Some(user) => match test_by_dry_run(client, user, &commands).await {
             Some(refusals) => (Tested::DryRun, refusals),
-            None => test_by_sending(client, &root, &commands).await?,
+            None => test_by_sending(client, &key_prefix, &commands).await?,
         },
-        None => test_by_sending(client, &root, &commands).await?,
+        None => test_by_sending(client, &key_prefix, &commands).await?,
     };
     let mut missing: Vec<Missing> = Vec::new();
     for (name, text) in refusals {
@@ -130,7 +128,7 @@ async fn test_by_dry_run(client: &mut SurveyClient, user: &str, commands: &[(&'s
 /// run `MULTI`, runs the commands.
 async fn test_by_sending(
     client: &mut SurveyClient,
-    root: &str,
+    key_prefix: &str,
     commands: &[(&'static str, Cmd)],
 ) -> Result<(Tested, Refusals), Silent> {
     let is_queued = match redis::cmd("MULTI").exec_async(&mut client.connection).await {
@@ -155,7 +153,7 @@ async fn test_by_sending(
         return Ok((Tested::Queued, refusals));
     }
     for suffix in ["log", "hash", "value"] {
-        let key = format!("{root}{suffix}");
+        let key = format!("{key_prefix}{suffix}");
         let result = redis::cmd("DEL").arg(&key).exec_async(&mut client.connection).await;
         if result.is_err() {
             let mut expire = redis::cmd("EXPIRE");
@@ -185,7 +183,7 @@ enum Cause {
     Channels,
 }
 
-/// Determines what a rejection is about. The messages differ between versions, and between NOPERM and `ACL DRYRUN`.
+/// Matches single words, because the messages differ between versions, and between NOPERM and `ACL DRYRUN`.
 fn classify(text: &str) -> Cause {
     if is_unknown_command(text) {
         Cause::Absent

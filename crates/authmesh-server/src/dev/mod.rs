@@ -26,7 +26,7 @@ use crate::serve::{
 use crate::signals::Signals;
 
 const AUDIENCE: &str = "dev-api";
-/// The client that may call the introspection endpoint and follow the revocations.
+/// The client that may call the introspection endpoint, and stream the revocations (as a *follower*).
 const CLIENT: &str = "dev";
 // Added to `--port-base`, which is the forward-auth port of the first node.
 const ADMIN_PORT_OFFSET: u16 = 100;
@@ -137,22 +137,22 @@ pub(crate) async fn run(
     let mesh = running_nodes.first().map(|node| &node.mesh);
     let secrets = mesh.map(|mesh| (mesh.client_secret(CLIENT), mesh.follower_secret(CLIENT)));
     let (secret, follower_secret) = secrets.unwrap_or_default();
-    print!(
-        "{}",
-        banner(
-            &node_rows,
-            &issuer_url,
-            &credential,
-            (&secret, &follower_secret),
-            &format!(
-                "Status page: {}\n  (one-time sign-in link)\n  Token records: {}",
-                status_page_url.unwrap_or_default(),
-                database.location()
-            ),
-            redis.as_ref(),
-            gossip
-        )
+    let notes = format!(
+        "Status page: {}\n  (one-time sign-in link)\n  Token records: {}",
+        status_page_url.unwrap_or_default(),
+        database.location()
     );
+    let secrets = (secret.as_str(), follower_secret.as_str());
+    let text = banner(
+        &node_rows,
+        &issuer_url,
+        &credential,
+        secrets,
+        &notes,
+        redis.as_ref(),
+        gossip,
+    );
+    print!("{text}");
 
     // Before this point a signal ends the process at once, because nothing needs a graceful shutdown yet.
     signals.enable_graceful_stop().cancelled().await;

@@ -1,6 +1,7 @@
 //! Plans a run of 30 simulated days (a "month"): what happens to the cluster on each day, and when.
 //!
-//! The protocol uses its default periods. Size limits are small, so that 30 days reach them.
+//! The protocol uses its default periods. Size limits are small, so that 30 days reach them. Each node belongs to one
+//! of two *services*, which may accept different token lifetimes. `Log` and `has_log` stand for Redis.
 
 use std::time::Duration;
 
@@ -37,7 +38,6 @@ pub enum RedisRecovery {
 /// A step of a rotation of the key ring, as the manual describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rotation {
-    /// A key is added.
     Add,
     /// The new key encrypts from now on.
     Promote,
@@ -73,7 +73,7 @@ pub enum ClusterEvent {
     Partition(u64),
     /// An operator changes the key ring.
     Ring(Rotation),
-    /// Sets the maximum token lifetime of one of the two services, in hours, from the next deployment on.
+    /// Sets the maximum token lifetime of a service (0 or 1), in hours, from the next deployment on.
     Limit(usize, u16),
     /// The wall clock of a machine jumps by this many seconds, and its node then makes a revocation.
     Clock(i64),
@@ -88,11 +88,9 @@ pub enum ClusterEvent {
 pub struct Window {
     /// When it begins, in seconds of the month.
     pub at: u64,
-    /// What happens, in this order.
     pub events: Vec<ClusterEvent>,
 }
 
-/// What happens in a month.
 #[derive(Debug, Clone)]
 pub struct Month {
     /// How many nodes there are at first.
@@ -211,12 +209,8 @@ impl MonthPlanner {
     /// Plans the regular events of a day, and some random faults.
     fn plan_day(&mut self, day: u64, rng: &mut Rng) {
         self.add_window(day, 3, vec![ClusterEvent::Backup, ClusterEvent::Quiet], rng);
-        self.add_window(
-            day,
-            7,
-            vec![ClusterEvent::Scale(rng.between(3, MAX_NODES as u64) as usize)],
-            rng,
-        );
+        let daytime_nodes = rng.between(3, MAX_NODES as u64) as usize;
+        self.add_window(day, 7, vec![ClusterEvent::Scale(daytime_nodes)], rng);
         if self.month.is_older && day == 1 {
             self.add_window(day, 9, vec![ClusterEvent::Canary], rng);
         }
@@ -283,7 +277,7 @@ impl MonthPlanner {
             let fault = *pick(rng, &node_faults[..if self.has_gossip { 4 } else { 3 }]);
             return vec![fault];
         }
-        let lose = if self.has_short_logs { 0 } else { rng.below(20) as usize };
+        let lost_writes = if self.has_short_logs { 0 } else { rng.below(20) as usize };
         let recovery = if self.has_short_logs {
             RedisRecovery::Intact
         } else {
@@ -291,10 +285,13 @@ impl MonthPlanner {
         };
         match rng.below(9) {
             0 => vec![ClusterEvent::Outage(rng.between(2, 25), RedisRecovery::Intact)],
-            1 => vec![ClusterEvent::Outage(rng.between(2, 25), RedisRecovery::Behind(lose))],
+            1 => vec![ClusterEvent::Outage(
+                rng.between(2, 25),
+                RedisRecovery::Behind(lost_writes),
+            )],
             2 => vec![ClusterEvent::Outage(rng.between(2, 25), RedisRecovery::Empty)],
             3 => vec![ClusterEvent::Outage(rng.between(2, 25), recovery)],
-            4 | 5 => vec![ClusterEvent::Failover(lose)],
+            4 | 5 => vec![ClusterEvent::Failover(lost_writes)],
             // Redis was on the same machine.
             6 | 7 => vec![
                 ClusterEvent::Outage(rng.between(35, 60), RedisRecovery::Intact),

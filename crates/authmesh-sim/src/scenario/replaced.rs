@@ -1,4 +1,5 @@
-//! A node is replaced at another address, or removed by an operator, while its old process is alive but cut off.
+//! A node is replaced at another address, or removed by an operator (`Forget`), while its old process is alive but cut
+//! off. `has_log` means that the cluster has Redis. In a `Burst`, a node submits a revocation and an invalidation.
 
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ impl Scenario {
         let mut scenario = Self::with_nodes(seed, bystanders + 2);
         let mut gossip = GossipScenario::healthy(bystanders + 2, &mut rng);
         gossip.has_log = rng.per_mille(600);
-        gossip.expect = 2;
+        gossip.expect = 2; // Nodes that are needed to bootstrap a cluster without Redis.
         gossip.latency = *pick(&mut rng, &[(MS / 5, MS), (MS, 20 * MS), (MS, 150 * MS)]);
-        gossip.loss = *pick(&mut rng, &[0, 0, 50, 200]);
+        gossip.loss = *pick(&mut rng, &[0, 0, 50, 200]); // Per mille.
         gossip.redis_limit = Duration::from_secs(*pick(&mut rng, &[3600, 14]));
         gossip.replaced = Some((old_node, new_node));
         scenario.clear_faults();
@@ -40,9 +41,8 @@ impl Scenario {
             let delay = if rng.per_mille(300) { rng.below(8 * SECOND) } else { 0 };
             let stays_connected = other != new_node && rng.per_mille(100);
             if !stays_connected {
-                scenario
-                    .faults
-                    .push((at + delay, Fault::Cut(old_node, other, FAULTS_END)));
+                let cut = Fault::Cut(old_node, other, FAULTS_END);
+                scenario.faults.push((at + delay, cut));
             }
         }
         match rng.below(10) {
@@ -56,9 +56,8 @@ impl Scenario {
         let join_at = at + rng.below(3 * SECOND);
         scenario.faults.push((join_at, Fault::Join(new_node)));
         if rng.per_mille(300) {
-            scenario
-                .faults
-                .push((join_at + rng.below(8 * SECOND), Fault::Forget(old_node)));
+            let forget_at = join_at + rng.below(8 * SECOND);
+            scenario.faults.push((forget_at, Fault::Forget(old_node)));
         }
         if gossip.has_log {
             // Later, either the other nodes lose Redis, or the old node loses Redis for a while.
@@ -69,9 +68,8 @@ impl Scenario {
             };
             for node in cut_nodes {
                 for shard in 0..scenario.shards {
-                    scenario
-                        .faults
-                        .push((cut_at, Fault::Link(node, shard, LinkFault::Cut, duration)));
+                    let cut = Fault::Link(node, shard, LinkFault::Cut, duration);
+                    scenario.faults.push((cut_at, cut));
                 }
             }
         }
@@ -79,7 +77,7 @@ impl Scenario {
         while revoke_at < FAULTS_END {
             revoke_at += rng.below(500 * MS);
             let revoker = rng.index(bystanders + 1);
-            let revoker = if revoker == bystanders { new_node } else { revoker };
+            let revoker = if revoker == old_node { new_node } else { revoker };
             scenario.faults.push((revoke_at, Fault::Burst(revoker)));
         }
         scenario.faults.sort_by_key(|(at, _)| *at);

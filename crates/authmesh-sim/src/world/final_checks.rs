@@ -1,7 +1,8 @@
 //! The invariants at the end of a simulation, when all faults are repaired and the writes have stopped.
 //!
 //! A *mark* is a revocation, and a *statement* carries a revocation or an invalidation. A *view* is the members that a
-//! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check.
+//! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check. `mesh`
+//! stands for gossip. A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats.
 
 use std::collections::BTreeMap;
 
@@ -35,9 +36,9 @@ impl World {
             let Some(node) = &self.hosts[n].node else { continue };
             let is_coherent = node.is_coherent(now);
             let uncommitted = node.machine.uncommitted();
-            let has_log = self.scenario.mesh.as_ref().is_none_or(|gossip| gossip.has_log);
-            let unsettled = ChannelId::all().find(|id| has_log && node.machine.follower().settled(*id).is_none());
-            if node.is_forgotten() {
+            let unrepaired =
+                ChannelId::all().find(|id| self.has_log() && node.machine.follower().settled(*id).is_none());
+            if !is_member(node) {
                 self.check_removed(n);
                 continue;
             }
@@ -51,9 +52,9 @@ impl World {
             let excuse = self.excuse_for_stall(n).filter(|_| !is_coherent);
             self.excuse(excuse);
             let secs = (self.scenario.end - self.scenario.faults_end) / SECOND;
-            if let Some(channel) = unsettled {
+            if let Some(channel) = unrepaired {
                 let message = format!("node {n} does not follow {channel:?}, {secs} s after the last fault");
-                self.fail("liveness: every channel is repaired", topics(unsettled), message);
+                self.fail("liveness: every channel is repaired", topics(unrepaired), message);
             } else if !is_coherent && excuse.is_none() {
                 let message = format!("node {n} is not coherent, {secs} s after the last fault");
                 self.fail("liveness: nodes become coherent again", topics(None), message);
@@ -191,17 +192,11 @@ impl World {
             );
             let dead_run = dead_runs.find(|origin| self.excuse_for_waiting(n, **origin).is_none());
             if let Some(origin) = missing_run {
-                problems.push((
-                    "gossip: all nodes know each other",
-                    n,
-                    format!("does not have {origin:?} in its view"),
-                ));
+                let message = format!("does not have {origin:?} in its view");
+                problems.push(("gossip: all nodes know each other", n, message));
             } else if let Some(origin) = dead_run {
-                problems.push((
-                    "gossip: dead members are dropped",
-                    n,
-                    format!("still has {origin:?} in its view"),
-                ));
+                let message = format!("still has {origin:?} in its view");
+                problems.push(("gossip: dead members are dropped", n, message));
             } else if unconfirmed > 0
                 && let Some(excuse) = self.excuse_for_stall(n)
             {
@@ -236,9 +231,10 @@ impl World {
             Some((n, ChannelId::all().map(|id| table.root(id)).collect()))
         });
         let mut tables: Vec<(usize, Vec<Digest>)> = tables.collect();
-        // Without a fast-forward nothing expires, so no clock can make a difference.
-        let is_misled = |world: &Self, node: usize| world.skipped_secs > 0 && world.expiry_lag(node) > 0;
-        tables.sort_by_key(|(node, _)| is_misled(self, *node));
+        // A slow clock delays expiry. That matters only if the simulation has skipped time, so that something expired.
+        let has_slow_clock = |world: &Self, node: usize| world.skipped_secs > 0 && world.expiry_lag(node) > 0;
+        tables.sort_by_key(|(node, _)| has_slow_clock(self, *node));
+        // The reference is a node with a correct clock, if there is one.
         let Some(((first, expected), others)) = tables.split_first() else {
             return;
         };
@@ -246,10 +242,10 @@ impl World {
             let Some(id) = ChannelId::all().find(|id| roots[id.index()] != expected[id.index()]) else {
                 continue;
             };
-            if is_misled(self, *node) {
+            if has_slow_clock(self, *node) {
                 self.excuse(Excuse::ExpiryWithWrongClock);
             } else if self.scenario.older_nodes > 0 {
-                // Older versions give one scope's revocations different lifetimes, and a late joiner misses some.
+                // Older versions give revocations of the same ID different lifetimes, and a late joiner misses some.
                 self.excuse(Excuse::OlderVersion);
             } else {
                 let message = format!("nodes {first} and {node} have different revocations in {id:?}");
@@ -263,12 +259,8 @@ impl World {
         for (channel, (epoch_starts, limit)) in self.epoch_starts.clone().into_iter().enumerate() {
             if epoch_starts > limit {
                 let message = format!("channel {channel} got {epoch_starts} new epochs, but only {limit} were needed");
-                let topics = ChannelId::new(channel as u8).map(Topic::Repair);
-                self.fail(
-                    "liveness: new epochs are bounded",
-                    topics.into_iter().collect(),
-                    message,
-                );
+                let topics = Vec::from_iter(ChannelId::new(channel as u8).map(Topic::Repair));
+                self.fail("liveness: new epochs are bounded", topics, message);
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::trace::Topic;
 struct EndedRun {
     at: Nanos,
     host: usize,
-    /// The host's count of replacements, which identifies the run's address.
+    /// How often the host had been replaced. Each replacement has a new address.
     replacements: u32,
     /// Whether the run left gracefully. Otherwise it crashed.
     has_left: bool,
@@ -29,8 +29,7 @@ pub(super) struct Departures {
     witnesses: BTreeMap<Origin, Vec<RunId>>,
     /// When an operator first removed each run.
     pub(super) removed_at: BTreeMap<Origin, Nanos>,
-    /// Whether Redis has lost data, and so perhaps its list of members. A 30-day run resets this for each group of
-    /// events.
+    /// Whether Redis has lost data, and so perhaps its list of members. A 30-day simulation resets it in each window.
     pub(super) lost_data: bool,
 }
 
@@ -54,7 +53,7 @@ impl World {
         self.departures.ended.insert(instance.machine.origin(), run);
     }
 
-    /// Whether a run is still running, and is still a member.
+    /// Whether a run is still running, and was not removed from the cluster (*forgotten*).
     pub(super) fn is_alive(&self, (node, run): RunId) -> bool {
         self.hosts[node].run == run && self.hosts[node].node.as_ref().is_some_and(|node| !node.is_forgotten())
     }
@@ -81,22 +80,23 @@ impl World {
                 Excuse::CrashWithoutRedis
             });
         }
-        // The waits below end after `redis_limit`. If that is short, they must be over before the simulation ends.
         let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
+        // The waits below end after `redis_limit`, the time for which gossip alone keeps nodes coherent. A short wait
+        // is over before the simulation ends, so it excuses nothing.
         if self.scenario.mesh.as_ref()?.redis_limit.as_secs() < 60 {
             return None;
         }
         if self.hosts[node].joined.is_none_or(|joined_at| ended.at <= joined_at) {
             return Some(Excuse::DeathBeforeJoin);
         }
-        let silent = gossip
+        let dead_members = gossip
             .members()
             .filter(|(peer, ..)| self.departures.ended.contains_key(&peer.origin));
         let survivors = self
             .hosts
             .iter()
             .filter(|host| host.node.is_some() && host.joined.is_some());
-        let is_majority = silent.count() >= survivors.count().max(2);
+        let is_majority = dead_members.count() >= survivors.count().max(2);
         (self.departures.lost_data && is_majority).then_some(Excuse::SilentMajority)
     }
 
@@ -111,11 +111,8 @@ impl World {
             self.excuse(Excuse::RemovedNode);
         } else if !self.hosts[node].is_leaving {
             let message = format!("node {node} considers itself removed, but no operator or successor has removed it");
-            self.fail(
-                "availability: members stay members",
-                vec![Topic::Node(node), Topic::Mesh],
-                message,
-            );
+            let topics = vec![Topic::Node(node), Topic::Mesh];
+            self.fail("availability: members stay members", topics, message);
         }
     }
 }

@@ -14,7 +14,7 @@ use authmesh::proto::log::Head;
 pub enum Reply<'a> {
     /// The result of a commit.
     Committed(&'a mut Result<Committed, PortError>),
-    /// The newest position and the epoch (generation ID) of each channel's log.
+    /// The newest position of each channel's log, with its epoch: an ID that changes when Redis has lost writes.
     Heads(&'a mut Result<Vec<Option<Head>>, PortError>),
     /// A part of a log.
     Slice(&'a mut Result<LogSlice, PortError>),

@@ -14,7 +14,7 @@ use crate::value::TokenId;
 #[derive(Debug, Default)]
 pub struct MemoryStore(Mutex<BTreeMap<TokenId, Row>>);
 
-// Users may pass the store to `catch_unwind`, and the mutex of `parking_lot` does not implement this marker.
+// Users may pass the store to `catch_unwind`, and the mutex of `parking_lot` does not implement this trait.
 impl std::panic::RefUnwindSafe for MemoryStore {}
 
 fn ready<'a, T: Send + 'a>(value: T) -> BoxFuture<'a, Result<T, StoreError>> {
@@ -60,6 +60,7 @@ impl Store for MemoryStore {
         let old = rows.get_mut(&row.id).filter(|old| old.version + 1 == row.version);
         let is_expected_version = old.is_some();
         if let Some(old) = old {
+            // A compare-and-swap never changes these three columns.
             let previous = std::mem::replace(old, row.clone());
             (old.owner, old.kind, old.created_at) = (previous.owner, previous.kind, previous.created_at);
         }
@@ -91,7 +92,7 @@ impl Store for MemoryStore {
 
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
         let mut rows = self.0.lock();
-        // An ID starts with its row's deletion time.
+        // An ID starts with its row's deletion time. `ended_at` is when the token was revoked or consumed.
         let is_due = |row: &&Row| match filter {
             Sweep::Old {
                 life_before,

@@ -1,8 +1,8 @@
 //! Keeps other database roles from writing to the token table, because any writer could create API keys.
 //!
 //! Supabase and other hosts of PostgREST serve tables over HTTP, and grant their API roles all privileges on each new
-//! table. Row-level security would also hide all rows from nodes that do not log in as the table's owner, so those
-//! privileges are revoked instead.
+//! table. This module revokes those privileges. Row-level security is no alternative, because it would also hide all
+//! rows from nodes that do not log in as the table's owner. In the queries, grantee 0 is `PUBLIC`.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 

@@ -1,5 +1,6 @@
 //! Single-use links, and one-time codes of six digits. Each has a purpose, such as `reset`, which is stored as the
-//! `kind` of its row. A row "ends" when its token is consumed or revoked.
+//! `kind` of its row. A row "ends" when its token is consumed or revoked. A link or code can also revoke its owner's
+//! tokens of one other kind when it is consumed, as a password reset revokes sessions.
 
 use std::sync::Arc;
 
@@ -55,6 +56,7 @@ impl Tokens {
     /// Returns the ID in a link's value, and the value's digest.
     fn parse_link(&self, value: &str) -> Result<(TokenId, [u8; 32]), Error> {
         let value = value.trim();
+        // The *brand* is the configurable prefix of a token's value.
         let id = Brand::from_value(value).and_then(|brand| brand.parse_id(ValueKind::Link, value));
         Ok((id.ok_or(Error::Refused(Refusal::Unknown))?, digest(value)))
     }
@@ -154,8 +156,8 @@ impl Tokens {
             if !store.swap(&updated_row).await? {
                 continue;
             }
-            let key_id = ring.verify_mac(MAC_PURPOSE, &[updated_row.id.as_bytes(), code.as_bytes()], &mac);
-            key_id.ok_or(Error::Refused(Refusal::Unknown))?;
+            let matching_key = ring.verify_mac(MAC_PURPOSE, &[updated_row.id.as_bytes(), code.as_bytes()], &mac);
+            matching_key.ok_or(Error::Refused(Refusal::Unknown))?;
             return self.consume_row(updated_row, now).await;
         }
         // A real user does not make this many concurrent guesses.
@@ -165,21 +167,21 @@ impl Tokens {
     /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
         let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_end(&row));
-        let kind = kinds[1].clone();
-        // `store.end` returns the IDs of links and API keys together, and the audit trail needs only the keys.
-        let links = match kind == API_KEY {
+        let revoked_kind = kinds[1].clone();
+        // `store.end` returns the IDs of links and API keys together. List the links, to audit only the keys.
+        let links = match revoked_kind == API_KEY {
             true => store.list(&owner, Some(&row.kind), MAX_ROWS as u32).await?,
             false => Vec::new(),
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
         let ended_ids: Vec<TokenId> = self.0.cache.write(&row.owner, end).await?;
-        let is_key = |id: &&TokenId| kind == API_KEY && links.iter().all(|link| link.id != **id);
+        let is_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
         for id in ended_ids.iter().filter(is_key) {
             audit_key_end(*id, "its owner used a link or code");
         }
         let record = confirm_consumed(row, &ended_ids, now)?;
-        if [API_KEY, SESSION].contains(&&*kind) {
-            self.revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*kind))))
+        if [API_KEY, SESSION].contains(&&*revoked_kind) {
+            self.revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*revoked_kind))))
                 .await?;
         }
         Ok(record)

@@ -1,7 +1,7 @@
 //! Ends the records of revoked tokens: sets their `ended_at`, because the revocation itself expires after about a day.
 //!
-//! Every node has all revocations, and a row has every value that a revocation can match. So each node with the table
-//! scans for rows that a revocation covers, and needs no message from the node that revoked them.
+//! A *record* is a row of the token table in the database. It has every value that a revocation can match. So each node
+//! with that table scans for rows that a revocation covers, and needs no message from the node that revoked them.
 
 use std::fmt;
 use std::time::Duration;
@@ -88,6 +88,7 @@ impl Tokens {
                     Some(id) => store.get(id).await?,
                     None => None,
                 };
+                // An imported API key contains no ID, so its ID is derived from its digest.
                 let row = match row {
                     None => store.get(imported_id(&digest(value))).await?,
                     row => row,
@@ -119,7 +120,7 @@ impl Tokens {
         self.read_refresh_token(refresh_token).ok().map(|(id, ..)| id)
     }
 
-    /// If an active revocation covers this live row, returns the revocation's kind.
+    /// If an active revocation covers this live row, returns the kind of ID that was revoked, such as a subject.
     pub(crate) fn covering_revocation(&self, row: &Row) -> Option<ScopeKind> {
         if !row.is_live(self.now()) {
             return None;
@@ -181,8 +182,8 @@ impl Tokens {
                 None => {}
             }
         }
-        // A node that received the revocation late may have cached an API key meanwhile, with the time of its query as
-        // `iat`. A revocation that compares `iat` misses that verdict, so also revoke the key by its ID.
+        // The `iat` of a cached API key is the time of its database query. A node that received the revocation late may
+        // have cached the key after the revocation's cutoff, so also revoke the key by its ID, which ignores `iat`.
         let keys_to_revoke_by_id: Vec<_> = covered_rows
             .iter()
             .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())
@@ -217,7 +218,8 @@ impl Tokens {
         let (mut scanned_revision, mut pause) = (0, MIN_SCAN_PAUSE);
         loop {
             ticks.tick().await;
-            // Read the revision first, so that a revocation during the scan triggers another scan.
+            // The revision counts changes of the revocations. Read it first, so that a change during the scan triggers
+            // another scan. `claim_urgent_job` lets only one node of the cluster scan in each `pause`.
             let revision = self.0.mesh.revocations_revision();
             if revision == scanned_revision || !self.0.cache.claim_urgent_job("revoked", pause).await {
                 continue;
@@ -236,6 +238,7 @@ impl Tokens {
     /// Scans the whole table, because a revocation has only a keyed hash of its target, which cannot be looked up. With
     /// `owner`, skips the rows of other users.
     async fn scan_table(&self, owner: Option<&str>) -> Result<ScanReport, Error> {
+        // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
         let (mut after, mut total) = (TokenId::lower_bound(self.now()), ScanReport::default());
         loop {
             let started_at = Instant::now();
@@ -245,9 +248,7 @@ impl Tokens {
             let report = self.end_covered(rows).await?;
             total.ended += report.ended;
             total.unknown_sessions += report.unknown_sessions;
-            let Some(next) = next else {
-                return Ok(total);
-            };
+            let Some(next) = next else { return Ok(total) };
             after = next;
             // Leave the database idle for as long as this page took.
             sleep(started_at.elapsed()).await;

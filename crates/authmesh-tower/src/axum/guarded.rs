@@ -70,6 +70,7 @@ where
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Self::Rejection> {
         let head = RequestHead::from(&*parts);
+        // A layer that has admitted the request has left a `RequestScope` (not an OAuth scope) in its extensions.
         if RequestScope::of(&head).is_none() {
             let layer = AuthLayer::from_ref(state);
             let decision = match layer.guard().try_admit(&head) {
@@ -78,7 +79,7 @@ where
             };
             match decision {
                 Ok(admission) => {
-                    layer.guard().hide(&mut parts.headers);
+                    layer.guard().hide(&mut parts.headers); // Marks the headers with tokens as sensitive.
                     parts.extensions.insert(admission.scope);
                 }
                 Err(rejection) => {

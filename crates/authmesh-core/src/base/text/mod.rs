@@ -149,13 +149,14 @@ pub fn unfit(text: &str) -> Option<String> {
         .then(|| "has quotation marks inside of its quotes: remove the inner ones".to_owned())
 }
 
-/// Whether the whole value is a placeholder, such as `${TOKEN}`. A part of a secret can look like one by chance.
+/// Whether the whole value is a placeholder, such as `${TOKEN}`. Use it for secrets, in which a part can look like a
+/// placeholder by chance.
 #[must_use]
 pub fn is_placeholder(text: &str) -> bool {
     find_placeholder(text).is_some_and(|(from, to, _)| (from, to) == (0, text.len()))
 }
 
-/// Where the first placeholder begins and ends, and how messages show its syntax.
+/// The byte offsets at which the first placeholder begins and ends, and how messages show its syntax.
 fn find_placeholder(text: &str) -> Option<(usize, usize, &'static str)> {
     const SYNTAXES: [(&str, &str, &str); 4] = [
         ("${", "}", "${...}"),

@@ -1,4 +1,4 @@
-//! The driver: the event loop between the ports and the node's state machine.
+//! The driver: the event loop between the node's state machine and the *ports*, the traits for Redis and gossip.
 //!
 //! Each call that the machine requests runs in its own task, with a timeout. Data is encrypted on the way out and
 //! decrypted on the way back. The machine's reports become log lines and counters.
@@ -6,7 +6,8 @@
 //! Each *channel* (shard) has a log of *statements* (revocations and cache invalidations), whose last entry is its
 //! *head*, and a *table* of revocations (*marks*). To *seal* is to encrypt, and to *open* is to decrypt. A *member* is
 //! a node of the cluster, and its *origin* is the random ID of its current run. An *epoch* identifies a stretch of a
-//! log without lost writes.
+//! log without lost writes. The *follower* is the part of the machine that reads the logs. A *bell* is a pub/sub
+//! message, and a `bare` or *log-only* entry is in a log without being in its table.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -127,8 +128,9 @@ impl Driver {
     fn sleep_duration(&self) -> Duration {
         let (node, now) = (&*self.node, self.node.now());
         let machine = node.machine();
-        let elapsed = machine.poll_elapsed().since(node.elapsed(now));
-        machine.poll_timeout().since(now.boot).min(elapsed).min(MAX_SLEEP)
+        // Commit retries and registrations use a second clock, which keeps running if a test stops the node's clock.
+        let until_retry = machine.poll_elapsed().since(node.elapsed(now));
+        machine.poll_timeout().since(now.boot).min(until_retry).min(MAX_SLEEP)
     }
 
     fn spawn(&mut self, on_panic: JobResult, job: impl Future<Output = JobResult> + Send + 'static) {
@@ -191,7 +193,7 @@ impl Driver {
 
     fn span_for(&self, call: &Call) -> Span {
         match call {
-            // Another node's statement has no caller here.
+            // The span of the call that submitted the statement, if that was on this node.
             Call::Commit { statement, .. } => self.node.statements.span_for(&statement.name),
             Call::Log(channel, _) => repair_span("read", *channel),
             // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
@@ -251,7 +253,7 @@ impl Driver {
             JobResult::Subscribed(None) => self.subscribe(RECONNECT_DELAY),
             JobResult::Subscribed(notifications) => {
                 self.notifications = notifications;
-                // Notifications before the subscription were missed.
+                // `Disconnected` tells the machine that it may have missed notifications, here those before this point.
                 self.handle(Input::Disconnected);
             }
             JobResult::GossipOpened(None) => self.reopen_gossip(),
@@ -262,10 +264,8 @@ impl Driver {
     /// Sends a direct message (*notice*), such as an acknowledgement, to a member. If it is lost, a revocation is known
     /// to be on every node only after the coherence lease has passed.
     fn notify(&self, member: Origin, notice: &Notice) {
-        let (node, sealed) = (
-            Arc::clone(&self.node),
-            self.node.codec.seal_notice(self.node.origin, member, notice),
-        );
+        let node = Arc::clone(&self.node);
+        let sealed = node.codec.seal_notice(node.origin, member, notice);
         self.node.tasks.spawn(async move {
             let send = node.ports.bus.tell(member, notice::frame(&sealed));
             if let Ok(Err(error)) = tokio::time::timeout(CALL_TIMEOUT, send).await {
@@ -531,6 +531,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
+    // `statement_kinds` also carries two pseudo-kinds: this node's maximum token lifetime, and a feature flag.
     let record = MemberRecord {
         name: node.name.clone(),
         address: node.address.clone(),
@@ -568,6 +569,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
     let (table, proves) = call_log(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
     let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
+    // Redis has lost this table. Joining nodes must wait until this node has written its revocations back.
     if will_restore_table && !node.awaits_cluster() {
         node.announce_writing().await;
     }
@@ -575,7 +577,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         node.counters.unopened.add();
         node.reports.record_event(node.boot(), event, channel);
     };
-    // The digest of the whole table, to compare with the one in the head.
+    // The XOR (`toggled`) of all digests, to compare with the head. The response omits the parts that are the `same`.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
         if table.same.contains(bucket) {
@@ -583,10 +585,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         }
     }
     let (mut marks, mut garbage) = (Vec::with_capacity(table.marks.len()), Vec::new());
-    let (past_before, current_key) = (
-        node.machine().past_before(node.now()),
-        node.codec.sealer().key_ids().next(),
-    );
+    let expiry_cutoff = node.machine().past_before(node.now());
+    let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
     let mut other_keys = BTreeSet::new();
     for (index, stored) in table.marks.into_iter().enumerate() {
@@ -595,16 +595,13 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         }
         match node.read_mark(channel, &stored) {
             Ok(mark) => {
-                other_keys.extend(
-                    key_of(Kind::Mark, &stored.sealed)
-                        .ok()
-                        .filter(|key| Some(*key) != current_key),
-                );
+                let key = key_of(Kind::Mark, &stored.sealed).ok();
+                other_keys.extend(key.filter(|key| Some(*key) != current_key));
                 root = root.toggled(stored.digest);
                 marks.push((mark, stored.digest));
             }
-            // The element has expired, so no node needs it.
-            Err(UnreadableMark::Foreign(_)) if stored.hour.saturating_mul(3600) < past_before => {
+            // `Foreign`: only a node with another key or a newer version can read it. No node needs an expired one.
+            Err(UnreadableMark::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
                 root = root.toggled(stored.digest);
             }
             // A *lifetime guarantee* only records how long revocations live, and revokes no token. It is re-encrypted
@@ -747,7 +744,7 @@ impl Driver {
     }
 }
 
-/// Identifies a statement in the log as `ORIGIN/CHANNEL/COUNTER`. The list of members shows origins as `incarnation`.
+/// Identifies a statement in log lines as `ORIGIN/CHANNEL/COUNTER`. The list of members shows origins as `incarnation`.
 fn statement_label(name: &StatementName) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }

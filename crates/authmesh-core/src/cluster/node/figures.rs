@@ -53,12 +53,12 @@ impl Node {
         let lease_end = self.validity.coherent_until();
         Figures {
             coherent: self.coherence_at(now).is_coherent(),
-            // A *lease* is the fixed time for which a proof that the node has every revocation is valid, so it began at
-            // the last proof. `u64::MAX`: a node without a cluster, which needs no proof.
+            // The last proof was one lease before `lease_end`. `u64::MAX`: a node without a cluster needs no proof.
             proof_age_ms: match lease_end.as_nanos() {
                 u64::MAX => 0,
                 _ => u64::try_from(now.plus(self.lease).since(lease_end).as_millis()).unwrap_or(u64::MAX),
             },
+            // Whether this node is writing its revocations back to a Redis that has lost them.
             writes: self.joining.is_writing(),
             ..*self.figures.lock()
         }

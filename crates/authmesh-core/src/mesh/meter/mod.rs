@@ -22,8 +22,8 @@ const BUCKET_BOUNDS: [f64; 18] = [
 ];
 
 impl Builder {
-    /// Registers metrics with an OpenTelemetry meter, which drops them when the node is gone. Needs the feature
-    /// `opentelemetry`, which is on by default. Default: none.
+    /// Registers the node's metrics with an OpenTelemetry meter. They stop reporting when the node is dropped. Needs
+    /// the feature `opentelemetry`, which is on by default. Default: no meter.
     pub fn meter(self, meter: Meter) -> Self {
         self.metrics(move |shared, observer| register(&meter, shared, observer))
     }
@@ -65,7 +65,7 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
     gossip::register(meter, node);
     register_counters(meter, node);
     type ReadGauge = Box<dyn Fn(&Node) -> u64 + Send + Sync>;
-    let observer = Arc::downgrade(observer);
+    let consistency_checker = Arc::downgrade(observer);
     let gauges: [(&'static str, ReadGauge); 5] = [
         (
             "authmesh.coherent",
@@ -82,7 +82,11 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
         ),
         (
             "authmesh.inconsistency.age",
-            Box::new(move |_| observer.upgrade().map_or(0, |observer| observer.oldest_seconds())),
+            Box::new(move |_| {
+                consistency_checker
+                    .upgrade()
+                    .map_or(0, |checker| checker.oldest_seconds())
+            }),
         ),
     ];
     for (name, read) in gauges {
@@ -186,7 +190,7 @@ fn register_issuers(meter: &Meter, shared: &Arc<VerifierState>) {
     }
 }
 
-/// The open circuit breakers of providers. Providers are configured, so the label has few values.
+/// Reports whether each provider's circuit breaker is open. Only configured issuers have one, so labels are bounded.
 fn register_upstreams(meter: &Meter, node: &Arc<Node>, upstreams: Box<[Weak<Upstream>]>) {
     let node = node.name.clone();
     with_description(meter.u64_observable_gauge("authmesh.upstream.open"))

@@ -31,7 +31,7 @@ pub use report::{Checked, Explained, Findings, Inconsistency, ObserveError, Repo
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Observation {
-    /// The size of the sample: of verdicts, and of entries of the generic cache. At most 1,000. Default: 100.
+    /// How many verdicts to sample, and how many entries of your own cached data. At most 1,000. Default: 100.
     pub sample: usize,
     /// How many members to ask. At most 16. Default: 3.
     pub peers: usize,
@@ -82,13 +82,14 @@ impl Observation {
         self
     }
 
-    /// Clamps the settings to their limits.
+    /// Clamps the settings to their limits. This also raises the default `settle` of zero to the minimum.
     fn bounded(mut self, node: &Node) -> Self {
         let follower = node.machine().config().follower;
         self.sample = self.sample.min(1000);
         self.peers = self.peers.min(16);
         self.channels = self.channels.min(64);
-        self.settle = self.settle.max(follower.lease + 2 * follower.watermark_period);
+        let log_check_period = follower.watermark_period;
+        self.settle = self.settle.max(follower.lease + 2 * log_check_period);
         self
     }
 }
@@ -99,7 +100,7 @@ pub(crate) struct Observer {
     /// Allows one round at a time.
     rounds: Arc<Semaphore>,
     logged: LoggedKinds,
-    /// See [`Observer::oldest_seconds`].
+    /// The age of the oldest inconsistency in the last round, in seconds; 0 without one.
     oldest: AtomicU64,
 }
 
@@ -143,12 +144,11 @@ impl Observer {
                 () = node.tasks.shutdown.cancelled() => return,
                 () = tokio::time::sleep(interval.mul_f64(0.75) + jitter) => {}
             }
-            // `Busy`: an operator has started a round.
+            // Ignores `Busy`, which means that an operator has started a round.
             let _ = self.observe(Observation::default()).await;
         }
     }
 
-    /// The age of the oldest inconsistency in the last round, in seconds; 0 without one.
     pub(crate) fn oldest_seconds(&self) -> u64 {
         self.oldest.load(Ordering::Relaxed)
     }

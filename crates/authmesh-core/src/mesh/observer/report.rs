@@ -1,4 +1,4 @@
-//! The report of one round of consistency checks.
+//! The report of one round of consistency checks. In its names, *marks* are revocations, and a *peer* is another node.
 
 use std::fmt;
 use std::time::Duration;

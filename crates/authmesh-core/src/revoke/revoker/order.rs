@@ -57,7 +57,7 @@ impl RevocationOrder {
         self
     }
 
-    /// Who made it, for the audit log. At most 256 bytes.
+    /// Who made the revocation, for the audit log. At most 256 bytes.
     #[must_use]
     pub fn by(mut self, by: impl Into<String>) -> Self {
         self.by = Some(by.into());
@@ -108,6 +108,7 @@ impl RevocationOrder {
         let mut order = PreparedOrder::default();
         for scope in self.target.resolve_forms(revoker).await? {
             let (receipt, mark) = self.build_mark(revoker, scope).await?;
+            // Only a revocation with a cutoff time needs repeating. That of a single token applies regardless of `iat`.
             if !self.repeat_after.is_zero() && mark.kind.compares_time() {
                 let reminder = revoker.reminders.build(revoker.node(), &mark, self.repeat_after);
                 order.marks.push(reminder);
@@ -146,7 +147,7 @@ impl RevocationOrder {
         let claims = extension.iter().flat_map(|extension| &extension.claims);
         combined::check_claim_limit(revoker, claims)?;
         let node = revoker.node();
-        // A token that was issued in the current second is revoked too.
+        // `not_before` is the cutoff: tokens issued in or before that second are revoked.
         let now = revoker.now(&scope.issuer);
         let latest = now.wall.saturating_add(MAX_TIME_AHEAD.as_secs());
         let is_unrestricted = self.not_before.is_none() && condition == Condition::None;
@@ -180,6 +181,7 @@ impl RevocationOrder {
             .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)));
         if let Some((owner, not_before)) = subject_revocation {
             mark.key.scope = owner.subject;
+            // The caller did not ask for a sign-out, so the subject's API keys and sessions in the database survive.
             mark.key.condition = Condition::Except(TOKEN_RECORDS_SCOPE);
             mark.kind = ScopeKind::Subject;
             mark.not_before = not_before;

@@ -9,8 +9,7 @@ use crate::base::error::RevokeError;
 use crate::base::reports::Topic;
 use crate::cluster::node::{Node, Progress, Ticket};
 
-/// Logged warnings per minute about IDs with several forms.
-const MAX_WARNINGS: u32 = 10;
+const MAX_WARNINGS_PER_MINUTE: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct PreparedOrder {
@@ -39,10 +38,10 @@ pub(super) fn submit(
     let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {
         form_receipts.iter().for_each(PendingReceipt::log);
         let forms = form_receipts.len();
-        // A key always has several forms: its thumbprint and its `kid`.
+        // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
         let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
         let reports = &node.reports;
-        if has_spellings && reports.admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS) {
+        if has_spellings && reports.admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
             tracing::warn!(
                 target: "authmesh::revoke", forms,
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
@@ -55,14 +54,14 @@ pub(super) fn submit(
 }
 
 impl Tickets {
-    /// As [`Ticket::wait`]. Returns the progress that all revocations of the order have made.
+    /// Waits until each revocation `is_done`, or until `deadline`. Returns the progress that all of them have made.
     pub(super) async fn wait(&mut self, deadline: Instant, is_done: impl Fn(&Progress) -> bool) -> Progress {
         let mut slowest: Option<Progress> = None;
         for ticket in &mut self.0 {
             let mut progress = ticket.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
-                // `whole`: every coherent node has applied the revocation.
+                // `whole`: every coherent node has applied it. `logged`: how many Redis replicas have confirmed it.
                 progress.whole &= slowest.whole;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);

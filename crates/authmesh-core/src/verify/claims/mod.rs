@@ -39,15 +39,15 @@ pub(crate) struct Claims {
     pub(crate) session: Option<Box<str>>,
     pub(crate) jwt_id: Option<Box<str>>,
     pub(crate) scopes: Box<[Box<str>]>,
-    /// Further IDs by which a revocation can match the token: a standard claim such as `sub` if the rules read that ID
-    /// from another claim, and the second user ID of `Rules::also_subject`.
+    /// Further IDs by which a revocation can match the token, each with its kind (`ScopeKind`, not an OAuth scope).
+    /// They are standard claims, such as `sub`, that the rules replace with another claim, and `Rules::also_subject`.
     pub(crate) other_ids: Vec<(ScopeKind, Box<str>)>,
     pub(crate) issued_at: Option<Unix>,
     pub(crate) expires_at: Unix,
     /// The validity period `from..until`, including leeway.
     pub(crate) from: Unix,
     pub(crate) until: Unix,
-    /// What the token is bound to. The proof itself is checked on every call.
+    /// The key or certificate in `cnf`. Its proof of possession is not checked here, but on every request.
     pub(crate) binding: Option<Binding>,
 }
 
@@ -178,7 +178,8 @@ pub(crate) fn check(
     })
 }
 
-/// Returns the claim that the rules call `name`, or else `standard`. An overridden `standard` is added to `other_ids`.
+/// Reads an ID from the claim that the rules configure under the alias `name`, or else returns `standard`, the value of
+/// the standard claim. If the two differ, `standard` is added to `other_ids`.
 fn named_or_standard(
     rules: &Rules,
     claims: &Map<String, Value>,
@@ -229,7 +230,7 @@ fn audiences(rules: &Rules, claims: &Map<String, Value>) -> Result<Option<Box<[B
         .ok_or_else(|| VerifyError::WrongClaim(rules.audience_claim.clone()))
 }
 
-/// Compares two values of `typ`: without case, and `application/` is optional (RFC 7515 section 4.1.9).
+/// Compares two values of `typ`, ignoring case and the prefix `application/` (RFC 7515 section 4.1.9).
 pub(crate) fn same_type(typ: &str, accepted: &str) -> bool {
     let normalize = |name: &str| {
         let name = name.to_ascii_lowercase();

@@ -47,12 +47,14 @@ const ANSWER_NAMESPACE: &str = "authmesh/upstream";
 pub(crate) struct Upstream {
     pub(crate) provider: Arc<Provider>,
     pub(crate) rules: UpstreamRules,
+    /// The client for the introspection or userinfo endpoint.
     source: Arc<dyn TokenSource>,
-    /// The prefix of all cache keys, from [`TokenSource::identity`], so that different sources never share responses.
+    /// The prefix of all cache keys, from [`TokenSource::identity`], so that different endpoints never share responses.
     prefix: Vec<u8>,
     /// The responses about active tokens, in L1 and L2.
     pub(crate) answers: Cache<ProviderAnswer>,
     pub(crate) inactive: InactiveTokens,
+    /// Detects that the provider reports every token as inactive.
     streak: Mutex<InactiveStreak>,
     gate: Gate,
     /// The error of the last call, if it failed.
@@ -94,12 +96,12 @@ pub struct UpstreamStatus {
 }
 
 impl Upstream {
-    /// The provider's time, if its source knows it.
+    /// The time by the provider's clock, if the client knows it.
     pub(crate) fn source_time(&self) -> Option<Unix> {
         self.source.time()
     }
 
-    /// `namespace_tag` is the cache tag that all verdicts have.
+    /// `namespace_tag` is the tag of all cached verdicts. The responses get it too, so one invalidation covers both.
     pub(crate) fn new(
         issuer: &str,
         source: Arc<dyn TokenSource>,

@@ -13,7 +13,7 @@ use crate::verify::issuer::CompletedRefresh;
 
 /// The clocks are read at least this often, because the wall clock can jump and the machine can be suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(30);
-/// Avoids waking just before a deadline.
+/// Avoids a series of tiny sleeps just before a deadline.
 const MIN_SLEEP: Duration = Duration::from_millis(5);
 
 /// Why a verdict is not valid any more.
@@ -119,6 +119,7 @@ impl Verdict {
         else {
             return Ended::ShutDown;
         };
+        // `wakes` signals new revocations and changes of coherence. `refreshes` signals each JWKS refresh.
         let mut refreshes = match &self.basis {
             Basis::Key { issuer, .. } => Some(issuer.refreshes()),
             Basis::Provider(_) => None,
@@ -183,10 +184,10 @@ impl Verdict {
         }
         match (node.coherence_at(now.boot), rule) {
             (Coherence::Coherent, _) => {}
-            (Coherence::Blind(since), WhenBlind::Serve { at_most }) if since <= at_most => {
-                sleep = sleep.min(at_most - since);
+            (Coherence::Blind(blind_for), WhenBlind::Serve { at_most }) if blind_for <= at_most => {
+                sleep = sleep.min(at_most - blind_for);
             }
-            (Coherence::Blind(since), _) => return Err(Ended::Blind { blind_for: Some(since) }),
+            (Coherence::Blind(time), _) => return Err(Ended::Blind { blind_for: Some(time) }),
             (Coherence::NeverYet, _) => return Err(Ended::Blind { blind_for: None }),
         }
         if node.tasks.stopping.is_cancelled() {
@@ -199,7 +200,6 @@ impl Verdict {
 /// Resolves after the next JWKS refresh. Never resolves for a verdict from a provider, which has no JWKS.
 async fn next_refresh(refreshes: &mut Option<watch::Receiver<CompletedRefresh>>) {
     match refreshes {
-        // The verdict keeps its sender alive.
         Some(refreshes) => drop(refreshes.changed().await),
         None => std::future::pending().await,
     }

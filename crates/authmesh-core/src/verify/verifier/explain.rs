@@ -1,4 +1,5 @@
-//! Explains whether the node would accept a token and why, for operators who debug a rejection.
+//! Explains whether the node would accept a token and why, for operators who debug a rejection. A *mark* is a
+//! revocation, and `Voided` describes the one that covers a token. A *scope* is a revocable ID, not an OAuth scope.
 
 use std::sync::Arc;
 
@@ -236,7 +237,7 @@ impl Verifier {
         let now = self.shared.node.now();
         let status = query.upstream.status();
         let name = query.upstream.entry_name(query.token.as_bytes());
-        let answer = query.upstream.answers.cached(&name);
+        let response = query.upstream.answers.cached(&name);
         explanation.issuer = Some(ExplainedIssuer {
             url: status.issuer,
             known: true,
@@ -247,13 +248,13 @@ impl Verifier {
         if is_inactive && !status.all_inactive {
             explanation.hint = query.upstream.advise_on_inactive(query.token.as_bytes(), now.wall);
         }
-        let named_issuer = answer.as_ref().and_then(|answer| answer.issuer.as_deref());
+        let named_issuer = response.as_ref().and_then(|response| response.issuer.as_deref());
         if let Some(other) = named_issuer.filter(|other| *other != query.upstream.issuer()) {
             explanation.hint = Some(format!("the provider's response names another issuer: {other}"));
         }
         explanation.provider = Some(ExplainedProvider {
-            asked_seconds_ago: match &answer {
-                Some(answer) => Some(now.boot.since(answer.asked(now)).as_secs()),
+            asked_seconds_ago: match &response {
+                Some(response) => Some(now.boot.since(response.asked(now)).as_secs()),
                 None if is_inactive => {
                     // Without a cached response, the provider was called for this explanation.
                     let asked_at = query.upstream.inactive.asked_at(&name).unwrap_or(now.boot);
@@ -265,9 +266,9 @@ impl Verifier {
             open: status.open,
             trouble: status.trouble,
         });
-        let times = match (verdict, &answer) {
+        let times = match (verdict, &response) {
             (Some(verdict), _) => Some((verdict.issued_at(), Some(verdict.expires_at()))),
-            (None, Some(answer)) => Some((answer.issued_at, answer.expires_at)),
+            (None, Some(response)) => Some((response.issued_at, response.expires_at)),
             (None, None) => None,
         };
         explanation.time = times.map(|(issued_at, expires_at)| ExplainedTime {
@@ -276,7 +277,7 @@ impl Verifier {
             now: now.wall,
         });
         if explanation.code == Some("revoked") {
-            let revocation = answer.and_then(|answer| self.revocation_for(query, &answer, now));
+            let revocation = response.and_then(|response| self.revocation_for(query, &response, now));
             explanation.revoked = revocation.map(ExplainedMark::from);
         }
     }
@@ -320,8 +321,8 @@ impl Verifier {
                     && let Ok(signing_key) = check_signature(&keys, &jws, rules.algorithms)
                     && let Ok(valid_claims) = claims::check(rules, jws.header().typ(), now.wall, &payload)
                 {
-                    let token = jws.signing_input_sha256();
-                    let scopes = token_scopes(&self.shared.node, url, &token, Some(&signing_key), &valid_claims);
+                    let token_hash = jws.signing_input_sha256();
+                    let scopes = token_scopes(&self.shared.node, url, &token_hash, Some(&signing_key), &valid_claims);
                     let revocation = self.shared.node.find_revocation(&Revocable {
                         scopes: &scopes,
                         issuer: url,

@@ -1,5 +1,6 @@
 //! Applies [rechecks](crate::verify::recheck), which confirm with the provider that a signed token is still active.
-//! They run after all other checks. A *marker* records that the provider has reported a token as inactive.
+//! They run after all other checks. A *marker* records that the provider has reported a token as inactive. `upstream`
+//! is the provider's client, and its `answers` are the cached responses. An `Answer` is the result of a verification.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +24,7 @@ use crate::verify::verdict::{Answer, Level, Outcome, Verdict};
 pub(crate) struct RecheckState {
     pub(super) issuer: Arc<Issuer>,
     schedule: Mutex<Schedule>,
-    /// A copy of [`Schedule::next_action_at`] in nanoseconds, so that most hits take no lock.
+    /// When a hit must next consult `schedule`, in nanoseconds of the monotonic clock. Earlier hits take no lock.
     next_action_at: AtomicU64,
 }
 
@@ -71,7 +72,7 @@ impl Verifier {
         self.shared.rechecks.get(claims::issuer(&payload).ok()?)
     }
 
-    /// Completes a hit that may have to start a recheck, or whose recheck is overdue. `None`: the request has to wait.
+    /// Completes an L1 hit whose recheck may be due or overdue. `None`: the request has to wait for the provider.
     #[inline(never)]
     pub(super) fn finish_rechecked_hit(
         &self,
@@ -108,13 +109,13 @@ impl Verifier {
             return Ok((VerdictSource::Rechecked(state), outcome));
         }
         let rules = &rechecker.upstream.rules;
-        // A sensitive route has no result to fall back on.
+        // An ordinary route falls back on the signature after the soft timeout. A sensitive route must not.
         let timeout = if self.sensitive {
             rules.hard_timeout
         } else {
             rules.soft_timeout
         };
-        let freshness = Freshness::YoungerThan(self.age_limit(self.max_age_now()).unwrap_or(Duration::MAX));
+        let freshness = Freshness::YoungerThan(self.lowered_max_age().unwrap_or(Duration::MAX));
         let outcome = match self.confirm(token, rechecker, &state, freshness, timeout).await {
             Ok(()) => Outcome::Verified,
             Err(ProviderError::CouldNotAsk { .. }) if !self.sensitive => {
@@ -132,7 +133,7 @@ impl Verifier {
         Ok((VerdictSource::Rechecked(state), outcome))
     }
 
-    /// The state in the token's L1 entry, or else a new one.
+    /// The state in the token's L1 entry, unless that entry is missing or was invalidated. Then creates a new state.
     fn recheck_state(
         &self,
         token: &[u8],
@@ -162,8 +163,9 @@ impl Verifier {
         })
     }
 
-    /// Returns `max_age` if a route or an operator has lowered it below the policy's limit.
-    fn age_limit(&self, max_age: Duration) -> Option<Duration> {
+    /// The maximum age of a verdict, if a route or an operator has lowered it below the policy's limit.
+    fn lowered_max_age(&self) -> Option<Duration> {
+        let max_age = self.max_age_now();
         (max_age < self.policy.policy.max_verdict_age).then_some(max_age)
     }
 
@@ -177,10 +179,9 @@ impl Verifier {
         outcome_if_confirmed: Outcome,
     ) -> Option<Outcome> {
         let rules = &rechecker.upstream.rules;
-        // Under an age limit, a confirmation ends this much earlier.
-        let margin = self
-            .age_limit(self.max_age_now())
-            .map_or(Duration::ZERO, |limit| rules.lifetime.saturating_sub(limit));
+        // A confirmation normally lasts for `rules.lifetime`. A lowered maximum age shortens it by `margin`.
+        let max_age = self.lowered_max_age();
+        let margin = max_age.map_or(Duration::ZERO, |max_age| rules.lifetime.saturating_sub(max_age));
         let (outcome, is_refresh_due) = state.update(|schedule| {
             let outcome = match schedule.confirmation(now) {
                 Confirmation::Confirmed if schedule.is_confirmed_at(now.plus(margin)) => outcome_if_confirmed,
@@ -306,10 +307,10 @@ impl Verifier {
             (Ok(answer), None) if is_young(&answer.verdict, now, rechecker) => ExplainedRecheck::NotDue,
             (Ok(_), _) => ExplainedRecheck::Active,
         });
-        let asked = response.map(|response| response.asked(now));
-        let asked = asked.or_else(|| upstream.inactive.asked_at(&name));
+        let called_at = response.map(|response| response.asked(now));
+        let called_at = called_at.or_else(|| upstream.inactive.asked_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
-            asked_seconds_ago: asked.map(|asked| now.boot.since(asked).as_secs()),
+            asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),
             failures: status.failures,
             open: status.open,
             trouble: status.trouble,

@@ -17,7 +17,8 @@ use crate::time::Moment;
 
 /// How long a broadcast waits for the responses to a push, if the log does not have the statements by then.
 const BROADCAST_DELAY: Duration = Duration::from_millis(50);
-/// The budget for pushes to all members in one period, as a multiple of `push_to`: 1,024 datagrams by default.
+/// Limits the pushes in one poll period to this multiple of the setting `push_to`: 1,024 datagrams by default. Beyond
+/// that, a statement is pushed to only `push_to` members.
 const PUSH_BUDGET_FACTOR: usize = 64;
 
 /// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
@@ -31,15 +32,16 @@ pub(in crate::gossip) struct PushBudget {
 #[derive(Debug, Clone)]
 pub(in crate::gossip) struct DeferredBroadcast {
     names: Vec<StatementName>,
-    /// The exchange IDs of the pushes without a response.
+    /// The request (*exchange*) IDs of the pushes without a response.
     unanswered: BTreeSet<u64>,
-    /// When to broadcast, unless the log has the statements and therefore delivers them.
+    /// When to broadcast, unless the log in Redis has the statements (they are *positioned*) and so delivers them.
     due: Moment,
     /// When to broadcast in any case.
     deadline: Moment,
 }
 
 impl Gossip {
+    /// Pushes the unsent statements. Their broadcast is deferred only if every member gets a push with all of them.
     pub(in crate::gossip) fn flush(&mut self, now: Moment) {
         self.flush_at = Moment::NEVER;
         self.last_flush = now;
@@ -99,7 +101,6 @@ impl Gossip {
         due.min().unwrap_or(Moment::NEVER)
     }
 
-    /// Sends the deferred broadcasts that are due by `now`.
     pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
         for mut deferred in core::mem::take(&mut self.deferred_broadcasts) {
             if now >= deferred.due && deferred.names.iter().all(|name| self.recent.is_positioned(name)) {

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use authmesh::text::bare;
+use authmesh::text::bare as strip_quotes_and_blanks;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Map, Value};
@@ -66,7 +66,7 @@ impl TargetArgs {
         let check_value = |field: &'static str, value: &'a String| match field {
             _ if exact => Ok(value.as_str()),
             "claim" => Ok(value.as_str()),
-            "kid" | "thumbprint" => Ok(bare(value)),
+            "kid" | "thumbprint" => Ok(strip_quotes_and_blanks(value)),
             _ => match names::rejection(value) {
                 Some(reason) => Err(Failure::new(format!("--{field} {reason}"))),
                 None => Ok(value.as_str()),
@@ -137,7 +137,7 @@ impl TargetArgs {
 }
 
 impl Target<'_> {
-    /// Whether the target covers many users.
+    /// Whether the target covers many users, so that revoking it needs a confirmation.
     pub(crate) fn is_broad(&self) -> bool {
         match self.condition {
             None => matches!(self.field, "client" | "claim" | "kid" | "thumbprint" | "whole_issuer"),

@@ -7,8 +7,6 @@ use crate::config::base::rules::conditions::is_every_method;
 use crate::config::engine::value::{Value, WhenBlind};
 use crate::config::engine::value_map::ValueMap;
 
-/// Whether a path matches a prefix.
-///
 /// Prefixes match whole segments, as in a Kubernetes Ingress of type `Prefix`: `/admin` matches `/admin` and
 /// `/admin/users`, but not `/administrator`. With a final slash, `/admin/` matches only paths below it.
 pub(crate) fn covers(prefix: &str, path: &[u8], ignore_case: bool) -> bool {
@@ -28,14 +26,14 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     }
 }
 
-/// The path of a route's setting, such as `routes[2].host`.
-fn setting_path(index: usize, key: &str) -> String {
+/// The full name of a route's setting, such as `routes[2].host`.
+fn setting_name(index: usize, key: &str) -> String {
     format!("routes[{index}].{key}")
 }
 
 /// Public routes ignore tokens, so they cannot have requirements for them.
 fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
-    if settings.text(&setting_path(index, "access")) != Some("public") {
+    if settings.text(&setting_name(index, "access")) != Some("public") {
         return;
     }
     for key in [
@@ -54,11 +52,12 @@ fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
         "share",
         "shadow",
     ]
-    .map(|key| setting_path(index, key))
+    .map(|key| setting_name(index, key))
     {
         let has_value = match settings.value(&key) {
             Some(Value::List(items)) => !items.is_empty(),
             Some(Value::Bool(is_on)) => *is_on,
+            // A public route always serves, so only an explicit "deny" contradicts it. An inherited one is ignored.
             Some(Value::WhenBlind(rule)) => *rule == WhenBlind::Deny && settings.is_set(&key),
             Some(_) => true,
             None => false,
@@ -73,8 +72,8 @@ fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
 
 /// Rejects a sensitive route that would keep serving while the node is blind (may be missing revocations).
 fn check_when_blind(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
-    let when_blind = setting_path(index, "when_blind");
-    if settings.flag(&setting_path(index, "sensitive"))
+    let when_blind = setting_name(index, "when_blind");
+    if settings.flag(&setting_name(index, "sensitive"))
         && matches!(settings.value(&when_blind), Some(Value::WhenBlind(WhenBlind::Serve(_))))
     {
         let message = "contradicts sensitive = true, which means \"deny\". Remove one of the two.";
@@ -100,7 +99,7 @@ fn check_audience(settings: &ValueMap, index: usize, problems: &mut Diagnostics)
     let Some(all_audiences) = audiences(settings) else {
         return;
     };
-    let key = setting_path(index, "audience");
+    let key = setting_name(index, "audience");
     for (number, audience) in settings.list(&key).iter().enumerate() {
         if !all_audiences.contains(audience) {
             let message = "is not in the audience of any issuer, so this route would reject every token. Also add it \
@@ -112,35 +111,35 @@ fn check_audience(settings: &ValueMap, index: usize, problems: &mut Diagnostics)
 
 /// Rejects routes that can never match, because their protection would silently be missing.
 fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
-    let Some(route_path) = settings.text(&setting_path(index, "path")) else {
+    let Some(route_path) = settings.text(&setting_name(index, "path")) else {
         return;
     };
     let ignore_case = settings.flag("server.ignore_path_case");
     let covering_route = (0..index).find(|earlier_index| {
-        let Some(prefix) = settings.text(&setting_path(*earlier_index, "path")) else {
+        let Some(prefix) = settings.text(&setting_name(*earlier_index, "path")) else {
             return false;
         };
-        let host = setting_path(*earlier_index, "host");
-        let methods = setting_path(*earlier_index, "methods");
-        let (earlier_methods, own_methods) = (settings.list(&methods), settings.list(&setting_path(index, "methods")));
+        let host = setting_name(*earlier_index, "host");
+        let methods = setting_name(*earlier_index, "methods");
+        let (earlier_methods, own_methods) = (settings.list(&methods), settings.list(&setting_name(index, "methods")));
         let covers_host = settings
             .text(&host)
-            .is_none_or(|host| settings.text(&setting_path(index, "host")) == Some(host));
+            .is_none_or(|host| settings.text(&setting_name(index, "host")) == Some(host));
         let covers_methods = is_every_method(earlier_methods)
             || (!is_every_method(own_methods) && own_methods.iter().all(|method| earlier_methods.contains(method)));
         let are_valid = [
             &host,
             &methods,
-            &setting_path(index, "methods"),
-            &setting_path(index, "host"),
+            &setting_name(index, "methods"),
+            &setting_name(index, "host"),
         ]
         .iter()
         .all(|key| !settings.is_invalid(key));
         are_valid && covers_host && covers_methods && covers(prefix, route_path.as_bytes(), ignore_case)
     });
     if let Some(earlier_index) = covering_route {
-        let setting = setting_path(index, "path");
-        let line = match settings.location(&setting_path(earlier_index, "path")) {
+        let setting = setting_name(index, "path");
+        let line = match settings.location(&setting_name(earlier_index, "path")) {
             Location::File { line: Some(line), .. } => format!(" (line {line})"),
             _ => String::new(),
         };
@@ -153,7 +152,7 @@ fn check_reachable(settings: &ValueMap, index: usize, problems: &mut Diagnostics
 }
 
 fn check_max_age(settings: &ValueMap, index: usize, warnings: &mut Diagnostics) {
-    let key = setting_path(index, "max_age");
+    let key = setting_name(index, "max_age");
     if let (Some(age), Some(limit)) = (settings.duration(&key), settings.duration("cache.max_verdict_age"))
         && age > limit
     {

@@ -1,4 +1,5 @@
-//! Builds the typed configuration from checked values, including special cases such as secrets in files.
+//! Builds the typed configuration from values that the module `checks` has validated. `checks` has also read the files
+//! with secrets, so a failure to read one here is reported as a bug (`defect`).
 
 use std::path::PathBuf;
 
@@ -36,7 +37,6 @@ pub(crate) fn config(
         marks: section(settings)?, // The section `[revocations]`.
         cache: section(settings)?,
         cache_api: CacheApi {
-            // `checks` has already read this file.
             token: cache_api::read_credential(settings).map_err(|_| ConfigProblem::defect("cache_api.token_file"))?,
             token_file: file_unless_set(settings, "cache_api.token_file", "cache_api.token"),
             ..section(settings)?
@@ -98,6 +98,7 @@ impl FromSettings for Option<IssuerSignOut> {
 impl FromSettings for Option<IssuerUpstream> {
     fn from_settings(settings: &ValueMap, index: usize) -> Result<Self, ConfigProblem> {
         let validate: Validate = settings.typed("issuers[].validate", index)?;
+        // `Signature` remains only if the node calls the provider neither to validate nor to recheck tokens.
         let validate = validate.or_recheck(settings.typed("issuers[].recheck", index)?);
         if validate == Validate::Signature {
             return Ok(None);
@@ -114,9 +115,10 @@ impl FromSettings for Option<IssuerUpstream> {
 fn load_client_secret(secret: &mut Option<Secret>, file: &mut Option<PathBuf>) -> Result<(), ConfigProblem> {
     match (&secret, &file) {
         (Some(_), _) => *file = None,
-        // `checks` has already read this file.
         (None, Some(path)) => {
-            *secret = Some(issuers::read_secret(path, 1).map_err(|_| ConfigProblem::defect("client_secret_file"))?);
+            let min_bytes = 1;
+            let content = issuers::read_secret(path, min_bytes);
+            *secret = Some(content.map_err(|_| ConfigProblem::defect("client_secret_file"))?);
         }
         (None, None) => {}
     }

@@ -149,7 +149,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
     Some(Shape { max_bytes, checks })
 }
 
-/// Patterns that no string setting may match, with the reasons. They correspond to [`authmesh::text::unfit`].
+/// Patterns that no string setting may match, with the reasons. The node checks them with [`authmesh::text::unfit`].
 pub(crate) const PASTE_MISTAKES: [(&str, &str); 3] = [
     (
         concat!(

@@ -19,7 +19,7 @@ const NAME_KEY: &str = "name";
 /// The settings that a preset provides for an issuer.
 #[derive(Debug)]
 pub(crate) struct Preset {
-    /// The preset's name. For an unknown preset, it is a placeholder that is never shown.
+    /// For an unknown preset, the name is a placeholder (`NAME_KEY`) that is never shown.
     pub(crate) name: &'static str,
     /// Values by setting path, as strings such as `30s` or `RS256,ES256`. Empty if the preset is invalid.
     values: BTreeMap<&'static str, String>,

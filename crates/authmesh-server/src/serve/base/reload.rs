@@ -53,7 +53,7 @@ pub(crate) struct WatchedFile<T> {
 }
 
 pub(crate) trait FileContent: PartialEq + Send + 'static {
-    /// For a key ring, returns the ID of the current encryption key and the number of keys.
+    /// For a key ring, returns the ID of the key that encrypts (`seals` in the log) and the number of keys.
     fn key_summary(&self) -> Option<(String, usize)> {
         None
     }
@@ -144,18 +144,9 @@ impl WatchedFiles {
             check(setting("ca_file"), &redis.ca_file, "list of certificates", |path| {
                 read_certificates(path).map(drop)
             });
-            check(
-                setting("client_cert_file"),
-                &redis.client_cert_file,
-                "certificate",
-                check_certificate,
-            );
-            check(
-                setting("client_key_file"),
-                &redis.client_key_file,
-                "private key",
-                check_private_key,
-            );
+            let (cert_file, key_file) = (&redis.client_cert_file, &redis.client_key_file);
+            check(setting("client_cert_file"), cert_file, "certificate", check_certificate);
+            check(setting("client_key_file"), key_file, "private key", check_private_key);
         }
         if let Some(tokens) = &config.tokens {
             let file = tokens.password_file.clone().filter(|_| tokens.password.is_none());
@@ -173,7 +164,6 @@ impl WatchedFiles {
         }
     }
 
-    /// Sorted by setting name.
     pub(crate) fn status(&self) -> Vec<FileStatus> {
         self.statuses.lock().values().cloned().collect()
     }
@@ -244,7 +234,7 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
     }
 }
 
-/// A key ring that is compared by the IDs of its encryption keys and of its naming key, which derives names in Redis.
+/// A key ring that is compared by the IDs of its encryption keys and of its *naming key*, the secret for keyed hashes.
 pub(crate) struct Ring(pub(crate) KeyRing);
 
 impl Ring {

@@ -34,7 +34,7 @@ impl RunningNode {
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
         let forward_state = service.fast_path();
-        let forward = accept::serve(
+        let forward_auth = accept::serve(
             sockets.forward,
             service,
             mesh.clone(),
@@ -42,7 +42,7 @@ impl RunningNode {
             startup.clone(),
             stop.clone(),
         );
-        let mut listeners = vec![tokio::spawn(forward)];
+        let mut listeners = vec![tokio::spawn(forward_auth)];
         let mut serve = |socket, router, connections| {
             let (service, limits) = (<ListenerService>::new(router), limits.without_overflow(connections));
             listeners.push(tokio::spawn(accept::serve(
@@ -59,31 +59,22 @@ impl RunningNode {
             tokio::spawn(history.clone().record(mesh.clone(), stop.clone()));
             let mut router = admin::router(sign_out.clone(), access, history, files, limits);
             if let Some(state) = forward_state {
-                // `/v1/explain` applies the routes.
+                // `/v1/explain` needs the route policies of forward auth.
                 router = router.layer(Extension(state));
             }
             serve(socket, router, limits.other_connections);
         }
         if let Some((socket, budget)) = sockets.logout {
-            serve(
-                socket,
-                logout::router(sign_out.clone(), budget, limits),
-                budget.connections,
-            );
+            let router = logout::router(sign_out.clone(), budget, limits);
+            serve(socket, router, budget.connections);
         }
         if let Some((socket, credential)) = sockets.cache {
-            serve(
-                socket,
-                cache::router(mesh.clone(), credential, limits),
-                limits.other_connections,
-            );
+            let router = cache::router(mesh.clone(), credential, limits);
+            serve(socket, router, limits.other_connections);
         }
         if let Some((socket, tokens)) = sockets.tokens.zip(sign_out.tokens) {
-            serve(
-                socket,
-                tokens::for_services(mesh.clone(), tokens, limits),
-                limits.other_connections,
-            );
+            let router = tokens::for_services(mesh.clone(), tokens, limits);
+            serve(socket, router, limits.other_connections);
         }
         Self { mesh, stop, listeners }
     }

@@ -1,6 +1,7 @@
 //! Runs a cluster for 30 simulated days (a "month"). Events are played in windows of about a minute, and the
 //! invariants are checked after each window. The time between windows is fast-forwarded. A *statement* is a revocation
-//! or an invalidation. In an *audit*, a node compares its revocations with one table in Redis.
+//! or an invalidation. In an *audit*, a node compares its revocations with one table in Redis. Each node belongs to one
+//! of two *services*, whose *limit* is their maximum token lifetime. A *silent* member is dead, but still listed.
 
 mod checks;
 mod events;
@@ -30,7 +31,7 @@ const MAX_TOKEN_LIFETIME_SECS: u64 = 7 * 24 * 3600;
 
 #[derive(Debug, Default)]
 pub(super) struct MonthState {
-    /// `false` in short runs.
+    /// Whether this simulation is a month, and not one of the short scenarios.
     pub(super) is_active: bool,
     /// The maximum token lifetime of each service in hours.
     limits: [u16; 2],
@@ -40,7 +41,7 @@ pub(super) struct MonthState {
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
-    /// The peak number of dead members that some node still listed, since Redis lost data in this window.
+    /// The peak number of silent members since Redis lost data in this window.
     max_silent: usize,
     /// The host index and the member ID of each node that died permanently.
     dead: Vec<(usize, Origin)>,
@@ -165,6 +166,7 @@ impl World {
             self.count_silent();
             let Some(problem) = self.find_problem() else { return };
             let is_late = self.now > since + HEALED_WITHIN;
+            // Known limitations need an operator to remove silent members or to correct a clock. The deadline restarts.
             if is_late && (self.forget_silent(problem.node) || self.fix_late_clock(problem.node)) {
                 since = self.now;
             } else if is_late {
@@ -201,7 +203,6 @@ impl World {
         self.month.is_idle = false;
     }
 
-    /// The nodes that are running and not leaving.
     fn running(&self) -> Vec<usize> {
         let is_running = |node: &usize| self.hosts[*node].node.is_some() && !self.hosts[*node].is_leaving;
         (0..self.hosts.len()).filter(is_running).collect()
@@ -244,10 +245,8 @@ impl World {
                 self.excuse(Excuse::KeyOfBackup);
                 (awaits_audit, since) = (true, self.now + AUDITED_WITHIN);
             } else if is_late {
-                let message = format!(
-                    "node {node} is new, and not coherent after {} s",
-                    HEALED_WITHIN / SECOND
-                );
+                let secs = HEALED_WITHIN / SECOND;
+                let message = format!("node {node} is new, and not coherent after {secs} s");
                 let topics = vec![Topic::Node(node), Topic::Mesh];
                 self.fail("liveness: new nodes become coherent", topics, message);
             }

@@ -104,7 +104,7 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
     for channel in ChannelId::all() {
         let table = redis.load(channel, None).await?;
         for mark in &table.marks {
-            let expires_at = mark.hour.saturating_mul(3600);
+            let expires_at = mark.hour.saturating_mul(3600); // `hour` is the expiry, in hours since 1970.
             count.add(Kind::Mark, &mark.sealed, |usage| {
                 match expires_at.saturating_add(EXPIRY_GRACE_SECONDS) < now {
                     true => usage.expired += 1,
@@ -113,7 +113,7 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
             });
         }
         // `bare` entries were logged during a Redis slot migration, so their revocations may not be in the table yet.
-        // `count_log` counts the foreign values among them.
+        // This skips `KeyCounts::add`, because `count_log` reads the same entries and counts their foreign values.
         for sealed in table.bare.iter().filter_map(sealed_statement) {
             if let Ok(id) = key_of(Kind::Statement, sealed) {
                 count.keys.entry(id).or_default().revocations += 1;

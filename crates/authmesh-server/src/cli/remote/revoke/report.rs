@@ -1,5 +1,6 @@
-//! Prints the result of `authmesh revoke --from` and selects the exit code. An effect is the result of one step of a
-//! sign-out, such as the commit. An ID is "doubtful" if it probably matches no token.
+//! Prints the result of `authmesh revoke --from`, which revokes the IDs in a file, and selects the exit code. The
+//! *journal* has the totals of the run. An *effect* is the result of one step, such as the commit. An ID is *doubtful*
+//! if it probably matches no token.
 
 use serde_json::json;
 
@@ -28,12 +29,9 @@ impl BulkRun<'_> {
             effects,
             ..
         } = &self.journal;
-        let damaged_rows = self
-            .list
-            .skipped
-            .iter()
-            .chain(&self.list.rounded)
-            .map(LineProblem::from);
+        // `rounded`: rows whose numeric IDs a spreadsheet has rounded.
+        let damaged_rows = self.list.skipped.iter().chain(&self.list.rounded);
+        let damaged_rows = damaged_rows.map(LineProblem::from);
         let mut failed: Vec<_> = damaged_rows
             .chain(failed.iter().map(|rejection| rejection.problem.clone()))
             .collect();
@@ -58,11 +56,8 @@ impl BulkRun<'_> {
             writeln!(io.stdout, "  in effect on all nodes: {}", thousands(*everywhere))?;
             if !missing.is_empty() {
                 let names = join_names(missing.iter().map(String::as_str));
-                row(
-                    io.stdout,
-                    Effect::MISSING_NODES,
-                    &sanitize_up_to(&names, MAX_EFFECT_CHARS),
-                )?;
+                let names = sanitize_up_to(&names, MAX_EFFECT_CHARS);
+                row(io.stdout, Effect::MISSING_NODES, &names)?;
             }
             if let Some(LineProblem { line, reason }) = first_doubt {
                 let text = format!(
@@ -83,11 +78,8 @@ impl BulkRun<'_> {
             for effect in effects {
                 let LineProblem { line, reason } = &effect.first.problem;
                 let text = format!("{}, first in line {line}: {reason}", self.count(effect.count));
-                row(
-                    io.stdout,
-                    &sanitize(&effect.name),
-                    &sanitize_up_to(&text, MAX_EFFECT_CHARS),
-                )?;
+                let text = sanitize_up_to(&text, MAX_EFFECT_CHARS);
+                row(io.stdout, &sanitize(&effect.name), &text)?;
             }
             print_problems(io, "warning", &warnings)?;
             print_problems(io, "failed", &failed)?;
@@ -121,11 +113,8 @@ fn print_problems(io: &mut Io<'_>, label: &str, problems: &[LineProblem]) -> Res
     }
     if problems.len() > MAX_SHOWN_ROWS {
         let hidden_count = thousands((problems.len() - MAX_SHOWN_ROWS) as u64);
-        row(
-            io.stdout,
-            label,
-            &format!("{hidden_count} more lines. Use --json to list them all"),
-        )?;
+        let text = format!("{hidden_count} more lines. Use --json to list them all");
+        row(io.stdout, label, &text)?;
     }
     Ok(())
 }

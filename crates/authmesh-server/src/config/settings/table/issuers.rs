@@ -1,7 +1,8 @@
 //! Settings of issuers: their identity, requests to them, and their keys.
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none.
+//! is a fixed default, and `Unset` means that there is none. A field without `=` is a nested section. A block without
+//! `pub struct` describes the fields of an SDK type, and takes their defaults from the value after `..`.
 
 use authmesh::{KeyPolicy, Rules, UpstreamRules};
 

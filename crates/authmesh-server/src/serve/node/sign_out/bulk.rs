@@ -1,5 +1,5 @@
 //! Revokes a list at a pace that leaves room for single revocations. An *entry* is one element of the caller's list.
-//! It has one [`SignOutRequest`] for each issuer that it applies to.
+//! It has one [`SignOutRequest`] for each issuer that it applies to, and `at` is its index in the list.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -109,8 +109,9 @@ impl SignOutService {
         })
     }
 
-    /// Revokes the token records of one request. Finding out whether an issuer has any can take a call to Redis, so
-    /// `by_issuer` caches the outcomes that hold for all subjects of an issuer: no records, or `pending`.
+    /// Revokes the token records (API keys and sessions in the database) of one request. Finding out whether an issuer
+    /// has any can take a call to Redis, so `by_issuer` caches the outcomes that hold for all subjects of an issuer: it
+    /// has no records, or a node with database access will revoke them (`pending`).
     async fn revoke_listed_records<'a>(
         &self,
         request: &'a SignOutRequest,
@@ -131,7 +132,7 @@ impl SignOutService {
         outcome
     }
 
-    /// Like [`Self::complete`], but shortens the lists of nodes, because a response has up to 1,000 results.
+    /// Finishes one result of a list. Shortens its lists of nodes, because a response has up to 1,000 results.
     pub(super) fn complete_listed(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         result.receipt.confirmed_by.clear();
         result.receipt.missing.truncate(MAX_MISSING_PER_RECEIPT);

@@ -1,4 +1,4 @@
-//! Calls the management APIs that terminate sessions and refresh tokens, with a rate limit for each provider.
+//! Calls the identity providers' APIs that terminate sessions and refresh tokens, with a rate limit for each provider.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,7 +76,8 @@ impl Providers {
         self.0.contains_key(issuer)
     }
 
-    /// Why the provider cannot terminate exactly the sessions that a revocation covers.
+    /// Why the provider cannot terminate exactly the sessions that a revocation covers. `owner.ids` are spellings of
+    /// one ID. A *condition* narrows the revocation, for example to one client, and an *exception* spares one session.
     pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
         let client = &self.0.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));

@@ -129,7 +129,7 @@ impl Exporters {
         }
     }
 
-    /// Adds the export of metrics, every minute or after OTEL_METRIC_EXPORT_INTERVAL.
+    /// Adds the export of metrics, every minute or at the interval in OTEL_METRIC_EXPORT_INTERVAL.
     pub(super) fn add_metrics(&self, builder: MeterProviderBuilder) -> Result<MeterProviderBuilder, ServeError> {
         let Some(collector) = &self.metrics else {
             return Ok(builder);
@@ -277,8 +277,7 @@ fn ca_file(
     }))
 }
 
-/// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which the OpenTelemetry SDK adds, and both
-/// override the defaults.
+/// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which overrides the defaults.
 fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<String>>) -> Resource {
     let settings = &config.telemetry;
     let node_attributes = [

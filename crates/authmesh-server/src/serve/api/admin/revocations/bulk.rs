@@ -53,7 +53,9 @@ pub(crate) async fn revoke(
             let detail = "`wait_for` and `deadline_seconds` do not apply to bulk revocations: remove them";
             return Err(Problem::new(problem::REVOCATION, detail).at(index));
         }
-        let sign_outs = request.into_sign_outs(&app, &sender, Some(index), false).await;
+        // A *sign-out* is a revocation at one issuer, with what follows it, such as terminating sessions.
+        let count_cached = false;
+        let sign_outs = request.into_sign_outs(&app, &sender, Some(index), count_cached).await;
         let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
         // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.
         if requests.len() + sign_outs.len() > MAX_BATCH {
