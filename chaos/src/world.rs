@@ -56,9 +56,7 @@ pub struct Shape {
     pub without: &'static str,
     /// Whether there is a Redis Cluster of three primaries and three replicas.
     pub redis: bool,
-    /// Whether the nodes gossip.
     pub gossip: bool,
-    /// The network.
     pub network: Network,
     /// Whether nodes save their revocations to disk.
     pub snapshot: bool,
@@ -95,7 +93,6 @@ impl Default for Shape {
 }
 
 impl Shape {
-    /// The default shape on this network.
     pub fn on(network: Network) -> Self {
         Self {
             network,
@@ -113,7 +110,6 @@ impl Shape {
 pub struct World {
     /// The authmesh nodes.
     pub fleet: Fleet,
-    /// The Redis Cluster.
     pub redis: Option<RedisCluster>,
     /// The simulated identity providers.
     pub idps: Vec<Arc<IdpDouble>>,
@@ -121,12 +117,12 @@ pub struct World {
     pub real_idp: Option<Arc<Idp>>,
     /// The database whose records the services cache.
     pub database: Database,
-    /// The settings that the scenario asked for.
     pub shape: Shape,
     recorder: Recorder,
     /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
     down: Vec<Option<(Instant, bool)>>,
     namespaces: Option<Arc<Namespaces>>,
+    /// The gossip proxy of [`Network::Proxy`].
     proxy: Option<Mesh>,
     /// Each node's addresses in the gossip proxy. Empty without [`Network::Proxy`].
     pub places: Vec<Node>,
@@ -139,7 +135,7 @@ pub struct World {
 impl World {
     /// Starts everything and waits until the cluster is healthy. Fails if this machine lacks what the shape needs.
     pub async fn start(shape: Shape, recorder: &Recorder, seed: u64) -> Result<Self, String> {
-        let spaces = match (shape.network, Namespaces::available()) {
+        let namespaces = match (shape.network, Namespaces::available()) {
             (Network::Proxy, _) => None,
             (Network::Kernel, Err(reason)) => return Err(reason),
             (Network::Any, Err(_)) => None,
@@ -148,12 +144,12 @@ impl World {
         let cluster_lock = turn().await;
         let folder = tempfile::tempdir().expect("a scratch folder");
         let ring = key_ring(folder.path());
-        let redis = match (&spaces, shape.redis) {
+        let redis = match (&namespaces, shape.redis) {
             (_, false) => None,
-            (Some(spaces), true) => Some(RedisCluster::start_in(spaces, shape.nodes).await),
+            (Some(namespaces), true) => Some(RedisCluster::start_in(namespaces, shape.nodes).await),
             (None, true) => Some(RedisCluster::start().await),
         };
-        let host = spaces.as_ref().map_or(Ipv4Addr::LOCALHOST, |spaces| spaces.host());
+        let host = namespaces.as_ref().map_or(Ipv4Addr::LOCALHOST, |all| all.host());
         let mut idps = Vec::new();
         for _ in 0..shape.issuers {
             idps.push(Arc::new(IdpDouble::start_at(Port::reserve_on(host)).await));
@@ -172,9 +168,9 @@ impl World {
         let mut ports = Vec::new();
         // For each node: the address that it binds, and the one that it advertises.
         let gossip: Vec<(SocketAddr, SocketAddr)> = (0..shape.nodes)
-            .map(|index| match (&spaces, places.get(index)) {
+            .map(|index| match (&namespaces, places.get(index)) {
                 (_, Some(place)) => (place.bind, place.advertise),
-                (Some(spaces), None) => [SocketAddr::from((spaces.address(index), GOSSIP_PORT)); 2].into(),
+                (Some(namespaces), None) => [SocketAddr::from((namespaces.address(index), GOSSIP_PORT)); 2].into(),
                 (None, None) => {
                     ports.push(Port::reserve());
                     [ports[index].address(); 2].into()
@@ -186,12 +182,12 @@ impl World {
         issuers.extend(real_idp.iter().map(|idp| idp.issuer()));
         let ring = ring.to_string_lossy();
         let config = |node_site: &NodeSite| node_config(&shape, node_site, &issuers, urls.as_deref(), &gossip, &ring);
-        let place = match &spaces {
-            Some(spaces) => Place::Namespaces(Arc::clone(spaces), shape.nodes),
+        let placement = match &namespaces {
+            Some(namespaces) => Place::Namespaces(Arc::clone(namespaces), shape.nodes),
             None => Place::Loopback(shape.nodes),
         };
         let program = |index| node_program(&shape, index, &database);
-        let fleet = Fleet::start_programs(place, program, config).await;
+        let fleet = Fleet::start_programs(placement, program, config).await;
         let mut world = Self {
             fleet,
             redis,
@@ -201,7 +197,7 @@ impl World {
             down: vec![None; shape.nodes],
             shape,
             recorder: recorder.clone(),
-            namespaces: spaces,
+            namespaces,
             proxy,
             places,
             _reserved_ports: ports,
@@ -213,7 +209,6 @@ impl World {
         Ok(world)
     }
 
-    /// The Redis Cluster.
     pub fn redis(&self) -> &RedisCluster {
         self.redis.as_ref().expect("the shape has a Redis")
     }
@@ -245,14 +240,13 @@ impl World {
         }
     }
 
-    /// Cuts one node off from Redis.
     pub fn refuse_redis_to(&self, node: usize) {
         for n in 0..REDIS_NODES {
             self.spaces().reset(node, self.space_of_redis(n));
         }
     }
 
-    /// Number of packets from nodes to Redis that the kernel rejected, as proof of [`World::refuse_redis`].
+    /// Number of packets from nodes to Redis that the kernel rejected, as proof that [`World::refuse_redis`] worked.
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
             (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.space_of_redis(n))));
@@ -279,7 +273,6 @@ impl World {
         self.fleet.freeze(node);
     }
 
-    /// Resumes a frozen node.
     pub fn thaw(&mut self, node: usize) {
         self.fleet.thaw(node);
         self.record_up(node);

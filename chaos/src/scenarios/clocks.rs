@@ -51,6 +51,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
+/// The `drill` is the running scenario. Its `count` and `time` record a value with its limit, and `check` asserts.
 async fn clocks(drill: &mut Drill) {
     let began = Instant::now();
     let mut counts = ResponseCounts::default();
@@ -61,6 +62,7 @@ async fn clocks(drill: &mut Drill) {
     ];
     for round in 0..shifts.len() {
         let fault = drill.begin_fault("three clocks are wrong in different ways");
+        // Shows that the fault happened. With an empty proof, the run does not count.
         let mut proof = Vec::new();
         let mut watchers = JoinSet::new();
         // Node 0 keeps the correct time. The other nodes get each shift in turn.
@@ -104,7 +106,7 @@ async fn revoke_fresh_tokens(drill: &Drill, nodes: &[usize]) -> u32 {
     for number in 0..20 {
         let (node, name) = (nodes[number % nodes.len()], format!("fresh-{}-{number}", nodes[0]));
         let token = idp.token(&name);
-        // Puts the token into the node's cache.
+        // Puts the token into the reference node's cache.
         reference_node.status(&token).await;
         let body = json!({"issuer": idp.issuer(), "subject": name});
         drill.load.caller(node).revoke(&body).await;
@@ -153,7 +155,7 @@ fn timed_tokens(drill: &Drill, shift: Shift) -> Vec<TimedToken> {
     tokens.map(issue_token).collect()
 }
 
-/// Counts responses at the limits of a token's lifetime.
+/// Counts responses near the start or end of a token's lifetime.
 #[derive(Clone, Copy, Debug, Default)]
 struct ResponseCounts {
     false_rejects: u64,

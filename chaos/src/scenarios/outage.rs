@@ -1,5 +1,8 @@
 //! Redis is unavailable for a long time. To *forget* a dead member is to remove it from the cluster, so that the other
 //! nodes stop waiting for it.
+//!
+//! The `drill` is the running scenario. Its `count` and `time` record a value with its limit, and `check` asserts.
+//! `end_fault` takes a proof that the fault happened. A [`Verdict`] is a node's response about a token.
 
 use std::time::{Duration, Instant};
 
@@ -64,6 +67,7 @@ async fn redis_down(drill: &mut Drill) {
 
 async fn member_dead(drill: &mut Drill) {
     let (victim, valid_token) = (drill.world.shape.nodes - 1, drill.load.tokens().issue_reserved());
+    // The background load never revokes a reserved token.
     drill.load.verify_at(0, valid_token).await;
     let fault = drill.begin_fault("Redis refuses connections, and a node is killed");
     drill.world.refuse_redis();
@@ -104,6 +108,7 @@ async fn all_restarted(drill: &mut Drill) {
     drill.load.revocations(0);
     drill.wait(Duration::from_secs(2)).await;
     let fault = drill.begin_fault("Redis refuses connections, and all nodes are killed and restarted");
+    // 503s and missing responses are expected while all nodes are down.
     drill.excuse_errors();
     drill.world.refuse_redis();
     (0..nodes).for_each(|node| drill.world.kill(node));

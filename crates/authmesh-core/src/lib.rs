@@ -63,7 +63,7 @@
 // Some counters are read only by the OpenTelemetry metrics.
 #![cfg_attr(not(feature = "opentelemetry"), allow(dead_code))]
 
-// The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
+// The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
 //   mesh:    meter, builder, handle, observer, cleanup
 //   revoke:  logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy

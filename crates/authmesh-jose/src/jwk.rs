@@ -15,7 +15,7 @@ use super::{Algorithm, MAX_KID_BYTES, SkipReason, base64url};
 /// Limit on the entries of `key_ops`. RFC 7517 registers eight operations.
 const MAX_KEY_OPS: usize = 16;
 
-/// Placeholder for a JWK that has a duplicate member. It is substituted before parsing, so only that key is skipped.
+/// The JWKS parser replaces a JWK that has a duplicate JSON member with this string, so that only that key is skipped.
 pub(crate) const AMBIGUOUS_KEY_MARKER: &str = "duplicate member name";
 
 /// Members that hold a secret: those of RSA (RFC 7518 section 6.3.2), `d` of EC and OKP keys, `k` of symmetric keys,
@@ -149,7 +149,7 @@ fn parse_rsa(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
     if n.last().is_none_or(|byte| byte % 2 == 0) {
         return Err(SkipReason::RsaModulusEven);
     }
-    // aws-lc accepts at most 33 bits. A longer exponent would only cost time.
+    // aws-lc accepts an exponent of at most 33 bits, so one that does not fit a `u64` need not be read.
     let exponent = if e.len() <= 8 {
         e.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
     } else {

@@ -21,9 +21,9 @@ use crate::time::Unix;
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 const MAX_TOKEN_SECS: u64 = LONGEST_HOURS as u64 * HOUR;
-/// Stands in for the issuer in the scope of guarantees. Real issuers are URLs, so the name cannot collide.
+/// Stands in for the issuer in the [`scope()`] of guarantees. Real issuers are URLs, so the name cannot collide.
 const PSEUDO_ISSUER: &str = "authmesh:token-lifetimes";
-/// The issuer's clock may be ahead by 5 min, and this node's clock behind by 30 s.
+/// A margin on each expiry: the issuer's clock may be ahead by 5 min, and this node's clock behind by 30 s.
 pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
 
 /// How long a guarantee stays valid after a member last published it.
@@ -80,7 +80,8 @@ pub const fn expires(from: Unix, hours: u16) -> Unix {
     to_full_hour(from.saturating_add(hours as u64 * HOUR + CLOCK_SKEW_SECS))
 }
 
-/// How many hours a revocation lives at least, and from when: the opposite of [`expires`].
+/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time and the
+/// last `iat` that it covers.
 #[must_use]
 pub fn hours_of(mark: &Mark) -> (u16, Unix) {
     let from = mark.note.at.max(mark.not_before);
@@ -88,7 +89,8 @@ pub fn hours_of(mark: &Mark) -> (u16, Unix) {
     (u16::try_from(hours).unwrap_or(u16::MAX), from)
 }
 
-/// Whether a revocation is a guarantee. Announcements of a new JWKS have the same kind, but no condition.
+/// Whether a revocation is a guarantee. Guarantees share the kind `KeySet` with the announcements of a new JWKS, but
+/// only guarantees have a condition.
 #[must_use]
 pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
     matches!((kind, condition), (ScopeKind::KeySet, Condition::Except(_)))
@@ -123,17 +125,18 @@ pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Du
 /// ([`Revocations::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
 #[must_use]
 pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term: Remembered) -> Option<Guarantee> {
-    let (start, now) = (now.latest, now.earliest);
+    let (latest_now, now) = (now.latest, now.earliest);
     let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
     let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
     let long_enough = unexpired().filter(|entry| entry.hours >= hours);
     let since = match long_enough.map(|entry| entry.since).min() {
         _ if term == Remembered::ForADay => 0,
+        // A sufficient guarantee exists, and no shorter revocation has broken it.
         Some(since) if since == 0 || shorter_at < since => since,
         // There is no sign that any member ever had a shorter limit.
         None if unexpired().next().is_none() => 0,
         Some(_) => shorter_at + 1,
-        None => start.max(shorter_at + 1),
+        None => latest_now.max(shorter_at + 1),
     };
     let current = unexpired().find(|entry| entry.hours == hours);
     let is_due = current.is_none_or(|current| current.since < since || current.until < now + renew_within);
@@ -145,7 +148,8 @@ pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, t
 }
 
 impl Guarantee {
-    /// Encodes the guarantee as a [`Mark`]. The hours go into its condition, so only guarantees with equal hours merge.
+    /// Encodes the guarantee as a [`Mark`]. The table merges marks with equal keys, so the hours go into the key's
+    /// condition: only guarantees with equal hours merge.
     #[must_use]
     pub fn mark(&self, scope: ScopeId, now: Unix) -> Mark {
         let mut hours = [0; 16];

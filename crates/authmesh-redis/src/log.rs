@@ -1,6 +1,7 @@
 //! The `Log` port. Each of the 64 *channels* (shards) has a capped stream, whose last entry is its *head*, and a table
 //! of revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to
-//! *mint* is to start one. A read is *proven* if a *probe* showed that the server still accepts writes.
+//! *mint* is to start one. A read is *proven* if a *probe* showed that the server still accepts writes. *Sealed* means
+//! encrypted. A *log-only* entry was appended during a slot migration, so the table may lack its revocation.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::answer::{array, bytes, fields, head, number, pairs, stream, unreadabl
 use crate::commits::{bucket_field, bucket_value};
 use crate::link::{RouteError, RoutedReply, SlotId, head_command};
 
-/// The hash field that holds a bucket's digest (16 bytes) and its earliest expiry hour (8 bytes).
+/// The hash field that holds a bucket's digest (a 16-byte hash of its content) and earliest expiry hour (8 bytes).
 const SUMMARY_FIELD: &[u8] = b"d";
 /// The length of the rank (the higher one wins in a merge) and digest that precede the encrypted revocation.
 const VALUE_HEADER_BYTES: usize = 8 + 16;
@@ -92,8 +93,8 @@ impl Log for RedisAdapter {
                 script.arg(expected.as_ref().map_or(&[][..], |expected| expected.as_bytes()))
             };
             let reply = match self.link().commit(SlotId::for_channel(channel), &script(true)).await {
-                // Without the buckets, the script cannot recompute the table's digest. If the old one is wrong, a new
-                // epoch corrects it after the migration.
+                // During a slot migration, the script may use only the log's key, so it cannot recompute the table's
+                // digest. If the old digest is wrong, another new epoch corrects it after the migration.
                 Err(RouteError::Migrating) if expected.is_some() => {
                     self.link().commit(SlotId::for_channel(channel), &script(false)).await?
                 }
@@ -142,6 +143,7 @@ impl Log for RedisAdapter {
 type TableRead = (MarkTable, Option<PortError>);
 
 impl RedisAdapter {
+    /// `digests` describe the buckets that the node already has. The reply omits each bucket whose digest matches.
     async fn load_table(&self, channel: ChannelId, digests: Option<Digests>) -> Result<TableRead, PortError> {
         // A node without any revocations loads the whole table. Plain commands cost a fifth of the script, which
         // converts every revocation to a Lua value and blocks the server meanwhile.
@@ -169,12 +171,12 @@ impl RedisAdapter {
     /// Loads the whole table with one command per key. Fails if the log has grown meanwhile, because every change of
     /// the table appends an entry.
     ///
-    /// `counts_buckets`: first count the buckets, to skip reading an empty table. That fails while the slot migrates.
-    async fn load_by_key(&self, channel: ChannelId, counts_buckets: bool) -> Result<TableRead, PortError> {
+    /// `skips_empty_table`: count the buckets first. Counting fails while the slot migrates.
+    async fn load_by_key(&self, channel: ChannelId, skips_empty_table: bool) -> Result<TableRead, PortError> {
         let (slot, keys) = (SlotId::for_channel(channel), self.keys());
         let unreadable = || unreadable(self.link().peer());
         let mut script = self.scripts().head.call().key(keys.log(channel));
-        if counts_buckets {
+        if skips_empty_table {
             script = script.keys(keys.buckets(channel));
         }
         // Only this read is probed. The second read of the head, below, shows that the table has not changed since.
@@ -247,10 +249,10 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
         .filter_map(|item| item.entry)
         .collect();
     log_only.reverse();
-    let (mut marks, mut same) = (Vec::new(), Buckets::NONE);
+    let (mut marks, mut unchanged_buckets) = (Vec::new(), Buckets::NONE);
     for (bucket, content) in parts.enumerate() {
         if let Value::BulkString(_) = content {
-            same.add(bucket);
+            unchanged_buckets.add(bucket);
             continue;
         }
         let mut flat = pairs(content)?.into_iter();
@@ -272,7 +274,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
     Some(MarkTable {
         head,
         marks,
-        same,
+        same: unchanged_buckets,
         bare: log_only,
     })
 }

@@ -17,37 +17,35 @@ pub const MAX_DRIFT: u64 = 500;
 pub struct Clock {
     /// The monotonic time at the start of the simulation.
     base: Nanos,
-    /// In parts per million.
-    drift: i64,
-    /// In seconds.
-    wall_offset: i64,
+    drift_ppm: i64,
+    wall_offset_secs: i64,
     /// Nanoseconds that the monotonic clock has missed. Zero unless an injected defect stops it during a suspend.
     missed_time: u64,
 }
 
 impl Clock {
-    /// A clock that started `base` nanoseconds before the simulation, and runs `drift` parts per million too fast.
+    /// A clock that started `base` nanoseconds before the simulation, and runs `drift_ppm` parts per million too fast.
     #[must_use]
-    pub const fn new(base: u64, drift: i64) -> Self {
+    pub const fn new(base: u64, drift_ppm: i64) -> Self {
         Self {
             base,
-            drift,
-            wall_offset: 0,
+            drift_ppm,
+            wall_offset_secs: 0,
             missed_time: 0,
         }
     }
 
+    /// Moves only the wall clock.
     pub const fn jump(&mut self, seconds: i64) {
-        self.wall_offset += seconds;
+        self.wall_offset_secs += seconds;
     }
 
     /// Fast-forwards both clocks.
     pub const fn fast_forward(&mut self, seconds: u64) {
         self.base += seconds * SECOND;
-        self.wall_offset += seconds as i64;
+        self.wall_offset_secs += seconds as i64;
     }
 
-    /// Makes the monotonic clock miss `nanos`.
     pub const fn miss_time(&mut self, nanos: u64) {
         self.missed_time += nanos;
     }
@@ -55,9 +53,9 @@ impl Clock {
     /// What the monotonic clock (`boot`) and the wall clock show at the true time `now`.
     #[must_use]
     pub const fn at(&self, now: Nanos) -> Now {
-        let elapsed = (now as i128) * (1_000_000 + self.drift as i128) / 1_000_000;
+        let elapsed = (now as i128) * (1_000_000 + self.drift_ppm as i128) / 1_000_000;
         let boot = (self.base as i128 + elapsed - self.missed_time as i128) as u64;
-        let wall = (START_TIME + now / SECOND) as i64 + self.wall_offset;
+        let wall = (START_TIME + now / SECOND) as i64 + self.wall_offset_secs;
         Now {
             boot: Moment::from_nanos(boot),
             wall: if wall < 0 { 0 } else { wall as u64 },
@@ -71,7 +69,7 @@ impl Clock {
             return None;
         }
         let local = i128::from(moment.as_nanos()) + i128::from(self.missed_time) - i128::from(self.base);
-        let scale = 1_000_000 + i128::from(self.drift);
+        let scale = 1_000_000 + i128::from(self.drift_ppm);
         let at = (local * 1_000_000 + scale - 1).div_euclid(scale);
         Some(u64::try_from(at).unwrap_or(0))
     }

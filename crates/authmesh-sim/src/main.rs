@@ -73,6 +73,7 @@ impl DisabledRule {
 }
 
 /// The command-line options, which `HELP` describes.
+#[derive(Default)]
 struct Options {
     seeds: u64,
     from: u64,
@@ -95,27 +96,12 @@ struct Options {
     spread: bool,
 }
 
+/// Returns `None` for `--help`.
 fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<Options>, String> {
     let mut options = Options {
         seeds: 200,
-        from: 0,
-        nodes: None,
         threads: 1,
-        keep_going: false,
-        without: DisabledRule::default(),
-        deposed_writes: false,
-        announces: false,
-        transports: None,
-        demotions: false,
-        receipts: false,
-        replacements: false,
-        aged: false,
-        limits: false,
-        month: false,
-        day: false,
-        issuers: false,
-        trap: None,
-        spread: false,
+        ..Options::default()
     };
     while let Some(argument) = arguments.next() {
         let mut number = |low: u64, high: u64| {
@@ -183,11 +169,11 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
                 .into(),
         );
     }
-    let (has_other_rule, has_own_rule) = match options.issuers {
+    let (fits_other_simulation, fits_this_simulation) = match options.issuers {
         true => (options.without.cluster.is_some(), options.without.jwks.is_some()),
         false => (options.without.jwks.is_some(), options.without.cluster.is_some()),
     };
-    if has_other_rule && !has_own_rule {
+    if fits_other_simulation && !fits_this_simulation {
         return Err(
             "--without names a rule of the other world: those of keys need --issuers, and all others do without it"
                 .into(),
@@ -196,7 +182,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
     Ok(Some(options))
 }
 
-fn run_one(seed: u64, options: &Options) -> Outcome {
+fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
     let mut scenario = match options.nodes {
         Some(nodes) => Scenario::with_nodes(seed, nodes),
         None if options.month => Scenario::month(seed),
@@ -222,7 +208,7 @@ fn run_one(seed: u64, options: &Options) -> Outcome {
     )
 }
 
-fn report<T>(outcome: &Outcome<T>) {
+fn print_violation<T>(outcome: &Outcome<T>) {
     let Some(violation) = &outcome.violation else { return };
     eprintln!("\nseed {} violates {}", outcome.seed, violation.invariant);
     for line in &outcome.lines {
@@ -275,7 +261,7 @@ fn run<T: Default + Debug + Send>(
             add(&mut tally, &outcome.tally);
             if outcome.violation.is_some() {
                 failures += 1;
-                report(outcome);
+                print_violation(outcome);
             }
         }
         finished += batch;
@@ -296,7 +282,8 @@ fn print_spread(nodes: Option<usize>) -> bool {
     let mut has_passed = true;
     for nodes in nodes.map_or(vec![16, 64, 256, 1024], |nodes| vec![nodes.max(2)]) {
         for has_redis in [true, false] {
-            let report = authmesh_sim::spread::measure(nodes, has_redis, 50, 1);
+            let (loss_per_mille, seed) = (50, 1);
+            let report = authmesh_sim::spread::measure(nodes, has_redis, loss_per_mille, seed);
             println!("{report}");
             has_passed &= report.has_passed();
         }
@@ -321,7 +308,7 @@ fn main() -> ExitCode {
             } else {
                 run(
                     &options,
-                    |seed| run_one(seed, &options),
+                    |seed| simulate_cluster(seed, &options),
                     Tally::add,
                     |tally| tally.excuses,
                 )

@@ -45,7 +45,7 @@ impl TableClock {
         *self.last_comparison.write() = Some((now.boot, clocks[1]));
     }
 
-    /// The time for the schedule of signing keys: the corrected time, once the clocks have been compared.
+    /// The time that decides when signing keys rotate: the corrected time, once the clocks have been compared.
     pub(crate) async fn key_schedule_time(&self, store: &dyn Store) -> Result<Unix, StoreError> {
         let last_comparison = *self.last_comparison.read();
         match last_comparison {

@@ -13,7 +13,7 @@
 //!
 //! let key = tokens.create(New::api_key("alice").scopes(["read"])).await?;
 //! mesh.verifier().verify(&key.value).await?; // as any other token, from memory
-//! tokens.end(key.id).await?; // rejected by every node
+//! tokens.end(key.id).await?; // revokes the key on every node
 //! # Ok(()) }}
 //! ```
 //!
@@ -30,10 +30,10 @@
 //! | operation | state after a crash |
 //! | --- | --- |
 //! | create | nothing, or a record whose value was never returned |
-//! | consume | the link still works, or it is consumed and the tokens of [`New::ends`] are revoked |
+//! | consume | the link still works, or it is consumed and has revoked the tokens that [`New::ends`] names |
 //! | refresh | the refresh token can be exchanged again |
-//! | revoke (`end`) | every node rejects the token, and another node updates its record |
-//! | replace a compromised key | all nodes can still sign and verify; repeat the call |
+//! | revoke (`end`) | every node rejects the token, and another node marks the token's record as revoked |
+//! | replace a compromised signing key | all nodes can still sign and verify; repeat the call |
 //!
 //! Nothing that is stored in the table or in Redis can be used as a token. Revocations go to all nodes first, then to
 //! the database. See `docs/token-records.md`.

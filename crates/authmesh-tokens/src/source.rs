@@ -19,7 +19,7 @@ use crate::store::{Row, Store, StoreError};
 use crate::tokens::TokensHandle;
 use crate::value::{Brand, TokenId, ValueKind, api_key_id, constant_time_eq, digest};
 
-/// The last use of a key is written at most once per interval.
+/// The time of an API key's last use is written (`touch`) at most once per interval.
 const TOUCH_INTERVAL: Duration = HOUR;
 
 /// Answers introspection requests for API keys from the table.
@@ -29,9 +29,9 @@ pub(crate) struct ApiKeys {
     pub(crate) clock: Arc<TableClock>,
     /// The prefix of this table's token values.
     pub(crate) brand: Brand,
-    /// Whether to accept keys that were imported from another system, and so may have any format.
+    /// Whether to accept API keys that were imported from another system, and so may have any format.
     pub(crate) accepts_imported: bool,
-    /// This node's audiences. Every key of the table is valid for them.
+    /// This node's audiences. Every API key of the table is valid for them.
     pub(crate) audiences: Vec<String>,
     /// For checking revocations. Empty until the node has started.
     pub(crate) tokens_handle: Arc<TokensHandle>,
@@ -64,7 +64,7 @@ impl ApiKeys {
             Some(id) => self.store.get(id).await?,
             None => None,
         };
-        // An imported key may come from another authmesh table, and so have a valid format.
+        // An imported key from another authmesh table has a valid format, but another prefix.
         let has_own_prefix = token.starts_with(&self.brand.prefix(ValueKind::Key));
         match row {
             None if self.accepts_imported && !has_own_prefix => self.store.get(imported_id(digest)).await,
@@ -98,11 +98,11 @@ impl ApiKeys {
         Ok(TokenState::Active(Box::new(self.to_active_token(row, now))))
     }
 
-    /// Builds the introspection response. A key may live for years, but the response expires within a day. Its times
-    /// come from the node's own clock, like the verifier's. `now` is corrected for clock skew, like the row's times.
-    fn to_active_token(&self, row: Row, now: u64) -> ActiveToken {
+    /// Builds the introspection response. An API key may live for years, but the response expires within a day.
+    /// `iat` and `exp` use the node's own clock, as the verifier does. The row's times are corrected for clock skew.
+    fn to_active_token(&self, row: Row, corrected_now: Unix) -> ActiveToken {
         let row_data = RowData::from_row(&row);
-        let remaining = row.expires_at.saturating_sub(now).min(DAY.as_secs());
+        let remaining = row.expires_at.saturating_sub(corrected_now).min(DAY.as_secs());
         let issued_at = self.clock.uncorrected();
         let expires_at = issued_at + remaining;
         let mut claims = key_claims(&row, &row_data, &self.audiences);

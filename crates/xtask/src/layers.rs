@@ -88,7 +88,7 @@ impl<'a> Layers<'a> {
     /// Returns a message and a line number for each import of a module that comes earlier in the list.
     fn check(&self, file: &str, text: &str) -> Vec<(usize, String)> {
         let file_module = module_path(file);
-        // The root and the tests may import anything.
+        // The path continues with a layer and a module. The root and the tests may import anything.
         let module = file_module.get(self.root_path.len() + 1);
         let module = module.filter(|_| file.starts_with(self.folder) && !file_module.contains(&"tests"));
         let Some((module, module_depth)) = module.and_then(|module| self.depths.get_key_value(module)) else {
@@ -161,14 +161,14 @@ fn strip_non_code(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the paths at the start of a string: a single path, or those of a group such as `cache::{Cache, entry::Entry}`.
+/// Returns the paths at the start of a string: one path, or those of a group such as `cache::{Cache, entry::Entry}`.
 fn parse_paths(text: &str) -> Vec<Vec<&str>> {
-    let (mut results, mut path, mut open_group_lengths) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut results, mut path, mut group_prefix_lengths) = (Vec::new(), Vec::new(), Vec::new());
     let mut rest = text;
     loop {
         rest = rest.trim_start();
         if let Some(inside) = rest.strip_prefix('{') {
-            open_group_lengths.push(path.len());
+            group_prefix_lengths.push(path.len());
             rest = inside;
             continue;
         }
@@ -187,12 +187,12 @@ fn parse_paths(text: &str) -> Vec<Vec<&str>> {
         if let Some(alias) = rest.strip_prefix("as ") {
             rest = alias[first_name(alias).len()..].trim_start();
         }
-        while let Some(after) = rest.strip_prefix('}').filter(|_| open_group_lengths.pop().is_some()) {
+        while let Some(after) = rest.strip_prefix('}').filter(|_| group_prefix_lengths.pop().is_some()) {
             rest = after.trim_start();
         }
-        match (open_group_lengths.last(), rest.strip_prefix(',')) {
-            (Some(group), Some(next)) => {
-                path.truncate(*group);
+        match (group_prefix_lengths.last(), rest.strip_prefix(',')) {
+            (Some(prefix_length), Some(next)) => {
+                path.truncate(*prefix_length);
                 rest = next;
             }
             _ => return results,

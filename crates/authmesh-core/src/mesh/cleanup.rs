@@ -24,8 +24,8 @@ pub struct Cleaned {
     pub entries: usize,
 }
 
-/// Removes expired entries from L1. With `is_cleared`, it also removes all invalidated verdicts. Otherwise those stay,
-/// because a token that is still in L1 counts as known, and may use the provider's reserved call slots.
+/// Removes expired entries from L1. With `is_cleared` (after `AuthMesh::clear`), it also removes invalidated verdicts.
+/// Otherwise those stay, because the concurrency limit for the provider reserves calls for tokens that are in L1.
 pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Cleaned {
     let shared = Arc::clone(shared);
     // Scanning every entry would delay the requests on this thread.
@@ -33,6 +33,7 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
         let (now, versions) = (shared.node.now(), &shared.node.validity.versions);
         Cleaned {
             verdicts: shared.verdicts.remove_if(|entry| match &entry.source {
+                // `stamps` are the invalidation versions that the verdict was cached with.
                 _ if is_cleared && !versions.all_current(&entry.stamps) => true,
                 VerdictSource::Provider(state) if !state.may_serve_stale(now.boot) => true,
                 _ => entry.until <= now.wall,
@@ -46,16 +47,16 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
 /// Cleans up every minute until the node stops, and soon after any node has cleared all verdicts.
 pub(crate) async fn keep_clean(shared: Arc<VerifierState>) {
     let validity = &shared.node.validity;
-    let mut clears = validity.clears();
+    let mut clear_count = validity.clears();
     loop {
         let next_cleanup = Instant::now() + CLEANUP_INTERVAL;
-        while Instant::now() < next_cleanup && validity.clears() == clears {
+        while Instant::now() < next_cleanup && validity.clears() == clear_count {
             tokio::select! {
                 () = shared.node.tasks.shutdown.cancelled() => return,
                 () = tokio::time::sleep_until(next_cleanup.min(Instant::now() + CLEAR_POLL_INTERVAL)) => {}
             }
         }
-        let previous_clears = std::mem::replace(&mut clears, validity.clears());
-        clean(&shared, clears != previous_clears).await;
+        let previous_count = std::mem::replace(&mut clear_count, validity.clears());
+        clean(&shared, clear_count != previous_count).await;
     }
 }

@@ -1,7 +1,7 @@
 //! SWIM membership and failure detection, implemented by the `foca` crate.
 //!
 //! Wraps foca in a state machine that gets the time as an argument. It also stores what foca leaves to its user:
-//! timers, members, and the addresses of former members. An *origin* identifies one run of a node.
+//! timers, members, and the addresses of former members. An *origin* is a node's ID until it restarts.
 
 mod codec;
 mod identity;
@@ -34,7 +34,6 @@ const MAX_MEMBERS: usize = 4096;
 const RETENTION: Duration = Duration::from_secs(3600);
 /// How long timeouts stay stretched after this node was slow.
 const STRETCH_DURATION: Duration = Duration::from_secs(30);
-/// The largest factor by which timeouts are stretched.
 const MAX_STRETCH: u32 = 8;
 /// How often foca sends membership updates, while it has any.
 const UPDATE_PERIOD: Duration = Duration::from_millis(200);
@@ -128,6 +127,7 @@ impl Swim {
     /// Handles a message from a member. Returns `false` if the message is malformed.
     pub(crate) fn handle_message(&mut self, from: Origin, message: &[u8], now: Moment) -> bool {
         let is_member = self.runtime.members.contains_key(&from);
+        // The message is ignored, but not malformed.
         if !is_member && self.foca.iter_membership_state().len() >= MAX_MEMBERS {
             return true;
         }
@@ -140,12 +140,13 @@ impl Swim {
         if message.len() <= TARGET_BODY_BYTES {
             return self.call_foca(now, |foca, runtime| foca.handle_data(message, runtime));
         }
-        // foca rejects messages above its own limit, but nodes of other releases may put more members into a message.
-        let Ok((message, removed)) = self.codec().shorten(message, TARGET_BODY_BYTES) else {
+        // foca rejects messages above its own limit, but other releases may put more members into a message.
+        // So the members that do not fit are cut off, and applied separately.
+        let Ok((message, cut_off)) = self.codec().shorten(message, TARGET_BODY_BYTES) else {
             return false;
         };
         self.call_foca(now, |foca, runtime| foca.handle_data(&message, runtime))
-            && self.call_foca(now, |foca, runtime| foca.apply_many(removed.into_iter(), true, runtime))
+            && self.call_foca(now, |foca, runtime| foca.apply_many(cut_off.into_iter(), true, runtime))
     }
 
     fn codec(&self) -> codec::Codec {

@@ -30,7 +30,6 @@ pub struct HttpClient {
     pub(crate) inner: Arc<ClientState>,
 }
 
-/// The state that all clones of an [`HttpClient`] share.
 pub(crate) struct ClientState {
     client: RwLock<reqwest::Client>,
     /// When the connection pool was created or last reset. Locked during a reset, so that only one runs at a time.
@@ -40,7 +39,7 @@ pub(crate) struct ClientState {
     /// Additional root certificates in PEM. They are kept outside `settings`, because they can be replaced.
     extra_roots: RwLock<Vec<Vec<u8>>>,
     pub(crate) settings: HttpClientBuilder,
-    /// The token from [`HttpClientBuilder::key_token_file`].
+    /// The bearer token for discovery and JWKS requests, from [`HttpClientBuilder::key_token_file`].
     pub(crate) key_token: TokenFileCache,
     /// Built by the first call of [`HttpClient::only_public_addresses`].
     public_only_client: OnceLock<HttpClient>,
@@ -137,7 +136,8 @@ impl ClientState {
             let settings = self.settings.clone();
             // Building a client blocks, because it reads the certificates of the operating system.
             let build = move || {
-                let client = settings.build_client(&extra_roots, 0).ok()?;
+                let max_idle_connections = 0;
+                let client = settings.build_client(&extra_roots, max_idle_connections).ok()?;
                 Some(UnpooledClient { client, extra_roots })
             };
             *cached = spawn_blocking(build).await.ok()?;

@@ -174,7 +174,7 @@ impl Preset {
         self.data.docs.iter().map(String::as_str)
     }
 
-    /// The claim aliases that the preset defines, with their JSON pointers.
+    /// The provider-independent claim names that the preset defines, such as `roles`, with their JSON pointers.
     pub fn claims(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         let aliases = self.data.tokens.claims.iter();
         aliases.map(|(name, pointer)| (name.as_str(), pointer.as_str()))
@@ -268,7 +268,7 @@ impl Preset {
         let (keys, introspection) = (&self.data.keys, &self.data.introspection);
         let key_location = match (&keys.url, &keys.metadata) {
             (Some(url), _) => KeyLocation::KeySet(self.fill(url)?),
-            (None, Some(metadata)) => KeyLocation::Metadata(self.fill(metadata)?),
+            (None, Some(discovery_url)) => KeyLocation::Metadata(self.fill(discovery_url)?),
             (None, None) => KeyLocation::Discovery,
         };
         Ok(Provider {
@@ -283,6 +283,7 @@ impl Preset {
         })
     }
 
+    /// The requests that end a user's sessions at the provider, if the preset has any.
     fn sign_out_plan(&self) -> Result<Option<SignOutPlan>, PresetError> {
         let Some(data) = &self.data.sign_out else {
             return Ok(None);
@@ -368,8 +369,8 @@ impl Preset {
         if tokens.audience_optional {
             rules = rules.danger_without_audience();
         }
-        for (name, values) in &tokens.exact {
-            let values: Result<Vec<_>, _> = values.iter().map(|value| self.fill(value)).collect();
+        for (name, allowed_values) in &tokens.exact {
+            let values: Result<Vec<_>, _> = allowed_values.iter().map(|value| self.fill(value)).collect();
             rules = rules.claim_one_of(name, values?);
         }
         if let Some(seconds) = tokens.leeway_seconds {

@@ -1,6 +1,7 @@
-//! The follower's state for one channel (one of the 64 shards of the revocation log). The *watermark* is the last log
-//! entry that this node has applied, and an *epoch* identifies a stretch of the log without lost writes. A *head* is a
-//! log's last entry, as a read returned it.
+//! The state for one channel of the *follower*, the state machine that reads the revocation log. The *watermark* is the
+//! last log entry that this node has applied. An *epoch* (the field `incarnation`) identifies a stretch of the log
+//! without lost writes, and to *mint* is to start one. A *head* is a log's last entry, as a read returned it. A
+//! *repair* reads the log or the revocation table, to get the entries that this node may have missed.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -13,18 +14,9 @@ use crate::time::Moment;
 /// Remembered positions distinguish a duplicate from a gap, and this log from one that a failover discarded.
 const MAX_RECENT_POSITIONS: usize = 1024;
 
-/// If the log shows a remembered epoch again, it has lost the start of a later epoch.
+/// Past epochs are remembered to detect a rollback: a log that shows one again has lost the start of a later epoch.
 const MAX_PAST_EPOCHS: usize = 8;
 
-/// The follower's state of one channel.
-///
-/// | state | meaning |
-/// | --- | --- |
-/// | current | nothing is known to be missing ([`Phase::Current`]) |
-/// | suspect | an entry may be missing; the log is read next ([`Phase::Suspect`], then [`Phase::ReadingLog`]) |
-/// | rejected | this node cannot apply the entry after the watermark; the channel renews no lease until an entry is applied again |
-/// | dirty | a cached value is outdated, but no invalidation will be logged for it; this node starts an epoch, which invalidates all of it |
-/// | settled | current and not dirty: the channel's L2 values may be used |
 #[derive(Debug, Clone)]
 pub(super) struct ChannelState {
     /// `None` before the first load.
@@ -44,7 +36,10 @@ pub(super) struct ChannelState {
     pub(super) next_repair: Moment,
     /// When this node last requested a new epoch.
     pub(super) last_epoch_start: Option<Moment>,
+    /// This node cannot apply the entry after the watermark. The channel renews no lease until an entry is applied.
     pub(super) has_rejected: bool,
+    /// A cached value is outdated, but no invalidation will be logged for it. This node starts a new epoch, which
+    /// invalidates all cached values of the channel. Until then, the channel's L2 values may not be used.
     pub(super) dirty: bool,
     /// The channel was dirty when this node last requested a new epoch.
     pub(super) dirty_before_new_epoch: bool,
@@ -55,8 +50,9 @@ pub(super) struct ChannelState {
     pub(super) reload_at: Option<Moment>,
 }
 
-/// What the follower is doing for a channel. The repair of a `Suspect` channel begins at `due`. `Recommitting` commits
-/// the revocations that the table lacks, and is followed by a new epoch if the log is still in the `expected` one.
+/// What the follower is doing for a channel. A `Current` channel misses no known entry. A `Suspect` one may miss one,
+/// and its repair begins at `due`. `Recommitting` commits the revocations that the table lacks, and is followed by a
+/// new epoch if the log is still in the `expected` one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
     Current,
@@ -72,7 +68,7 @@ pub(super) enum Phase {
 pub(super) enum LoadPurpose {
     /// This node has not loaded the channel before.
     Join,
-    /// The log has another epoch.
+    /// The log has a new epoch, which this node is going to follow.
     Adopt {
         /// The watermark is gone from the log: the epoch was started because entries were lost.
         has_loss: bool,
@@ -88,7 +84,7 @@ pub(super) enum LoadPurpose {
 }
 
 impl LoadPurpose {
-    /// The action that invalidates the channel's cached entries for this kind of load.
+    /// The action that invalidates the channel's cached entries. `Lost` spares the provider responses about tokens.
     pub(super) const fn invalidation(self, id: ChannelId) -> Action {
         match self {
             Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => Action::Lost(id),

@@ -1,5 +1,5 @@
-//! Sends the requests that a node can do without, such as those for cached values. They use the `redis` crate's cluster
-//! client on a Redis Cluster, and the main command connection on a single server.
+//! Sends the requests for L2 values, and others that are not log reads or commits. On a Redis Cluster they use the
+//! cluster client of the `redis` crate (*the library*). The [`Link`] has the slot map and the server connections.
 
 mod connection;
 mod node;
@@ -37,8 +37,8 @@ pub(crate) struct Values {
 struct Client {
     map: Arc<SlotMap>,
     connection: ClusterConnection<NodeConnection>,
-    /// Holds a dummy request that is never sent. When the library's task has polled all of its requests, it wakes
-    /// itself once more, which slows an L2 hit by 20%. The dummy ensures that one request always stays unpolled.
+    /// A dummy request that is never sent and never finishes. The library's task wakes itself once more whenever it has
+    /// polled all of its requests, which slows an L2 hit by 20%. The idle dummy always leaves one request unpolled.
     #[expect(dead_code, reason = "only dropped")]
     dummy_request: JoinSet<()>,
 }
@@ -52,6 +52,7 @@ impl Values {
         }
     }
 
+    /// Runs a Lua script by its hash, or sends its code if the server does not know the hash.
     pub(crate) async fn invoke(&self, slot: SlotId, call: &Call<'_>) -> Result<Value, PortError> {
         match self.send_one(slot, &call.by_hash()).await? {
             Err(CallError::NoScript) => self.command(slot, &call.by_code()).await,

@@ -20,7 +20,8 @@ use crate::address::Address;
 use crate::link::map::SlotMap;
 use crate::link::{Link, RedisServer, RouteError, SlotId};
 
-/// The links (each adapter's router to its servers), by the numbers of their [`LinkRegistration`]s.
+/// The link of each Redis adapter, which routes its requests to the servers. Keyed by the number of
+/// its [`LinkRegistration`].
 static LINKS: Mutex<BTreeMap<i64, Link>> = Mutex::new(BTreeMap::new());
 
 /// Makes a link available to [`NodeConnection::connect_with_config`], which receives only the cluster client's
@@ -89,6 +90,7 @@ impl ConnectionLike for NodeConnection {
                 Some(Arg::Simple(b"ASKING")) => self.is_importing = true,
                 _ => {}
             }
+            // `PING` and `ASKING` are not sent here. `is_importing` makes the next request send its own `ASKING`.
             Ok(Value::Okay)
         })
     }
@@ -101,6 +103,7 @@ impl ConnectionLike for NodeConnection {
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
         Box::pin(async move {
+            // The dummy request of the parent module, which must never finish.
             if pipeline.is_empty() {
                 return std::future::pending().await;
             }
@@ -109,6 +112,7 @@ impl ConnectionLike for NodeConnection {
             let replies = replies.map_err(|failure| final_error(self.link.handle_failure(failure).into()))?;
             let redirections = replies.iter().filter(|reply| is_redirection(reply)).count();
             if redirections > 0 {
+                // Refreshes the slot map in the background.
                 self.link.spawn_search();
             }
             // If only some commands were redirected, the library would wrongly resend all of them.

@@ -1,6 +1,7 @@
 //! One node's JWKS cache for one issuer. It drives the state machine and its refreshes as the SDK does.
 //!
-//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time.
+//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time. The
+//! *lease* is the fetch lock in Redis, and a *ticket* replaces it with the fetch's result. *Members* are other nodes.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +83,7 @@ struct ActiveRefresh {
     from_issuer: Option<CachedJwks>,
     /// The newest JWKS seen from another node, trusted or not. A fetch with the same keys reuses its generation.
     peer_jwks: Option<CachedJwks>,
-    /// When the fetch started, in true and local time, and the newest known generation at that time.
+    /// When the fetch started, by the exact and by the node's clock, and the newest announced generation at that time.
     fetch_start: (Nanos, Now, u64),
     retry_at: Moment,
 }
@@ -103,7 +104,7 @@ pub(super) struct JwksCache {
     pub(super) jwks: Option<CachedJwks>,
     /// The newest announced generation, and when the announcement expires.
     pub(super) announced: (u64, Unix),
-    /// The key for which the last refresh was started.
+    /// The unknown key ID for which the last refresh was started.
     pub(super) wanted: Option<Kid>,
     /// The callers that wait for a refresh.
     pub(super) callers: Vec<Caller>,
@@ -148,7 +149,7 @@ impl KeyWorld {
 
     /// Summarizes another node's JWKS, unless it is too old to use. `is_proof`: the JWKS was fetched after this node's
     /// request, so a key that it lacks does not exist.
-    fn describe(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedSet> {
+    fn summarize(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedSet> {
         let cache = self.cache(id);
         let policy = cache.machine.policy();
         let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
@@ -170,7 +171,7 @@ impl KeyWorld {
         })
     }
 
-    /// Starts a refresh. With `asks_owners`, the refresh may delegate the fetch to other members.
+    /// Starts a refresh. With `asks_owners`, it may delegate the fetch to the issuer's owners, chosen by hash.
     pub(super) fn begin_refresh(&mut self, id: CacheId, request: RefreshRequest, asks_owners: bool) {
         let now = self.local_time(id.node);
         let owners = match asks_owners && self.has_gossip {
@@ -223,10 +224,12 @@ impl KeyWorld {
             action: active.action,
         };
         match action {
+            // `Draw` uses the rate limit for unknown key IDs. `Wait` waits for another node's lease to end.
             Action::Look => self.send(action_id, KeyOp::Read),
             Action::Lease(_) => self.send(action_id, KeyOp::Lease(nonce, lease)),
             Action::Draw => self.send(action_id, KeyOp::TakeAttempt),
             Action::Wait(holder) => self.send(action_id, KeyOp::Gone(holder)),
+            // Both renew the lease, but only `Hold` waits to learn whether the node still has it.
             Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lease, false)),
             Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lease, true)),
             Action::Release => self.send(action_id, KeyOp::Release(nonce)),
@@ -239,6 +242,7 @@ impl KeyWorld {
                     KeyEvent::Finished(action_id, ActionResult::Members(MemberResponse::Nothing)),
                 );
             }
+            // Asks the members for the JWKS that they already have.
             Action::Search => {
                 let response = self
                     .newest_member_jwks(id)
@@ -257,7 +261,7 @@ impl KeyWorld {
                     Source::Member => &active.from_member,
                 };
                 if let Some(jwks) = jwks.clone() {
-                    self.take(id, jwks);
+                    self.switch_jwks(id, jwks);
                 }
             }
             Action::End { end, proof } => active.retry_at = self.on_refresh_end(id, active.request, end, proof),
@@ -276,8 +280,7 @@ impl KeyWorld {
         }
     }
 
-    /// Switches to a new JWKS, and adds the removed key IDs to the negative cache (`is_absent`).
-    fn take(&mut self, id: CacheId, jwks: CachedJwks) {
+    fn switch_jwks(&mut self, id: CacheId, jwks: CachedJwks) {
         let now = self.local_time(id.node).boot;
         let cache = self.cache_mut(id);
         let (old_kids, new_kids) = (
@@ -285,6 +288,7 @@ impl KeyWorld {
             jwks.kids(),
         );
         for kid in old_kids.difference(&new_kids) {
+            // Despite its name, this adds the key ID to the negative cache.
             cache.machine.is_absent(now, &kid.to_string());
         }
         cache.jwks = Some(jwks);
@@ -305,6 +309,7 @@ impl KeyWorld {
         let (last_generation, expires) = self.cache(id).announced;
         let is_announced = last_generation >= generation && expires >= now.wall + trust_secs;
         let mut wait = 0;
+        // Generation 1 replaces no earlier JWKS, so it needs no announcement.
         if generation > 1 && (changed || !is_announced) {
             let margin = (trust_secs / 4).min(12 * 3600) + MAX_SKEW.as_secs();
             let expires = (now.wall.max(self.wall_time()) + trust_secs + margin).next_multiple_of(3600);
@@ -340,7 +345,7 @@ impl KeyWorld {
                 ActionResult::Redis(Reply::Holds(holds)) => Input::Holds(holds),
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
                 ActionResult::Members(MemberResponse::Set(jwks, proof)) => {
-                    let summary = self.describe(id, &jwks, proof);
+                    let summary = self.summarize(id, &jwks, proof);
                     active.record_peer_jwks(&jwks);
                     active.from_member = Some(jwks);
                     Input::Answered(summary.ok_or(None))
@@ -355,7 +360,6 @@ impl KeyWorld {
         self.tick(id);
     }
 
-    /// Records the result of an L2 read, and describes it to the refresh.
     fn on_l2_read(
         &self,
         id: CacheId,
@@ -367,7 +371,7 @@ impl KeyWorld {
             Some((jwks, version)) => (Some(*version), jwks.set.generation),
             None => (None, 0),
         };
-        let summary = l2_value.as_ref().and_then(|(jwks, _)| self.describe(id, jwks, false));
+        let summary = l2_value.as_ref().and_then(|(jwks, _)| self.summarize(id, jwks, false));
         l2_value.iter().for_each(|(jwks, _)| active.record_peer_jwks(jwks));
         active.from_redis = l2_value.map(|(jwks, _)| jwks).filter(|_| summary.is_some());
         Input::Looked { set: summary, ticket }

@@ -12,8 +12,8 @@ pub(super) const POLICY: KeyPolicy = KeyPolicy::DEFAULT;
 /// How far the clocks of nodes may differ. Source: `max_skew` of the SDK.
 pub(super) const MAX_SKEW: Duration = Duration::from_secs(30);
 
-/// The deadline of a refresh, plus 1.5 s in case another node died with the fetch lock (the *lease*). Source:
-/// [`KeyPolicy::deadline`], and `LEASE_WAIT` in the SDK's issuer.
+/// How long a caller may wait: the deadline of a refresh, plus 1.5 s in case another node died with the fetch lock (the
+/// *lease*). Source: [`KeyPolicy::deadline`], and `LEASE_WAIT` in the SDK's issuer.
 pub(super) const MAX_CALLER_WAIT: Nanos = nanos(POLICY.deadline) + 3 * SECOND / 2;
 
 /// How long nodes may wait after a fault before they fetch again: the longest back-off, an eighth more for a node that
@@ -50,17 +50,17 @@ pub(super) fn max_hourly_requests(max_age: Option<Duration>, changes: usize) -> 
 /// average. Source: [`KeyPolicy::backoff`], and "back-off counts for the whole cluster" in docs/decisions/0013.
 pub(super) const MAX_HOURLY_RETRIES: usize = 300;
 
-/// The limit on requests for unknown keys within [`UNKNOWN_KID_WINDOW`]: two bursts, because a budget window may end
-/// within it, and one request per period. Each request may be repeated to bypass HTTP caches. Source: "Budget" in
-/// docs/protocol/keys.md.
+/// The limit on requests for unknown keys within [`UNKNOWN_KID_WINDOW`]: two bursts, because the rate limit
+/// may reset within the window, and one request for each of the `burst + 1` periods that the window touches. Each
+/// request may be repeated to bypass HTTP caches. Source: "Budget" in docs/protocol/keys.md.
 pub(super) const MAX_UNKNOWN_KID_FETCHES: usize =
     2 * (2 * POLICY.unknown_kid_burst as usize + POLICY.unknown_kid_burst as usize + 1);
 
-/// The window in which the cluster's budget allows one burst. Source: "Budget" in docs/protocol/keys.md.
+/// The window in which the cluster's rate limit allows one burst. Source: "Budget" in docs/protocol/keys.md.
 pub(super) const UNKNOWN_KID_WINDOW: Nanos = nanos(POLICY.unknown_kid_period) * POLICY.unknown_kid_burst as Nanos;
 
 /// How long a refresh may take: it waits for the fetches of three lease holders, and then fetches the JWKS itself.
-/// Source: [`RefreshConfig::patience`](authmesh_proto::keys::RefreshConfig::patience).
+/// The fifth wait is a margin. Source: [`RefreshConfig::patience`](authmesh_proto::keys::RefreshConfig::patience).
 pub(super) const MAX_REFRESH_TIME: Nanos = 5 * MAX_CALLER_WAIT;
 
 /// How many nodes may fetch without Redis: the two [owners](authmesh_proto::keys::RefreshConfig::owners) that fetch for

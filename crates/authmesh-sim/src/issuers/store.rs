@@ -34,7 +34,7 @@ pub(super) enum KeyOp {
     Gone(Nonce),
     /// Renews the lease. The flag says whether the node awaits a response.
     Renew(Nonce, Duration, bool),
-    /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-set).
+    /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-jwks).
     Put(CachedJwks, Option<u64>, Duration),
     /// Replaces the lease by a ticket, with its expiry by the writer's clock and its TTL.
     Settle(Ticket, Unix, Duration),
@@ -48,9 +48,11 @@ pub(super) enum Reply {
     Leased(LeaseEnd),
     /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
     Drawn(Option<Duration>),
+    /// The lease for which the node waited has ended.
     Gone,
     /// Whether the node still holds the lease that it renewed.
     Holds(bool),
+    /// Whether the compare-and-set succeeded.
     Stored(bool),
 }
 
@@ -93,22 +95,23 @@ impl Counter {
 #[derive(Debug, Clone, Default)]
 pub(super) struct L2State {
     /// The JWKS, its compare-and-set version, and its expiry.
-    set: Option<(CachedJwks, u64, Nanos)>,
+    jwks: Option<(CachedJwks, u64, Nanos)>,
     last_version: u64,
     /// The lease or the ticket, and when it expires.
     slot: Option<(TicketSlot, Nanos)>,
-    /// Fetches for unknown key IDs: in the current burst window, and in the current period of the steady rate.
-    budget: [Counter; 2],
-    /// Until when nothing can be leased or stored, because Redis was emptied and no node has recreated its log yet.
-    headless_until: Nanos,
+    /// The budget: fetches for unknown key IDs in the current burst window, and in the current period.
+    burst: Counter,
+    steady_rate: Counter,
+    /// Writes fail until then, because Redis was emptied and no node has recreated the revocation log yet.
+    unwritable_until: Nanos,
 }
 
 impl L2State {
-    /// Deletes all data. Writes fail until `headless_until`.
-    pub(super) fn empty(&mut self, headless_until: Nanos) {
+    /// Deletes all data.
+    pub(super) fn empty(&mut self, unwritable_until: Nanos) {
         *self = Self {
             last_version: self.last_version,
-            headless_until,
+            unwritable_until,
             ..Self::default()
         };
     }
@@ -119,7 +122,7 @@ impl L2State {
         self.last_version = version;
         // Tickets and leases from before the restore do not count.
         self.slot = None;
-        self.set = self.set.take().map(|(set, _, until)| (set, version, until));
+        self.jwks = self.jwks.take().map(|(jwks, _, until)| (jwks, version, until));
     }
 
     fn slot(&self, now: Nanos) -> Option<TicketSlot> {
@@ -129,7 +132,7 @@ impl L2State {
     /// The ticket's state, as a node with this wall clock sees it.
     fn ticket(&self, now: Nanos, wall: Unix) -> TicketState {
         match self.slot(now) {
-            _ if now < self.headless_until => TicketState::Unknown,
+            _ if now < self.unwritable_until => TicketState::Unknown,
             None => TicketState::Nothing(None),
             Some(TicketSlot::Lease(nonce)) => TicketState::By(nonce),
             Some(TicketSlot::Ticket(ticket, expires)) => TicketState::Ticket(ticket.lease, ticket.left(expires, wall)),
@@ -152,16 +155,16 @@ impl L2State {
         let expiry = |wait: Duration| now + wait.as_nanos() as Nanos;
         Some(match op {
             KeyOp::Read => {
-                let set = self.set.as_ref().filter(|(_, _, until)| now < *until);
-                let set = set.map(|(set, version, _)| (set.clone(), *version));
+                let jwks = self.jwks.as_ref().filter(|(_, _, until)| now < *until);
+                let jwks = jwks.map(|(jwks, version, _)| (jwks.clone(), *version));
                 let ticket = match rules.has_defect(KeyControl::EveryNodeFetches) {
                     true => TicketState::Nothing(None),
                     false => self.ticket(now, wall),
                 };
-                Reply::Looked(set, ticket)
+                Reply::Looked(jwks, ticket)
             }
             KeyOp::Lease(nonce, ttl) => Reply::Leased(match self.slot(now) {
-                _ if now < self.headless_until => LeaseEnd::Unknown,
+                _ if now < self.unwritable_until => LeaseEnd::Unknown,
                 Some(TicketSlot::Lease(holder)) if !rules.has_defect(KeyControl::EveryNodeFetches) => {
                     LeaseEnd::Held(holder)
                 }
@@ -173,9 +176,8 @@ impl L2State {
             }),
             KeyOp::TakeAttempt => {
                 let window = policy.unknown_kid_period * policy.unknown_kid_burst;
-                let [burst, steady_rate] = &mut self.budget;
-                let is_allowed = burst.add(now, window) <= policy.unknown_kid_burst
-                    || steady_rate.add(now, policy.unknown_kid_period) == 1;
+                let is_allowed = self.burst.add(now, window) <= policy.unknown_kid_burst
+                    || self.steady_rate.add(now, policy.unknown_kid_period) == 1;
                 Reply::Drawn((!is_allowed).then_some(policy.unknown_kid_period))
             }
             KeyOp::Gone(nonce) if self.is_leased_to(now, nonce) => return None,
@@ -187,12 +189,12 @@ impl L2State {
                 }
                 return is_awaited.then_some(Reply::Holds(is_holder));
             }
-            KeyOp::Put(set, expected, ttl) => {
-                let current = self.set.as_ref().filter(|(_, _, until)| now < *until);
-                let is_stored = now >= self.headless_until && current.map(|(_, version, _)| *version) == expected;
+            KeyOp::Put(jwks, expected, ttl) => {
+                let current = self.jwks.as_ref().filter(|(_, _, until)| now < *until);
+                let is_stored = now >= self.unwritable_until && current.map(|(_, version, _)| *version) == expected;
                 if is_stored {
                     self.last_version += 1;
-                    self.set = Some((set, self.last_version, expiry(ttl)));
+                    self.jwks = Some((jwks, self.last_version, expiry(ttl)));
                 }
                 Reply::Stored(is_stored)
             }

@@ -1,4 +1,5 @@
-//! The state that a simulated node's state machine writes and its lookups read. A `Mark` is a revocation.
+//! The state that a simulated node's state machine writes and its lookups read. A `Mark` is a revocation, and a
+//! `Statement` is the message for a revocation or a cache invalidation.
 
 use std::cell::{Cell, RefCell};
 
@@ -14,7 +15,7 @@ use super::Output;
 use crate::names;
 use crate::rng::Rng;
 
-/// The time that Redis returned when the node registered.
+/// A reading of the clock of Redis, taken when the node registered there as a member.
 #[derive(Clone, Copy)]
 pub(super) struct ClockReading {
     pub(super) time: Unix,
@@ -31,22 +32,23 @@ pub(super) struct NodeState {
     pub(super) standing: Cell<Standing>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,
+    /// Events that wait to be passed to the simulation.
     pub(super) outputs: RefCell<Vec<Output>>,
-    /// For the injected defect `NoBump`: invalidating all cached entries of a channel has no effect.
-    pub(super) keeps_channels: bool,
+    /// An injected defect (`NoBump`), which the checker must notice.
+    pub(super) ignores_channel_invalidations: bool,
 }
 
 impl NodeState {
-    pub(super) fn new(rng: Rng, keeps_channels: bool, max_marks: usize) -> Self {
+    pub(super) fn new(rng: Rng, ignores_channel_invalidations: bool, max_revocations: usize) -> Self {
         Self {
             versions: InvalidationVersions::new(),
             revocation_counter: RevocationCounter::new(),
-            revocations: RefCell::new(Revocations::new(max_marks)),
+            revocations: RefCell::new(Revocations::new(max_revocations)),
             standing: Cell::default(),
             rng: RefCell::new(rng),
             redis_clock: Cell::new(None),
             outputs: RefCell::default(),
-            keeps_channels,
+            ignores_channel_invalidations,
         }
     }
 }
@@ -65,7 +67,7 @@ impl SharedState for NodeState {
             Invalidation::Entry(name) => self.versions.bump(name.slot()),
             // `Lost*` means that an invalidation may have been missed. The simulation treats that like a real one.
             Invalidation::Tag(tag) | Invalidation::LostTag(tag) => self.versions.bump(tag.slot()),
-            Invalidation::Channel(_) | Invalidation::LostChannel(_) if self.keeps_channels => {}
+            Invalidation::Channel(_) | Invalidation::LostChannel(_) if self.ignores_channel_invalidations => {}
             Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => self.versions.bump_channel(channel),
         }
     }

@@ -27,13 +27,13 @@ const FAULTS_END: Nanos = 20 * SECOND;
 /// then reads the logs, loads a table, and commits with the longest back-off.
 pub const HEALED_WITHIN: Nanos = 18 * SECOND;
 
-/// A fault. Tuple fields are the indexes of the nodes and the shard that its description names, in that order, and then
-/// the duration.
+/// A fault. Tuple fields are the indexes of the nodes, channels and shards that its description names, in that order,
+/// and then the duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// A node dies, and restarts after this time.
     Crash(usize, Nanos),
-    /// A node submits a key invalidation and a revocation.
+    /// A node submits a cache invalidation and a revocation.
     Burst(usize),
     /// A node starts for the first time.
     Join(usize),
@@ -55,7 +55,6 @@ pub enum Fault {
     Disconnect(usize, usize),
     /// A primary dies, and its replica lacks the newest scripts.
     FailOver {
-        /// The primary.
         shard: usize,
         /// How many scripts the replica lacks.
         lose: usize,
@@ -64,20 +63,19 @@ pub enum Fault {
     },
     /// A replica takes over while the primary is still running.
     TakeOver {
-        /// The primary.
         shard: usize,
         /// How many scripts the replica lacks.
         lose: usize,
         /// How long the former primary keeps responding.
         linger: Nanos,
-        /// Whether it accepts writes.
+        /// Whether the former primary accepts writes.
         writes: bool,
     },
     /// A primary and its replica swap roles in a planned failover, and connections stay open.
     Demote(usize),
     /// All data of a primary and its replica is deleted.
     Flush(usize),
-    /// One of the workload's channels (first field) migrates to another primary. Most writes to it fail meanwhile.
+    /// One of the workload's log channels migrates to a shard. Most writes to the channel fail meanwhile.
     Move(usize, usize, Nanos),
     /// A primary is unavailable.
     Down(usize, Nanos),
@@ -127,30 +125,28 @@ pub enum LinkFault {
     Slow,
 }
 
-/// The scenario of a seed.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     pub seed: u64,
     /// How many nodes there are, including those that join later.
     pub nodes: usize,
-    /// How many primaries there are.
     pub shards: usize,
-    /// How many cache keys there are.
+    /// How many cache keys and token subjects the workload uses.
     pub keys: usize,
     pub subjects: usize,
     /// How many entries the log of a channel keeps.
     pub log_cap: usize,
     /// The shortest and the longest latency of a message.
-    pub latency: (u64, u64),
+    pub latency: (Nanos, Nanos),
     /// How many of 1,000 Redis responses are lost.
     pub response_loss: u64,
     /// How many of 1,000 chances to write are used. With few writes, an outdated value stays outdated for long.
     pub write_rate: u64,
     /// Whether a commit during a slot migration appends to the log without updating the table. Otherwise the commit is
-    /// rejected and retried, as when the migration ends before the third attempt.
+    /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
     pub announces: bool,
     /// Whether a former primary accepts writes while it still responds. Off by default, because checks may then fail: a
-    /// key invalidation is lost if its sender dies before it commits again at the new primary, and there may be one
+    /// cache invalidation is lost if its sender dies before it commits again at the new primary, and there may be one
     /// more new epoch than the limit allows.
     pub deposed_writes: bool,
     /// The mean time between two requests of the workload.
@@ -169,15 +165,15 @@ pub struct Scenario {
     pub older_nodes: usize,
     /// From this time on, those nodes restart with the current version.
     pub upgraded_at: Nanos,
-    /// How long tokens live, in hours.
+    /// The lifetimes that tokens may have, in hours.
     pub lifetimes: Vec<u16>,
+    /// The limits on each node's sizes and TTLs.
     pub bounds: Bounds,
     /// The plan of a 30-day run, or `None` for a short run.
     pub month: Option<Month>,
 }
 
 impl Scenario {
-    /// The scenario of a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x5eed);

@@ -2,7 +2,8 @@
 //!
 //! A node's *limit* is the longest token lifetime that it accepts. It may reject a shorter token only if revocations
 //! did not yet live that long when the token was issued. Nodes learn that from *lifetime guarantees*: published
-//! promises that all revocations live at least N hours. This module tracks by itself when each limit took effect.
+//! promises that all revocations live at least N hours. This module keeps its own history of the guarantees.
+//! An *excuse* lets a failed check pass, because a documented limitation explains it.
 
 use authmesh_proto::lifetimes;
 use authmesh_proto::statement::Mark;
@@ -19,16 +20,16 @@ const PUBLISHED_WITHIN: Nanos = 30 * SECOND;
 /// For how many seconds a guarantee stays valid at least, after a node with that limit has run.
 const MIN_GUARANTEE_SECS: u64 = 7 * 24 * 3600;
 /// A node publishes no guarantee that begins more than this many seconds in the future.
-const MAX_GUARANTEE_LEAD: i64 = 330;
+const MAX_GUARANTEE_AHEAD_SECS: i64 = 330;
 
 /// From when and until when the cluster accepts tokens of one lifetime, by the simulation's exact clock.
 #[derive(Debug, Default)]
 pub(super) struct LifetimeHistory {
     /// Until when a guarantee covers this lifetime.
     guaranteed_until: Unix,
-    /// Tokens that were issued up to this time keep the former limit.
+    /// Tokens that were issued up to this time may still be rejected under the former, lower limit.
     raised_at: Unix,
-    /// The latest `not_before` among the shorter-lived revocations from nodes whose clocks were ahead.
+    /// Like `raised_at`, but caused by a shorter-lived revocation from a node whose clock was ahead.
     cutoff_ahead: Unix,
 }
 
@@ -46,16 +47,16 @@ impl World {
                 .is_some_and(|node| node.is_coherent(host.clock.at(self.now)));
             host.coherent_since = is_coherent.then(|| host.coherent_since.unwrap_or(self.now));
         }
-        let leads = self.hosts.iter().map(|host| host.clock_error.ahead_secs);
-        let lead = leads
-            .filter(|lead| (0..=MAX_GUARANTEE_LEAD).contains(lead))
+        let ahead_secs = self.hosts.iter().map(|host| host.clock_error.ahead_secs);
+        let max_ahead_secs = ahead_secs
+            .filter(|secs| (0..=MAX_GUARANTEE_AHEAD_SECS).contains(secs))
             .max()
             .unwrap_or(0);
         for hours in self.scenario.lifetimes.clone() {
             let until = self.published_until(hours).max(self.due_until(hours));
             let history = self.lifetimes.entry(hours).or_default();
             if history.guaranteed_until <= wall {
-                history.raised_at = history.raised_at.max(wall.saturating_add_signed(lead));
+                history.raised_at = history.raised_at.max(wall.saturating_add_signed(max_ahead_secs));
             }
             history.guaranteed_until = history.guaranteed_until.max(until);
         }
@@ -87,8 +88,8 @@ impl World {
         }
     }
 
-    /// Records a new revocation. Tokens that were issued up to its `not_before` and live longer than it does may be
-    /// rejected as too long, unless a guarantee already covered their lifetime and its node is not of an older version.
+    /// Records a new revocation. Earlier tokens that outlive it may be rejected as too long, if no guarantee covered
+    /// their lifetime yet, or if the revoking node runs an older release, which ignores guarantees.
     pub(super) fn track_revocation(&mut self, node: usize, mark: &Mark) {
         let (wall, host) = (self.wall_time(), &self.hosts[node]);
         let (hours, cutoff) = lifetimes::hours_of(mark);

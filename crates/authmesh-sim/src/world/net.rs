@@ -1,5 +1,6 @@
 //! Calls to Redis, their responses, and pub/sub notifications. A *deposed* primary still responds after a failover.
-//! The *head* is the last entry of a log. The *probe* precedes a read, and checks that the server is a primary.
+//! The *head* is the last entry of a log. The *probe* precedes a read, and checks that the server is a primary. A `run`
+//! is a node's index and the number of its start. A `job` is the number that pairs a call with its response.
 
 use std::rc::Rc;
 
@@ -56,6 +57,7 @@ impl World {
         if !self.has_log() {
             return self.run_on_local_log(run, job, &op);
         }
+        // The timeout is always delivered. The node ignores it if the response came first.
         self.after(timeout, Event::Deliver(run, Delivery::Response { job, answer: None }));
         match op.channel() {
             Some(channel) => self.send_to(run, job, self.shard_of[channel.index()], op),
@@ -69,13 +71,13 @@ impl World {
 
     /// Executes a call against the node's private log, which stands in for Redis in a cluster without Redis.
     fn run_on_local_log(&mut self, run: RunId, job: u64, op: &Op) {
-        let (civil, elapsed) = (self.local_time(run.0).wall, self.elapsed());
+        let (wall_time, elapsed) = (self.local_time(run.0).wall, self.elapsed());
         let log = &mut self.hosts[run.0].local_log;
         let script = Script {
             now: self.now,
             elapsed,
             millis: log.millis(self.now, self.skipped_secs),
-            civil,
+            civil: wall_time,
             moving: false,
             announces: true,
             skips_lease_check: false,
@@ -135,8 +137,9 @@ impl World {
         let at_deposed = call.at_deposed != self.roles_swapped(call);
         let is_demoted = at_deposed && self.shards[shard].deposed.as_ref().is_some_and(|server| server.demoted);
         let needs_probe = matches!(op, Op::Heads | Op::Read(..) | Op::Load(_) | Op::List | Op::IsListed(_));
-        let only_reads = needs_probe || matches!(op, Op::Look(_));
-        if is_demoted && (!only_reads || needs_probe && !self.has_defect(Control::Unprobed)) {
+        let is_l2_read = matches!(op, Op::Look(_));
+        let replica_responds = is_l2_read || needs_probe && self.has_defect(Control::Unprobed);
+        if is_demoted && !replica_responds {
             if matches!(op, Op::Heads) && self.has_defect(Control::ProbeBehindHeads) {
                 return self.read_before_probe(call);
             }
@@ -161,7 +164,7 @@ impl World {
         self.after(delay, Event::ProbeArrives(RedisCall { swaps, ..call }, heads));
     }
 
-    /// Sends a notice between two members through Redis.
+    /// Sends a direct message from one node to another through Redis pub/sub.
     pub(super) fn notify_member(&mut self, from: usize, to: Origin, notice: Notice) {
         let shard = self.shard_of[0];
         let is_recipient = |host: &Host| host.node.as_ref().is_some_and(|node| node.machine.origin() == to);
@@ -252,11 +255,12 @@ impl World {
             self.check_not_revived(writer, entry);
             self.check_idle_commit(writer, entry);
             let deposed = self.shards[shard].deposed.as_ref();
-            let since = deposed.map_or(self.now, |deposed| deposed.until.max(self.now));
-            self.checker.on_append(entry, self.now, since);
+            let visible_at = deposed.map_or(self.now, |deposed| deposed.until.max(self.now));
+            self.checker.on_append(entry, self.now, visible_at);
             if entry.payload == Payload::NewEpoch {
                 self.checker
-                    .on_new_epoch((writer, self.hosts[writer].run), entry, since);
+                    .on_new_epoch((writer, self.hosts[writer].run), entry, visible_at);
+                // A log starts a new *epoch* after it has lost writes.
                 self.tally.epochs += 1;
                 self.epoch_starts[entry.channel.index()].0 += 1;
             }
@@ -290,6 +294,7 @@ impl World {
         }
     }
 
+    /// Wakes the nodes that wait for a single-flight lock on this entry, if that lock has ended.
     fn wake_waiters(&mut self, shard: usize, name: &EntryName) {
         let channel = name.slot().channel;
         let state = self.shards[shard].state(channel);
@@ -306,7 +311,7 @@ impl World {
     }
 }
 
-/// The cache entry whose single-flight lock a call may end.
+/// The cache entry whose single-flight lock a call may end. `Drop` invalidates an entry, and `Mark` is a revocation.
 fn changed_entry(op: &Op) -> Option<EntryName> {
     match op {
         Op::Store { name, .. } | Op::Release { name, .. } => Some(*name),

@@ -1,6 +1,7 @@
 //! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside.
 //! A *mark* is a revocation in a table, and a *statement* is its wire message. An `Origin` is a node's ID, and
-//! *sealed* means encrypted. A log gets a new *epoch* (generation ID) when its entries may have been lost.
+//! *sealed* means encrypted. A log gets a new *epoch* (generation ID) when its entries may have been lost. A `Nonce`
+//! identifies one writer, such as the holder of a lock.
 
 use std::fmt;
 use std::time::Duration;
@@ -147,125 +148,54 @@ pub enum Port {
 }
 
 /// A call of a port's method, or an event that the port delivers, with its data.
-/// The [`Op`] of the same name links to the method, which describes the fields.
+/// The [`Op`] of the same name describes it, and links to the method that describes the fields.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 #[allow(
     missing_docs,
-    reason = "the ports document the fields, as arguments of their methods"
+    reason = "`Op` documents the variants, and the methods of the ports document the fields"
 )]
+#[rustfmt::skip]
 pub enum Call {
-    /// Writes a revocation or an invalidation to Redis.
     Commit(Commit),
-    /// Reads the last entry of every log.
     Heads,
-    /// Reads entries of a log.
-    ReadLog {
-        channel: ChannelId,
-        from: Position,
-        limit: usize,
-    },
-    /// Reads a revocation table.
-    Load {
-        channel: ChannelId,
-        /// The digests of the revocations that the caller already has.
-        known: Option<Box<Digests>>,
-    },
-    /// Starts a new epoch of a log.
-    Mint {
-        channel: ChannelId,
-        /// The epoch that the log must still have; `None` if there must be no log.
-        expected: Option<Epoch>,
-        /// The new epoch.
-        incarnation: Epoch,
-        nonce: Nonce,
-    },
-    /// Removes invalid elements from a revocation table.
-    Purge {
-        channel: ChannelId,
-        elements: Vec<StoredMark>,
-    },
-    /// Re-encrypts elements of a revocation table.
-    Reseal {
-        channel: ChannelId,
-        elements: Vec<(StoredMark, Vec<u8>)>,
-    },
-    /// Subscribes to pub/sub notifications.
+    ReadLog { channel: ChannelId, from: Position, limit: usize },
+    /// `known` has the digests of the revocations that the caller already has.
+    Load { channel: ChannelId, known: Option<Box<Digests>> },
+    /// The log must still have the epoch `expected`, or not exist if that is `None`. `incarnation` is the new epoch.
+    Mint { channel: ChannelId, expected: Option<Epoch>, incarnation: Epoch, nonce: Nonce },
+    Purge { channel: ChannelId, elements: Vec<StoredMark> },
+    /// Each element comes with its new ciphertext.
+    Reseal { channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)> },
     Subscribe,
     /// A pub/sub notification arrives.
     Bell(BusEvent),
-    /// Sends a message to a member through Redis.
     Tell { member: Origin, message: Vec<u8> },
-    /// Reads an L2 value.
     ReadValue { name: EntryName },
-    /// Takes a fill lease, the single-flight lock in L2.
-    Lease {
-        name: EntryName,
-        nonce: Nonce,
-        /// An invalid value that may be overwritten.
-        over: Option<Vec<u8>>,
-        ttl: Duration,
-    },
-    /// Extends a fill lease.
-    Renew {
-        name: EntryName,
-        nonce: Nonce,
-        ttl: Duration,
-    },
-    /// Writes an L2 value.
-    StoreValue {
-        name: EntryName,
-        nonce: Nonce,
-        value: Vec<u8>,
-        ttl: Duration,
-    },
-    /// Keeps an entry uncached during a database write.
-    Hold {
-        name: EntryName,
-        nonce: Nonce,
-        ttl: Duration,
-    },
-    /// Ends a `Hold`.
+    /// `over` is an invalid value that may be overwritten.
+    Lease { name: EntryName, nonce: Nonce, over: Option<Vec<u8>>, ttl: Duration },
+    Renew { name: EntryName, nonce: Nonce, ttl: Duration },
+    StoreValue { name: EntryName, nonce: Nonce, value: Vec<u8>, ttl: Duration },
+    Hold { name: EntryName, nonce: Nonce, ttl: Duration },
     Unhold { name: EntryName, nonce: Nonce },
-    /// Releases a fill lease without a value.
     Release { name: EntryName, nonce: Nonce },
-    /// Waits until a fill lease has ended.
     Gone { name: EntryName, nonce: Nonce },
-    /// Writes an L2 value unless one exists.
-    InsertIfAbsent {
-        name: EntryName,
-        value: Vec<u8>,
-        /// An invalid value that may be overwritten.
-        over: Option<Vec<u8>>,
-        ttl: Duration,
-    },
-    /// Increments a counter in L2.
+    /// `over` is an invalid value that may be overwritten.
+    InsertIfAbsent { name: EntryName, value: Vec<u8>, over: Option<Vec<u8>>, ttl: Duration },
     Increment { name: EntryName, by: i64, ttl: Duration },
-    /// Writes a member's registration.
     Announce { id: Vec<u8>, sealed: Vec<u8> },
-    /// Checks whether a member is registered.
     IsRegistered { id: Vec<u8> },
-    /// Removes a member's registration.
     Forget { id: Vec<u8> },
-    /// Lists the registrations.
     List,
-    /// Starts gossip.
     Open,
-    /// Broadcasts to all members.
     Broadcast(Vec<u8>),
-    /// Sends a request to a member in a datagram.
     Ask { to: GossipPeer, request: Vec<u8> },
-    /// Sends a request to a member over a stream.
     Pull { to: GossipPeer, request: Vec<u8> },
-    /// Suggests peers to contact.
     Suggest(Vec<GossipPeer>),
-    /// Announces that this node is leaving.
     Leave,
     /// A gossip event arrives.
     Hear(Heard),
-    /// Fetches a JWKS.
     Fetch(KeyFetch),
-    /// Introspects a token.
     AskToken(TokenText),
 }
 

@@ -8,8 +8,8 @@ use tokio_stream::{Stream, StreamExt as _};
 
 use super::{Action, Call, Faults, apply_delays, delivery_count};
 
-/// How to convert, copy and replace the messages of a stream.
 pub(super) struct MessageKind<E> {
+    /// Describes the message in the form that fault rules match.
     pub(super) to_call: fn(&E) -> Call,
     /// A copy of the message; `None` if it cannot be copied.
     pub(super) copy: fn(&E) -> Option<E>,
@@ -79,6 +79,7 @@ impl<E: Send + 'static> FaultInjector<E> {
                 out.extend(copies);
             }
         }
+        // Tests can wait for this count of finished calls.
         self.faults.count_end(op);
         (self, Some(out))
     }

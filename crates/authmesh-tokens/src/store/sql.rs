@@ -34,7 +34,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default pool size. Ten nodes fit into PostgreSQL's default limit of 100 connections.
 const DEFAULT_POOL_SIZE: u32 = 8;
-/// The delay before a retry. Retries are immediate while the pool may still hold connections from before a restart.
+/// The delay before a retry. There is none while the pool may still hold connections from before a database restart.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The table in a database. Cheap to clone.
@@ -87,7 +87,8 @@ pub trait Connection: CallerStatements + Send {}
 impl Connection for PgConnection {}
 impl Connection for SqliteConnection {}
 
-/// Runs a statement on a connection of the pool, within the timeout.
+/// Runs a statement on a connection of the pool, within the timeout. Behind a pooler, the statement runs in its own
+/// transaction, and `$begin` says whether that transaction reads or writes.
 ///
 /// A server restart breaks all connections, so a statement that fails on a broken connection is retried. `$has_changed`
 /// tells from the result whether the retry changed a row. If it did not, the first attempt may have made the change, so
@@ -106,9 +107,9 @@ macro_rules! run_statement {
                     Pool::Postgres(pool) => {
                         let mut checkout = $store.wait_for_connection(deadline, pool.acquire()).await?;
                         let query = async {
-                            let is_direct = checkout.is_direct();
+                            let bypasses_pooler = checkout.is_direct();
                             let connection = checkout.connection_with_timeout($store.timeout).await?;
-                            let result = match is_direct {
+                            let result = match bypasses_pooler {
                                 true => PgSession::named(connection).$statement($($argument),*).await,
                                 false => {
                                     let timeout = Some($store.timeout);
@@ -158,6 +159,7 @@ macro_rules! run_statement {
                 match result {
                     Err(error) if is_broken(&error) => {
                         broken_count += 1;
+                        // A standby has certainly changed nothing.
                         is_uncertain |= !is_from_standby(&error);
                         let pause = if broken_count > $store.pool.max_broken_connections() { RETRY_DELAY } else { Duration::ZERO };
                         if Instant::now() + pause >= deadline {
@@ -235,6 +237,7 @@ impl SqlStore {
         if let Some(url) = PostgresUrl::parse(url) {
             let password = match password {
                 Some(password) => Password::Text(Zeroizing::new(password.to_owned())),
+                // The driver looks in the URL, the environment and `.pgpass`.
                 None => Password::External,
             };
             let server = Server::new(url, password).map_err(|error| invalid(one_line(&error)))?;
@@ -367,7 +370,7 @@ impl SqlStore {
         Ok(warnings)
     }
 
-    /// Other roles that can write to the table. Also `None` if the query fails, because that must not stop a node.
+    /// Other database roles that can write to the table. A failed query gives `None`, so that it cannot stop a node.
     pub(super) async fn other_writers(&self) -> Option<String> {
         let roles: Result<_, StoreError> = run_statement!(self, other_writers()).await;
         roles.ok().flatten()

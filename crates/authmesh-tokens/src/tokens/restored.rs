@@ -37,10 +37,10 @@ pub enum EndedEarlier {
 }
 
 impl Tokens {
-    /// Secures a table that was restored from a backup. A new key signs, and all keys from the backup leave the JWKS,
-    /// because one may have been compromised since. All sessions are revoked, without an alert about token reuse. Links
-    /// and codes are revoked too, because they may have been consumed. Call this with `None` first, then with
-    /// [`Restored::next`] until that is `None`. Only then are all rows updated.
+    /// Secures a table that was restored from a backup. All signing keys are replaced, because one may have been
+    /// compromised since. All sessions are revoked, without an alert about token reuse. Links and codes are revoked
+    /// too, because they may have been consumed. Call this with `None` first, then with [`Restored::next`] until that
+    /// is `None`. Only then are all rows updated.
     ///
     /// API keys stay valid: see [`Tokens::end_again`].
     ///
@@ -51,22 +51,23 @@ impl Tokens {
         let after = match after {
             Some(after) => after,
             None => {
-                self.replace_all_keys().await?;
+                self.replace_signing_keys().await?;
                 TokenId::lower_bound(self.now())
             }
         };
-        self.end_sessions_and_links(after).await
+        self.revoke_sessions_and_links(after).await
     }
 
-    async fn replace_all_keys(&self) -> Result<(), Error> {
+    async fn replace_signing_keys(&self) -> Result<(), Error> {
         self.check_clock()?;
         let issuer = self.0.signing.issuer();
         let old_kids = self.0.signing.replace_all().await?;
+        // The `kid` of each signing key is its thumbprint.
         let keys = old_kids.iter().map(|kid| {
             let key = RevocationOrder::new(SigningKey::thumbprint(issuer, kid));
             key.not_before(self.revocation_cutoff())
         });
-        // Running nodes reject the sessions from now on, although updating all rows takes a while.
+        // Revoking the whole issuer makes nodes reject the sessions at once, while updating all rows takes a while.
         let whole_issuer = RevocationOrder::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
         let revocation = self.0.mesh.revoke_all(keys.chain([whole_issuer]));
         let revocation = revocation.why("the table was restored from a backup").await;
@@ -76,7 +77,7 @@ impl Tokens {
     }
 
     /// Revokes the sessions, links and codes whose IDs follow `after`, for at most [`SCAN_TIME_LIMIT`].
-    async fn end_sessions_and_links(&self, mut after: TokenId) -> Result<Restored, Error> {
+    async fn revoke_sessions_and_links(&self, mut after: TokenId) -> Result<Restored, Error> {
         let (started_at, now, mut links) = (Instant::now(), self.now(), 0);
         loop {
             let rows = self.store().page(after, MAX_ROWS as u32).await?;

@@ -37,7 +37,7 @@ impl Tokens {
         let cutoff = now.saturating_sub(time.as_secs());
         let is_unused =
             |row: &Row| row.kind != SIGNING_KEY && row.is_live(now) && row.used_at.max(row.created_at) < cutoff;
-        // An ID starts with its row's deletion time, so rows with smaller IDs have expired.
+        // An ID starts with the time when its row may be deleted. Skip the rows for which that time has passed.
         let mut after = after.unwrap_or_else(|| TokenId::lower_bound(now));
         loop {
             let rows = self.store().page(after, MAX_ROWS as u32).await?;

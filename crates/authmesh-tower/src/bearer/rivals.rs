@@ -1,7 +1,7 @@
-//! Requests with several tokens, of which at most one should be usable.
+//! Chooses one token from a request that has several (*rivals*).
 //!
-//! A browser may have two cookies with the same name: one for the site, and one for a path or a parent domain. One of
-//! them is expired or belongs to another application, and signing in again does not remove it.
+//! A browser may have two cookies with the same name: one for the site, and one for a path or a parent domain. Often
+//! one is expired or belongs to another application. Signing in again does not remove it, so it must be tolerated.
 
 use authmesh::{Answer, Fault, Verdict, VerifyError};
 
@@ -49,7 +49,7 @@ impl<'a> Rivals<'a> {
         Ok(Self { conflict, tokens })
     }
 
-    /// The tokens, each with its place.
+    /// The tokens, each with its place in the request.
     #[must_use]
     pub fn tokens(&self) -> &[(Token<'a>, Place)] {
         &self.tokens
@@ -57,9 +57,9 @@ impl<'a> Rivals<'a> {
 
     /// Chooses the token to use. `answers` has the verification results of [`Rivals::tokens`], in the same order.
     ///
-    /// - If only one token is valid, it is chosen. Among valid cookies of the same user, the last to expire is chosen.
-    /// - If no token is valid, or one could not be verified, a failed token is chosen, so that its error is reported.
-    /// - A token outside the cookies takes precedence, unless a cookie has a valid token of another user.
+    /// 1. A token that an outage kept from being verified is chosen first, so that its error is reported.
+    /// 2. Otherwise the token from outside the cookies is chosen, valid or not.
+    /// 3. Otherwise the valid cookie that expires last is chosen. If none is valid, a failed one is, for its error.
     ///
     /// # Errors
     /// If there are valid tokens of different users.
@@ -74,9 +74,8 @@ impl<'a> Rivals<'a> {
         if let Some(unverified_token) = first_failure(|error| error.fault() == Fault::Service) {
             return Ok(unverified_token);
         }
-        // The token from outside the cookies, if there is one.
-        let primary = results().next().filter(|((_, place), _)| *place != Place::Cookie);
-        if let Some((token, Err(_))) = primary {
+        let non_cookie = results().next().filter(|((_, place), _)| *place != Place::Cookie);
+        if let Some((token, Err(_))) = non_cookie {
             return Ok(token);
         }
         let valid_tokens =
@@ -93,7 +92,7 @@ impl<'a> Rivals<'a> {
                 .max_by_key(|(_, verdict)| verdict.expires_at())
                 .map(|(token, _)| token)
         };
-        primary.map(|(token, _)| token).or_else(newest).ok_or(self.conflict)
+        non_cookie.map(|(token, _)| token).or_else(newest).ok_or(self.conflict)
     }
 }
 

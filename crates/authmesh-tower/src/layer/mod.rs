@@ -12,8 +12,8 @@
 //!
 //! A cache hit needs no allocation for the layer's future; only a miss does.
 //!
-//! Nested layers share the [`RequestScope`](crate::scope::RequestScope): the token is verified once, and must meet the
-//! policies of all layers. Their order does not matter.
+//! Nested layers share the result in a request extension ([`RequestScope`](crate::scope::RequestScope)). The token is
+//! verified once, and must meet the policies of all layers. Their order does not matter.
 
 mod body;
 mod future;
@@ -167,11 +167,13 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        // Keeps the token out of `Debug` output.
         self.guard.hide(request.headers_mut());
         let head = RequestHead::of(&request);
         match self.guard.try_admit(&head) {
             Some(Ok(admission)) => AuthFuture::admit(&mut self.inner, request, admission),
             Some(Err(rejection)) => AuthFuture::reject(self.guard.respond(&rejection, &head)),
+            // An L1 miss: the future has to verify the token.
             None => {
                 // Only this instance was polled ready, so it serves this request, and the clone serves the next.
                 let clone = self.inner.clone();

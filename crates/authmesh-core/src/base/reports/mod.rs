@@ -31,7 +31,7 @@ pub(crate) use repairs::ChannelEvent;
 pub use sampled::Topic;
 pub use text::without_tokens;
 
-/// A short label for the log that says why a value in L2 is unusable.
+/// A short label for the log that says why a value in L2 (a *record*) could not be decrypted or decoded.
 pub(crate) const fn record_error_label(error: &RecordError) -> &'static str {
     match error {
         RecordError::Sealed(error) => error.as_str(),
@@ -39,7 +39,6 @@ pub(crate) const fn record_error_label(error: &RecordError) -> &'static str {
     }
 }
 
-/// The current failures, the events that are not logged yet, and the counts of refusals.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     calls: Mutex<FailingCalls>,
@@ -69,7 +68,7 @@ impl Reports {
         self.commits.lock().oldest(now)
     }
 
-    /// Records a problem or a repair in a channel of the revocation log.
+    /// Records a problem, such as lost writes, or its repair in a channel of the revocation log.
     pub(crate) fn record_event(&self, now: Moment, event: ChannelEvent, channel: ChannelId) {
         self.repairs.lock().add(now, event, channel);
     }
@@ -96,7 +95,7 @@ impl Reports {
         self.logged_refusals_per_minute.store(per_minute, Ordering::Relaxed);
     }
 
-    /// The current error of a call that the node needs to be coherent.
+    /// The current error of a call to the revocation log or to pub/sub, if the node needs that call to be coherent.
     pub(crate) fn call_error(&self, now: Moment) -> Option<String> {
         self.calls.lock().first_error(now)
     }

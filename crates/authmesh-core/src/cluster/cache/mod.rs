@@ -3,9 +3,9 @@
 //! A read tries L1, L2, then the loader. If an entry is invalidated during its load, neither level caches it, and only
 //! callers that arrived before the invalidation get it. If L2 fails, the loader runs.
 //!
-//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. Its *stamps* are the
-//! invalidation versions of its name and tags from before its source was read. A node is *blind* while it may be
-//! missing invalidations.
+//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. Each name and tag maps
+//! to a *slot*, whose version rises with every invalidation. An entry's *stamps* are the versions of its slots from
+//! before its value was loaded. `Body::Drop` is the message that invalidates one entry on every node.
 
 mod caches;
 mod entry;
@@ -232,7 +232,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         Ok(Self::internal(node, caches, namespace, namespace_tag))
     }
 
-    /// Creates a namespace for the SDK itself. `tag` is the tag of all its entries.
+    /// Skips the checks of [`Cache::new`], for authmesh's own namespaces. All entries get the invalidation tag `tag`.
     pub(crate) fn internal(node: &Arc<Node>, caches: &Arc<Caches>, settings: Namespace, tag: ScopeId) -> Self {
         Self {
             shared: Arc::new(CacheState::new(node, caches, settings, tag)),
@@ -244,11 +244,12 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         self.shared.name(key)
     }
 
+    /// The value in L1, if it may be served now.
     pub(crate) fn cached(&self, name: &EntryName) -> Option<Arc<V>> {
         self.shared.read_l1_by_name(name, None)?.downcast().ok()
     }
 
-    /// Whether this node's L1 has an entry of this name, valid or not.
+    /// Whether L1 has an entry of this name, valid or not.
     pub(crate) fn holds(&self, name: &EntryName) -> bool {
         self.shared.caches.entries.get(&name.into()).is_some()
     }
@@ -294,16 +295,14 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     async fn find_in_l2(&self, name: &EntryName) -> Option<Arc<V>> {
         let versions = self.shared.versions();
-        let snapshot = versions.snapshot();
+        let versions_at_start = versions.snapshot();
         match self
-            .read_l2(name, |slot| versions.capture_since(&snapshot, slot), |_| true)
+            .read_l2(name, |slot| versions.capture_since(&versions_at_start, slot), |_| true)
             .await
         {
             // An entry that was invalidated meanwhile is not cached, but this caller arrived earlier and may use it.
             l2::L2Lookup::Valid(entry) => Arc::clone(&entry.value).downcast().ok(),
-            l2::L2Lookup::Void(_) | l2::L2Lookup::Insufficient(..) | l2::L2Lookup::Nothing | l2::L2Lookup::OnHold => {
-                None
-            }
+            _ => None,
         }
     }
 
@@ -349,6 +348,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             }
             // Its source is being written, or another insert came first: this value may be outdated.
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
+            // L2 failed, or is in another epoch than this node: only L1 gets the value.
             _ => {}
         }
         self.shared.keep_in_l1(&name, |slot| captured.stamp(slot), &prepared);
@@ -429,7 +429,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When Redis is unavailable.
     pub async fn reset(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
-        Ok(self.shared.node.ports.store.counter(name, true).await?)
+        let deletes_counter = true;
+        Ok(self.shared.node.ports.store.counter(name, deletes_counter).await?)
     }
 }
 
@@ -478,14 +479,14 @@ impl CacheState {
         }
     }
 
-    /// Returns the value in L1, if it may be served now. Finds only entries that were read by key before.
+    /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave an alias.
     fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
         let now = self.node.boot();
         let digest = self.digester.digest(key);
         self.caches.entries.hit(&digest, |entry| self.serve(entry, now))
     }
 
-    /// Returns the value in L1, if it may be served now. With `key`, later reads can find the entry by that key.
+    /// Returns the value in L1, if it may be served now. With `key`, adds the key's hash as an alias of the entry.
     fn read_l1_by_name(&self, name: &EntryName, key: Option<&[u8]>) -> Option<AnyValue> {
         let (now, entries) = (self.node.boot(), &self.caches.entries);
         entries.hit(&name.into(), |entry| {
@@ -573,11 +574,11 @@ impl CacheState {
     }
 }
 
-/// What a fill captured before it read its source.
+/// The invalidation state from before a value was loaded.
 #[derive(Debug)]
 struct FillCapture {
     versions: Captured,
-    /// The last applied position in each channel (partition) of the revocation log.
+    /// The last applied position in each channel of the revocation log.
     applied: Vec<Option<(Epoch, Position)>>,
 }
 

@@ -1,4 +1,5 @@
-//! Hashes tokens and cache keys into the fixed-size keys of L1's rows (its entries).
+//! Hashes tokens and the application's cache keys into *row keys*, the fixed-size IDs of L1's entries (*rows*). The
+//! hash functions are keyed with random secrets.
 
 use authmesh_proto::ident::EntryName;
 use highway::{HighwayHash as _, HighwayHasher, Key};
@@ -6,7 +7,6 @@ use siphasher::sip128::SipHasher13;
 
 use crate::ports::Entropy;
 
-/// The key of a row: an output of a keyed pseudo-random function.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RowKey([u64; 4]);
 
@@ -16,7 +16,7 @@ impl RowKey {
         self.0[0]
     }
 
-    /// The next 64 bits, which select an index shard or a thread cache's set, independently of the hash.
+    /// The next 64 bits, which select a shard of L1's index, or a set of the per-thread cache in front of it.
     pub(super) const fn second_word(&self) -> u64 {
         self.0[1]
     }
@@ -38,15 +38,15 @@ impl std::fmt::Debug for RowKey {
     }
 }
 
-/// Separates the derived hash keys of a verification policy and a cache namespace that have the same name.
+/// Separates the derived secrets of a verification policy and a cache namespace that have the same name.
 #[derive(Debug, Clone, Copy)]
 enum Domain {
     Tokens = 1,
     Cache = 2,
 }
 
-/// Makes 256-bit digests by HighwayHash, with a random key for each process. Digests never leave the process, so no one
-/// can find two tokens that collide.
+/// Makes 256-bit digests by HighwayHash, with a random secret for each process. Digests never leave the process, so no
+/// one can find two tokens that collide.
 pub(crate) struct Digester(HighwayHasher);
 
 impl Digester {
@@ -62,16 +62,16 @@ impl Digester {
 
     /// The digester of tokens under one policy. Its digests are independent of those under other policies.
     pub(crate) fn for_policy(&self, policy: &[u8]) -> Self {
-        Self(HighwayHasher::new(Key(self.derive_key(Domain::Tokens, policy))))
+        Self(HighwayHasher::new(Key(self.derive_secret(Domain::Tokens, policy))))
     }
 
     pub(crate) fn for_namespace(&self, namespace: &[u8]) -> KeyDigester {
-        let [first, second, ..] = self.derive_key(Domain::Cache, namespace);
+        let [first, second, ..] = self.derive_secret(Domain::Cache, namespace);
         KeyDigester(SipHasher13::new_with_keys(first, second))
     }
 
-    /// Derives a hash key from a policy or namespace (`context`), so that it need not be hashed for each digest.
-    fn derive_key(&self, domain: Domain, context: &[u8]) -> [u64; 4] {
+    /// Derives a secret from a policy or namespace (`context`), so that the context need not be hashed for each digest.
+    fn derive_secret(&self, domain: Domain, context: &[u8]) -> [u64; 4] {
         let mut hasher = self.0.clone();
         hasher.append(&[domain as u8]);
         hasher.append(context);
@@ -92,8 +92,8 @@ impl std::fmt::Debug for Digester {
     }
 }
 
-/// Makes the digests of a namespace's keys: 128 bits by SipHash-1-3, which is faster than HighwayHash for short keys.
-/// Its key is secret too. Two of 10 million keys collide with a probability of 2^-82.
+/// Hashes the cache keys of a namespace to 128 bits with SipHash-1-3, which is faster than HighwayHash for short input.
+/// Among 10 million cache keys, a collision has a probability of 2^-82.
 pub(crate) struct KeyDigester(SipHasher13);
 
 impl KeyDigester {

@@ -3,8 +3,8 @@
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
 //!
-//! A node is *coherent* while it holds a *lease*: a recent proof that it has every revocation. Otherwise it is *blind*.
-//! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster.
+//! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster. A *scope* is
+//! the keyed hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness.
 
 mod codec;
 mod driver;
@@ -74,18 +74,19 @@ const REQUEST_PATH_CALLS: [&str; 2] = ["read", "lease"];
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) address: String,
-    /// Identifies this run of the node.
+    /// A random ID, which is new each time the node starts.
     pub(crate) origin: Origin,
     /// The tolerated difference between clocks.
     pub(crate) max_skew: Duration,
     /// How long a proof of coherence is valid.
     lease: Duration,
     pub(crate) ports: Ports,
+    /// Encrypts and hashes with the key ring.
     pub(crate) codec: Arc<Codec>,
     pub(crate) validity: Validity,
     /// The newest revocations, for client services that stream them.
     pub(crate) feed: feed::RevocationFeed,
-    /// Lock order: first this, then the revocations.
+    /// Lock order: first the machine, then the revocations.
     machine: Mutex<NodeMachine>,
     pub(crate) statements: statements::Statements,
     extensions: Vec<Arc<dyn Extension>>,
@@ -96,24 +97,28 @@ pub(crate) struct Node {
     timings: OnceLock<Timings>,
     /// Events and errors that wait to be logged.
     pub(crate) reports: Reports,
+    /// The re-encryption of the revocations in Redis after the key ring has changed.
     rotation: rotation::Rotation,
+    /// Tracks the nodes that are still writing their revocations into an emptied Redis.
     pub(crate) joining: joining::JoinState,
     startup: startup::Startup,
+    /// The revocations that wait to be written to the snapshot.
     pub(crate) write_queue: write_queue::WriteQueue,
     /// Whether the node's revocations are saved in a snapshot.
     pub(crate) on_disk: AtomicBool,
     pub(crate) tasks: Tasks,
 }
 
-/// A hook for a module above the node. The node owns its extensions, so an extension must not own the node.
+/// Lets a higher layer, such as the cache, react to the node's events.
+/// The node owns its extensions, so an extension must not own the node.
 pub(crate) trait Extension: fmt::Debug + Send + Sync {
     /// Whether this extension serves this gossip request. The state machine serves all other requests.
     fn answers(&self, request: &[u8]) -> bool;
 
-    /// Answers the request in its own task, so that the driver does not wait.
+    /// Answers a member's request (`asked`) in its own task, so that the driver does not wait.
     fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked);
 
-    /// Called after an entry was invalidated.
+    /// Called after a cache entry was invalidated.
     fn dropped(&self, _name: &EntryName) {}
 
     /// Called before the node is coherent for the first time. The node is not coherent until this returns.
@@ -233,8 +238,8 @@ impl Node {
         ChannelId::all().map(|channel| machine.applied(channel)).collect()
     }
 
+    /// Only the first call has an effect.
     pub(crate) fn set_timings(&self, timings: Timings) {
-        // This is called only once.
         let _ = self.timings.set(timings);
     }
 
@@ -252,7 +257,7 @@ impl Node {
     /// The expiry of a revocation that is made now and covers tokens issued up to `not_before`.
     pub(crate) fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
         let machine = self.machine();
-        // Our clock may be behind that of Redis, or of the issuer.
+        // Our wall (*civil*) clock may be behind that of Redis, or of the issuer.
         let start = machine.latest_civil(now, self).max(not_before);
         machine.revocation_expires(now, start, self)
     }
@@ -263,6 +268,7 @@ impl Node {
     }
 
     /// The maximum token lifetime that revocations cover. It is lower for tokens issued before the limit was raised.
+    /// It follows from the *guarantees*: the members' promises of how long they keep revocations.
     pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>, now: Unix) -> Duration {
         let scope = lifetimes::scope(&self.codec.namer);
         let guarantees = lifetimes::known(&self.revocations(), scope);
@@ -281,12 +287,12 @@ impl Node {
         limits
     }
 
-    /// A Unix time, rounded down to the hour, that is at least an hour ago by all known clocks. Services that stream
-    /// revocations from this node can drop those that expired before it.
+    /// The expiry cutoff for services that stream revocations from this node: they can drop those that expired before
+    /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
     pub(crate) fn past(&self) -> Unix {
         let now = self.now();
         let cutoff = match self.machine().past_before(now) {
-            // Without a second clock, only the boot-time clock can confirm the wall-clock time.
+            // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
                 let started = self.feed.since;
                 let elapsed: Duration = now.boot.since(started.boot);
@@ -313,7 +319,6 @@ impl Node {
     }
 }
 
-// The ports, and calls of L2.
 impl Node {
     pub(crate) fn gossip(&self) -> Option<&Arc<dyn Gossip>> {
         self.ports.gossip.get()
@@ -389,7 +394,7 @@ impl Node {
         self.ask_l2("lease", call).await
     }
 
-    /// Extends a lease. Returns `false` if this node has lost the lease, or L2 failed.
+    /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.
     pub(crate) async fn renew_lease(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
         let call = self.ports.store.renew(name, nonce, ttl);
         self.ask_l2("renew", call).await == Some(true)
@@ -425,7 +430,7 @@ impl Node {
 pub(crate) struct Validity {
     /// Invalidation versions for verdicts and provider responses.
     pub(crate) versions: InvalidationVersions,
-    /// Invalidation versions for all other L1 entries. A lost statement may have invalidated any of them.
+    /// Invalidation versions for all other L1 entries. Unlike `versions`, they also rise when Redis loses statements.
     data_versions: InvalidationVersions,
     /// When the node last noticed that Redis had lost statements. 0: never.
     lost_at: AtomicU64,
@@ -448,7 +453,7 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    fn new(is_alone: bool, mark_cap: usize, now: Moment) -> Self {
+    fn new(is_alone: bool, max_revocations: usize, now: Moment) -> Self {
         Self {
             versions: InvalidationVersions::new(),
             data_versions: InvalidationVersions::new(),
@@ -456,7 +461,7 @@ impl Validity {
             all_verdicts: OnceLock::new(),
             clears: AtomicU64::new(0),
             revocation_counter: RevocationCounter::new(),
-            revocations: RwLock::new(Revocations::new(mark_cap)),
+            revocations: RwLock::new(Revocations::new(max_revocations)),
             coherent_until: AtomicU64::new(if is_alone { u64::MAX } else { 0 }),
             loaded: AtomicBool::new(false),
             cut_off: AtomicBool::new(false),
@@ -466,9 +471,8 @@ impl Validity {
         }
     }
 
-    /// The invalidation versions for a cache entry. `renews` is true for a provider's response about a token.
-    pub(crate) const fn versions_for(&self, renews: bool) -> &InvalidationVersions {
-        match renews {
+    pub(crate) const fn versions_for(&self, is_provider_response: bool) -> &InvalidationVersions {
+        match is_provider_response {
             true => &self.versions,
             false => &self.data_versions,
         }
@@ -476,7 +480,6 @@ impl Validity {
 
     /// Sets the tag whose invalidations [`Validity::clears`] counts.
     pub(crate) fn track_clears(&self, all_verdicts: ScopeId) {
-        // Set once, by the builder.
         let _ = self.all_verdicts.set(all_verdicts);
     }
 
@@ -658,12 +661,14 @@ impl SharedState for Node {
         scopes.iter().for_each(|scope| self.validity.wakes.revoked(*scope));
     }
 
+    /// Called after these revocations were added or extended.
     fn extended(&self, revocations: &[MarkKey]) {
         self.feed.add(revocations);
     }
 
     fn publish(&self, standing: Standing) {
         let validity = &self.validity;
+        // `standing` says whether the node may serve. It never may if its snapshot is from another key ring or cluster.
         let standing = match self.startup.is_held_permanently() {
             true => Standing::default(),
             false => standing,
@@ -685,6 +690,7 @@ impl SharedState for Node {
         validity.wakes.set_coherent(self.coherence().is_coherent());
     }
 
+    /// Called before a statement takes effect on this node.
     fn applies(&self, statement: &Statement, from: Source) {
         let counter = match from {
             Source::Here => &self.counters.statements_made,
@@ -702,6 +708,7 @@ impl SharedState for Node {
         Moment::ORIGIN.plus(self.tasks.started_at.elapsed())
     }
 
+    /// A lower bound on the clock of Redis.
     fn other_clock(&self, now: Now) -> Option<Unix> {
         self.ports.shared_clock.earliest(now)
     }

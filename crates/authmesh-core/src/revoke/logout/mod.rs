@@ -69,6 +69,7 @@ impl Revoker {
         let audit_id = logout.value.to_string();
         let mark = self.logout_mark(&issuer, logout);
         let receipt = PendingReceipt::new(issuer.url.to_string(), Some(audit_id), &mark, false);
+        // A replayed logout token submits nothing, and waits for the earlier revocation.
         let submitted = self.node().submit_once(mark)?;
         if submitted.is_new() {
             receipt.log();
@@ -79,11 +80,11 @@ impl Revoker {
     /// Warns if the logout of a single session revokes less than the operator expects.
     fn warn_if_ineffective(&self, issuer: &Issuer, logout: &token::Logout) {
         let node = self.node();
-        let lacks_sessions = self.verifier.shared.id_formats.lacks_sessions(&issuer.url);
-        if lacks_sessions {
+        let tokens_lack_session_ids = self.verifier.shared.id_formats.lacks_sessions(&issuer.url);
+        if tokens_lack_session_ids {
             node.counters.logouts_without_session.add();
         }
-        let (reason, message) = match (lacks_sessions, logout.has_subject) {
+        let (reason, message) = match (tokens_lack_session_ids, logout.has_subject) {
             (true, true) => (
                 "without_session",
                 "a logout token revokes only a session, but this issuer's access tokens have no session ID, so the \
@@ -135,7 +136,7 @@ impl Revoker {
     /// Verifies a logout token with the JWKS of its issuer.
     async fn check_logout(
         &self,
-        logout_rules: &BTreeMap<String, LogoutRules>,
+        rules_by_issuer: &BTreeMap<String, LogoutRules>,
         token: &[u8],
     ) -> Result<(Arc<Issuer>, token::Logout), LogoutError> {
         let shared = &self.verifier.shared;
@@ -148,19 +149,21 @@ impl Revoker {
         let find_rules = |url: &str| -> Option<(&LogoutRules, &Rules, KnownIssuer<'_>)> {
             let known_issuer = shared.find_logout_issuer(url)?;
             let name = known_issuer.name(url);
-            Some((logout_rules.get(name)?, policy.issuers.get(name)?, known_issuer))
+            Some((rules_by_issuer.get(name)?, policy.issuers.get(name)?, known_issuer))
         };
-        let (logout, rules, known_issuer) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
+        let (logout_rules, rules, known_issuer) = find_rules(url).ok_or(VerifyError::WrongIssuer)?;
         let algorithm = jws.header().algorithm();
-        let algorithms = logout.accepted_algorithms(rules.algorithms);
+        let algorithms = logout_rules.accepted_algorithms(rules.algorithms);
         if !algorithms.contains(algorithm) {
             return Err(VerifyError::from(JwsError::AlgorithmNotAllowed(algorithm)).into());
         }
-        let check = || token::check(logout, rules, jws.header().typ(), self.node().now().wall, &payload);
-        // Do not add a new issuer (from a template) for a token whose claims are invalid anyway.
+        let typ = jws.header().typ();
+        let check = || token::check(logout_rules, rules, typ, self.node().now().wall, &payload);
+        // Do not add a new issuer, which matches a URL pattern, for a token whose claims are invalid anyway.
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
         let key = check_signature(&keys, &jws, algorithms)?;
+        // As for access tokens, the key must be usable with this algorithm.
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;
         let logout = check()?;

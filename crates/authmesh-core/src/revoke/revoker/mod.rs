@@ -2,7 +2,8 @@
 //!
 //! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds a `Mark`, the stored
 //! form of a revocation, and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
-//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*).
+//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). An *order* is the
+//! caller's description of a revocation, and *tickets* report its progress after it was submitted.
 
 mod bulk;
 mod collapse;
@@ -63,11 +64,13 @@ pub(crate) struct Revoker {
     pub(crate) max_token_lifetime: Duration,
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
     allows_claim_revocations: bool,
+    /// Finds the stored plans to repeat a revocation later.
     pub(crate) reminders: Reminders,
-    /// Counts the revoked tokens of each subject.
+    /// Counts the revoked tokens of each subject, for [`Receipt::collapsed`].
     subjects: SubjectCounts,
     /// Throttles all bulk revocations together.
     pace: tokio::sync::Mutex<Pace>,
+    /// The cached list of the newest revocations.
     newest: Mutex<NewestCache>,
 }
 
@@ -100,6 +103,7 @@ impl Revoker {
             .filter(|(issuer, redis)| issuer.abs_diff(*redis) <= MAX_CLOCK_DIFFERENCE)
             .map(|(issuer, redis)| issuer.max(redis))
             .filter(|agreed_time| *agreed_time > now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()));
+        // Some providers, such as the table of token records, know the time better than this node does.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
         let remote_time = agreed_time.max(provider_time);
         Now {
@@ -109,29 +113,29 @@ impl Revoker {
     }
 
     /// An upper estimate of an issuer's time, so that a node with a slow clock does not miss the newest tokens. The
-    /// issuer's `Date` header and the Redis clock are capped at `latest`.
-    fn issuer_time(&self, issuer: &str, now: Now, latest: Unix) -> Option<Unix> {
+    /// issuer's `Date` header and the Redis clock are capped at `max_time`.
+    fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
         let shared = &self.verifier.shared;
-        let cluster_time = shared.node.ports.shared_clock.latest_civil(now, latest);
+        let redis_time = shared.node.ports.shared_clock.latest_civil(now, max_time);
         let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
-            (Some(issuer), _) => Some(issuer.time(now, latest)),
+            (Some(issuer), _) => Some(issuer.time(now, max_time)),
             (None, Some(upstream)) => Some(upstream.provider.time(now)),
-            // The issuer matches a template. This node has seen none of its tokens, but another node may have.
+            // The issuer may match a URL pattern. This node has seen none of its tokens, but another node may have.
             (None, None) => shared.find_issuer(issuer).map(|_| now.wall),
         };
-        estimate.map(|estimate| estimate.max(cluster_time))
+        estimate.map(|estimate| estimate.max(redis_time))
     }
 
     /// The issuers from which this node has accepted a token of the subject that no revocation of the subject covers.
     pub(crate) fn issuers_accepting(&self, subject: &str) -> Vec<String> {
         let shared = &self.verifier.shared;
-        let Some(seen) = &shared.id_formats.subjects else {
+        let Some(seen_subjects) = &shared.id_formats.subjects else {
             return Vec::new();
         };
         let values = [(ScopeKind::Subject, subject.as_bytes())];
         let mut issuers = shared.issuer_urls();
         issuers.retain(|issuer| {
-            let newest = seen.newest_token(issuer, subject);
+            let newest = seen_subjects.newest_token(issuer, subject);
             newest.is_some_and(|issued_at| self.revoked_by(issuer, issued_at, &values).is_none())
         });
         issuers
@@ -176,7 +180,8 @@ pub struct Receipt {
     pub missing: Vec<Confirmer>,
 }
 
-/// Parses `Receipt::scope`. Its type says `std::primitive::str`, because serde borrows a plain `&str` from the input.
+/// Parses `Receipt::scope`. That field's type is spelled `std::primitive::str`, because serde's derive would otherwise
+/// recognize `&str`, and require the input to live for `'static`.
 fn deserialize_scope<'de, D: Deserializer<'de>>(deserializer: D) -> Result<&'static str, D::Error> {
     let kind = ScopeKind::from_word(&String::deserialize(deserializer)?);
     Ok(kind.map_or("unknown", ScopeKind::as_str))
@@ -440,9 +445,9 @@ impl PendingReceipt {
         );
     }
 
-    /// Waits for the confirmations, and completes the receipt.
     async fn wait(self, node: &Node, mut tickets: Tickets, deadline: Instant) -> Receipt {
         let confirm = span!("authmesh.confirm");
+        // `whole`: every coherent node has applied the revocation.
         let progress = tickets.wait(deadline, |progress| progress.committed && progress.whole);
         let progress = progress.instrument(confirm).await;
         let (confirmed_by, missing) = tickets.confirmers(node);
@@ -458,7 +463,7 @@ impl PendingReceipt {
             Deduplication::Committed => true,
         };
         let committed = committed && node.write_queue.last_write().wait(deadline).await;
-        // Only the caller that submitted the revocation knows which members have applied it.
+        // Only the first submitter knows which members have applied it. This node is listed as missing to show that.
         let progress = Progress {
             committed,
             ..Progress::default()

@@ -2,7 +2,7 @@
 //!
 //! | characters | stand for |
 //! | --- | --- |
-//! | the first five | when the provider was called |
+//! | the first five | `called_at`: when the provider was called |
 //! | `~` and three others | a timestamp within 4 days of that time |
 //! | one of [`ABBREVIATIONS`] | the string that it abbreviates |
 //! | DEL and one other | the second character, literally |
@@ -36,17 +36,17 @@ const ESCAPE: char = '\u{7f}';
 const DIGITS: &[u8; 92] =
     br##"!#$%&'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[]^_`abcdefghijklmnopqrstuvwxyz{|}~"##;
 const BASE: u64 = DIGITS.len() as u64;
-/// A timestamp is encoded as its distance from `asked_at - TIME_OFFSET`.
+/// 4.5 days in seconds. A timestamp is stored as its distance from `called_at - TIME_OFFSET`, which is never negative.
 const TIME_OFFSET: u64 = BASE.pow(3) / 2;
 
-/// Encodes a response. Returns `None` if `asked_at`, the time of the call, does not fit into five base-92 digits.
-pub(super) fn pack(asked_at: Unix, claims: &str) -> Option<String> {
+/// Encodes a response. Returns `None` if `called_at` does not fit into five base-92 digits.
+pub(super) fn pack(called_at: Unix, claims: &str) -> Option<String> {
     let mut packed = String::new();
-    push_number(&mut packed, asked_at, 5)?;
+    push_number(&mut packed, called_at, 5)?;
     let mut rest = claims;
     while let Some(ch) = rest.chars().next() {
         let candidates = ABBREVIATIONS.iter().filter(|(_, word)| rest.starts_with(word));
-        let time = parse_time(rest).and_then(|time| (time + TIME_OFFSET).checked_sub(asked_at));
+        let time = parse_time(rest).and_then(|time| (time + TIME_OFFSET).checked_sub(called_at));
         rest = if let Some((code, word)) = candidates.max_by_key(|(_, word)| word.len()) {
             packed.push(*code);
             &rest[word.len()..]
@@ -67,13 +67,13 @@ pub(super) fn pack(asked_at: Unix, claims: &str) -> Option<String> {
 
 /// Returns the time of the call and the claims, or `None` if the input is not a packed response.
 pub(super) fn unpack(packed: &str) -> Option<(Unix, String)> {
-    let (asked_at, mut rest) = parse_number(packed, 5)?;
+    let (called_at, mut rest) = parse_number(packed, 5)?;
     let mut claims = String::new();
     while let Some(ch) = rest.chars().next() {
         rest = &rest[ch.len_utf8()..];
         if ch == TIME_MARKER {
             let (distance, remainder) = parse_number(rest, 3)?;
-            claims.push_str(&(asked_at + distance).checked_sub(TIME_OFFSET)?.to_string());
+            claims.push_str(&(called_at + distance).checked_sub(TIME_OFFSET)?.to_string());
             rest = remainder;
         } else if ch == ESCAPE {
             let literal = rest.chars().next()?;
@@ -86,7 +86,7 @@ pub(super) fn unpack(packed: &str) -> Option<(Unix, String)> {
             }
         }
     }
-    Some((asked_at, claims))
+    Some((called_at, claims))
 }
 
 /// Parses a leading ten-digit timestamp, if [`unpack`] would reproduce it exactly.
@@ -128,7 +128,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_comes_back(
-            asked_at in 0..END,
+            called_at in 0..END,
             distance in 0..1_000_000_u64,
             parts in proptest::collection::vec(prop_oneof![
                 any::<String>(),
@@ -138,10 +138,10 @@ mod tests {
                 proptest::sample::select(ABBREVIATIONS.map(|(_, word)| word.to_owned()).to_vec()),
             ], 0..8),
         ) {
-            let time = (asked_at + distance).saturating_sub(500_000).to_string();
+            let time = (called_at + distance).saturating_sub(500_000).to_string();
             let claims = parts.concat().replace("TIME", &time);
-            let packed = pack(asked_at, &claims).unwrap();
-            prop_assert_eq!(unpack(&packed), Some((asked_at, claims)));
+            let packed = pack(called_at, &claims).unwrap();
+            prop_assert_eq!(unpack(&packed), Some((called_at, claims)));
         }
 
         #[test]

@@ -21,7 +21,8 @@ impl IssuerTemplate {
             let problem = format!("{}: {problem}", self.pattern);
             Err(BuildError::new("issuer_template", problem))
         };
-        if !(MIN_LEARNED_ISSUERS..=limits::LEARNED_ISSUERS[1]).contains(&self.max_issuers) {
+        let [_default, max_learned_issuers] = limits::LEARNED_ISSUERS;
+        if !(MIN_LEARNED_ISSUERS..=max_learned_issuers).contains(&self.max_issuers) {
             return reject("must allow 8 to 4,096 learned issuers");
         }
         if self.burst == 0 || self.period.is_zero() {
@@ -31,7 +32,7 @@ impl IssuerTemplate {
             Some((scheme @ ("https" | "http"), rest)) => (scheme, rest),
             _ => return reject("must begin with https://"),
         };
-        let (host, port, path) = split(rest);
+        let (host, port, path) = split_host_port_path(rest);
         if port.is_some_and(|port| port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit())) {
             return reject("has a port that is not a number");
         }
@@ -144,7 +145,7 @@ impl Pattern {
         else {
             return false;
         };
-        let (host, port, path) = split(rest);
+        let (host, port, path) = split_host_port_path(rest);
         let path_matches = match (&self.path, path) {
             (Some(parts), Some(path)) => all_match(parts, path.split('/')),
             (None, None) => true,
@@ -181,8 +182,7 @@ impl Pattern {
     }
 }
 
-/// Splits a URL without its scheme into host, port and path.
-fn split(rest: &str) -> (&str, Option<&str>, Option<&str>) {
+fn split_host_port_path(rest: &str) -> (&str, Option<&str>, Option<&str>) {
     let cut = |text, at| match str::split_once(text, at) {
         Some((before, after)) => (before, Some(after)),
         None => (text, None),

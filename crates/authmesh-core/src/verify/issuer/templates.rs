@@ -54,10 +54,11 @@ impl IssuerTemplate {
     /// Creates a template with this pattern.
     #[must_use]
     pub fn new(pattern: impl Into<String>) -> Self {
+        let [default_max_issuers, _maximum] = limits::LEARNED_ISSUERS;
         Self {
             pattern: pattern.into(),
             allowed: BTreeMap::new(),
-            max_issuers: limits::LEARNED_ISSUERS[0],
+            max_issuers: default_max_issuers,
             burst: 10,
             period: Duration::from_secs(10),
             failure_delay: Duration::from_secs(30),
@@ -115,10 +116,10 @@ impl From<String> for IssuerTemplate {
     }
 }
 
-/// Makes the key source of an issuer that matches a template.
+/// Makes the JWKS client of an issuer that matches a template.
 pub(crate) type Factory = Box<dyn Fn(&str) -> Result<Arc<dyn KeySource>, UpstreamError> + Send + Sync>;
 
-/// How long an issuer on trial may have keys without a valid token. By default, this is less than half of the shortest
+/// How long an issuer stays on trial after its JWKS was fetched. By default, this is less than half of the shortest
 /// JWKS refresh interval, so that unused issuers are removed before their next refresh.
 const TRIAL_PERIOD: Duration = Duration::from_secs(10);
 /// A verified issuer is removed if its keys are not trusted and it has had no correctly signed token for this long.
@@ -164,9 +165,9 @@ pub(super) struct LearnedState {
     template: Weak<Template>,
     pub(super) template_name: Arc<str>,
     is_verified: AtomicBool,
-    /// When the issuer's last token arrived, in monotonic nanoseconds. After the trial, only genuine tokens count.
+    /// When the issuer's last token arrived, in monotonic nanoseconds. After the trial, only valid tokens count.
     last_used: AtomicU64,
-    /// The number of the last refresh that was charged to the budget.
+    /// The sequence number of the last JWKS refresh that was charged to the budget.
     last_charged: AtomicU64,
 }
 
@@ -248,7 +249,7 @@ impl Template {
     /// Learns a matching issuer. Its first fetch begins when a caller needs its keys.
     ///
     /// # Errors
-    /// [`VerifyError::CouldNotAsk`]: the budget is spent, the issuer has recently failed, or has no source.
+    /// [`VerifyError::CouldNotAsk`]: the budget is spent, the issuer has recently failed, or the factory failed.
     pub(crate) fn learn(self: &Arc<Self>, node: &Arc<Node>, issuer: &str) -> Result<Arc<Issuer>, VerifyError> {
         let now = node.boot();
         {
@@ -418,23 +419,26 @@ async fn maintain_issuer(template: Weak<Template>, issuer: Weak<Issuer>, node: A
         let Some(mut refreshes) = issuer.upgrade().map(|issuer| issuer.refreshes()) else {
             return;
         };
-        // `Err`: the issuer is gone.
+        // Waits for the first JWKS fetch. `Err`: the issuer is gone.
         if refreshes.wait_for(|completed| completed.number > 0).await.is_err() {
             return;
         }
-        let learned = issuer.upgrade();
-        let has_keys = learned.is_some_and(|issuer| issuer.is_trusted(node.boot()));
+        let has_keys = issuer.upgrade().is_some_and(|issuer| issuer.is_trusted(node.boot()));
         if has_keys {
             tokio::time::sleep(TRIAL_PERIOD).await;
         }
         let upgrade_both = || template.upgrade().zip(issuer.upgrade());
-        let Some((owner, learned)) = upgrade_both() else { return };
+        let Some((parent, learned)) = upgrade_both() else {
+            return;
+        };
         let failure = (!has_keys).then(|| learned.last_error());
-        owner.remove_if_on_trial(&node, &learned, failure.as_ref());
-        drop((owner, learned));
+        parent.remove_if_on_trial(&node, &learned, failure.as_ref());
+        drop((parent, learned));
         while refreshes.changed().await.is_ok() {
-            let Some((owner, learned)) = upgrade_both() else { return };
-            owner.remove_if_idle(&node, &learned);
+            let Some((parent, learned)) = upgrade_both() else {
+                return;
+            };
+            parent.remove_if_idle(&node, &learned);
         }
     };
     tokio::select! {

@@ -29,13 +29,14 @@ pub use ended::Ended;
 /// `Debug` shows the issuer, the key and the times, but no claims about the holder.
 pub struct Verdict {
     pub(crate) basis: Basis,
+    /// The claims as JSON, with fast access to the standard ones.
     packed: PackedClaims,
     pub(crate) expires_at: Unix,
-    /// `exp` plus the policy's leeway, or just `exp` if a provider has validated the token.
+    /// When the verdict expires: `exp` plus the policy's leeway, or just `exp` if a provider has validated the token.
     pub(crate) until: Unix,
     /// The keyed hashes of the token's subject, session, client and so on, which revocations match. Also its `iat`.
     pub(crate) revocable_by: TokenScopes,
-    /// Boxed, because few tokens are bound.
+    /// Boxed, because few tokens are bound to a DPoP key or a certificate.
     pub(crate) binding: Option<Box<Binding>>,
 }
 

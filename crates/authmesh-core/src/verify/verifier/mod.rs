@@ -8,7 +8,8 @@
 //!
 //! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1. The entry's
 //! *stamps* are copies of invalidation counters: if a counter has changed, the entry is out of date. A *recheck*
-//! confirms a signed token with its provider, and an *upstream* is a provider that the node calls.
+//! confirms a signed token with its provider, and an *upstream* is a provider that the node calls. A *presentation* is
+//! a token with the sender's proof of possession. A *template* is a URL pattern for issuers that are added on demand.
 
 mod age_limit;
 mod entry;
@@ -157,7 +158,7 @@ impl Verifier {
         rules.is_some_and(|rules| rules.without_issued_at)
     }
 
-    /// The maximum age of a verdict, including any temporary limit.
+    /// The maximum age of a verdict, including any temporary limit that an operator has set.
     fn max_age_now(&self) -> Duration {
         let limit = self.shared.temporary_limit.max_age_at(self.shared.now());
         limit.map_or(self.max_age, |limit| self.max_age.min(limit))
@@ -198,7 +199,8 @@ impl Verifier {
         self.answer_after_miss(presentation).await
     }
 
-    /// Verifies a token, ignoring its cached verdict. Forces no early recheck. For authmesh's own crates.
+    /// Verifies a token, ignoring its cached verdict, but not the cached result of a recheck.
+    /// For authmesh's own crates.
     #[doc(hidden)]
     pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
         let token = presentation.token();
@@ -292,7 +294,7 @@ impl Verifier {
         result
     }
 
-    /// Like [`Verifier::try_hit_presented`], and [keeps](Verifier::keep) the result without hashing the token again.
+    /// Like [`Verifier::try_hit_presented`], and [keeps](Verifier::keep) the result for reuse in the same request.
     ///
     /// # Errors
     /// As [`Verifier::try_hit_presented`].
@@ -353,6 +355,7 @@ impl Verifier {
             }
             return Ok(None);
         }
+        // `from..until` is the token's validity period, with leeway.
         if now.wall < entry.from {
             return Ok(None);
         }
@@ -368,9 +371,8 @@ impl Verifier {
                 VerdictSource::Keys(issuer) => issuer.is_trusted(now.boot) && self.has_key(issuer, entry),
                 VerdictSource::Rechecked(state) => {
                     let has_key = state.issuer.is_trusted(now.boot) && self.has_key(&state.issuer, entry);
-                    if has_key
-                        && (!state.needs_no_action(now.boot) || self.max_age < self.policy.policy.max_verdict_age)
-                    {
+                    let has_stricter_age_limit = self.max_age < self.policy.policy.max_verdict_age;
+                    if has_key && (!state.needs_no_action(now.boot) || has_stricter_age_limit) {
                         return self.finish_rechecked_hit(token, entry, state, now);
                     }
                     has_key
@@ -380,6 +382,7 @@ impl Verifier {
                     return Ok(None);
                 }
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => {
+                    // True for only one caller, once a background refresh is due.
                     if state.claim_refresh(now.boot) {
                         self.refresh_ahead(token, entry);
                     }
@@ -400,11 +403,7 @@ impl Verifier {
         let blind_for = self.check_coherence(now)?;
         Ok(Some(Answer {
             verdict: Arc::clone(&entry.verdict),
-            outcome: if blind_for.is_some() {
-                Outcome::Blind
-            } else {
-                Outcome::Hit
-            },
+            outcome: blind_for.map_or(Outcome::Hit, |_| Outcome::Blind),
             level: Level::L1,
             age,
             blind_for,
@@ -439,8 +438,8 @@ impl Verifier {
     pub(crate) fn check_coherence(&self, now: Now) -> Result<Option<Duration>, VerifyError> {
         match (self.shared.node.coherence_at(now.boot), self.when_blind) {
             (Coherence::Coherent, _) => Ok(None),
-            (Coherence::Blind(since), WhenBlind::Serve { at_most }) if since <= at_most => Ok(Some(since)),
-            (Coherence::Blind(since), _) => Err(VerifyError::Blind { blind_for: Some(since) }),
+            (Coherence::Blind(time), WhenBlind::Serve { at_most }) if time <= at_most => Ok(Some(time)),
+            (Coherence::Blind(time), _) => Err(VerifyError::Blind { blind_for: Some(time) }),
             (Coherence::NeverYet, _) => Err(VerifyError::Blind { blind_for: None }),
         }
     }
@@ -568,6 +567,7 @@ impl Verifier {
             claims::check(rules, jws.header().typ(), node.now().wall, &payload).map(drop)
         })?;
         let keys = self.shared.keys_for(issuer, &jws).await.inspect_err(|_| {
+            // Keeps an issuer from a template from being removed as unused during an outage.
             let now = node.now();
             issuer.record_use_if_genuine(now.boot, |old_keys| {
                 claims::check(rules, jws.header().typ(), now.wall, &payload).is_ok()
@@ -706,10 +706,8 @@ impl Verifier {
     /// Adds a miss to the miss report. Not called when an operator explains or revokes a token.
     fn record_miss(&self, token: &[u8], answer: &Result<Answer, VerifyError>) {
         if let Some(miss) = answer.as_ref().ok().filter(|answer| answer.level != Level::L1) {
-            let token = self.digest(token).word();
-            self.shared
-                .misses
-                .record_miss(self.shared.node.now(), &miss.verdict, token);
+            let (now, token_hash) = (self.shared.node.now(), self.digest(token).word());
+            self.shared.misses.record_miss(now, &miss.verdict, token_hash);
         }
     }
 

@@ -1,5 +1,5 @@
 //! Keeps a token's result for reuse within one request. Each use checks the result again, so that a revocation between
-//! two uses takes effect.
+//! two uses takes effect. An *answer* is a verdict, with how it was obtained. `Ended` says why it is no longer valid.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::cluster::node::Coherence;
 use crate::verify::policy::CompiledPolicy;
 use crate::verify::verdict::{Answer, Ended, Level, Outcome};
 
-/// For this long, an uncached result may be reused within its request, even by a verifier whose `max_age` is zero.
+/// For this long, a result that did not come from a cache may be reused in its request, even if `max_age` is zero.
 const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 
 /// An answer that is kept during a request, made by [`Verifier::keep`]. Does not contain the token.
@@ -71,7 +71,7 @@ impl Kept {
             Some(Ended::KeysUntrusted) => {
                 return Err(VerifyError::CouldNotAsk {
                     what: "the issuer's signing keys could not be refreshed for too long".into(),
-                    retry_after: SAME_REQUEST_WINDOW,
+                    retry_after: Duration::from_secs(1),
                 });
             }
             Some(Ended::Blind { blind_for }) => return Err(VerifyError::Blind { blind_for }),
@@ -83,7 +83,7 @@ impl Kept {
         let now = node.boot();
         answer.age = answer.age.saturating_add(now.since(self.kept_at));
         answer.blind_for = match node.coherence_at(now) {
-            Coherence::Blind(since) => Some(since),
+            Coherence::Blind(blind_for) => Some(blind_for),
             Coherence::Coherent | Coherence::NeverYet => None,
         };
         answer.outcome = match (answer.blind_for, answer.outcome, answer.level) {
@@ -165,10 +165,10 @@ impl Verifier {
             Level::Source => self.max_age.max(SAME_REQUEST_WINDOW),
             _ => self.max_age,
         };
-        let has_age_limit = self.max_age < self.policy.policy.max_verdict_age;
+        let has_stricter_age_limit = self.max_age < self.policy.policy.max_verdict_age;
         if kept.answer.outcome == Outcome::Stale {
-            // The stale limit was already checked, but not every route accepts stale results.
-            if self.sensitive || has_age_limit {
+            // The time limit for stale-serve was already checked, but not every route accepts stale results.
+            if self.sensitive || has_stricter_age_limit {
                 return None;
             }
         } else if age >= limit {

@@ -97,11 +97,10 @@ impl Verifier {
         if !node.reports.admits_refusal(node.boot(), refusal.reason) {
             return;
         }
-        let token = refusal
-            .token
-            .map(|token| UnverifiedClaims::parse(token, refusal.reason));
-        let token = token.unwrap_or_default();
-        let rules = token.issuer.as_deref().and_then(|issuer| {
+        let parse = |token| UnverifiedClaims::parse(token, refusal.reason);
+        let claims = refusal.token.map(parse).unwrap_or_default();
+        // The issuer is either configured, or matches a URL pattern (an issuer template).
+        let rules = claims.issuer.as_deref().and_then(|issuer| {
             if self.shared.is_configured(issuer) {
                 return self.policy().issuers.get(issuer);
             }
@@ -113,9 +112,9 @@ impl Verifier {
         tracing::info!(
             target: "authmesh::refused",
             reason = refusal.reason, method, host, path,
-            issuer = token.issuer, issuer_known = token.issuer.as_ref().map(|_| rules.is_some()),
-            audience = token.audience, accepted_audiences = audiences,
-            client = token.client, kid = token.kid, alg = token.alg, hint = token.hint,
+            issuer = claims.issuer, issuer_known = claims.issuer.as_ref().map(|_| rules.is_some()),
+            audience = claims.audience, accepted_audiences = audiences,
+            client = claims.client, kid = claims.kid, alg = claims.alg, hint = claims.hint,
             "a request was rejected: {}", refusal.what
         );
     }

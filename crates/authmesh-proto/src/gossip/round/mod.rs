@@ -1,6 +1,7 @@
 //! Rounds of polls: which members a node polls, and which *statements* (revocations and invalidations) it sends along.
 //! A completed poll gives *evidence* that the node has everything that the member had applied. A node is *calm*, and
-//! polls rarely, while Redis renews its lease. Members are identified by their *origins*.
+//! polls rarely, while Redis renews its lease. The *view* is the node's list of members, each identified by its
+//! *origin* (a random ID). A node has *joined* once every member in its view knows it.
 
 mod pace;
 mod push;
@@ -17,14 +18,15 @@ use crate::time::Moment;
 pub(super) use pace::{FETCHES_EVIDENCE, Pace};
 pub(super) use push::{DeferredBroadcast, PushBudget};
 
-/// The size of a request or item without its statements.
+/// The size of a poll or a broadcast without its statements.
 const FRAME_BYTES: usize = 32;
+/// The size of a statement's length prefix.
 pub(super) const LENGTH_BYTES: usize = 3;
 /// The size of an element of [`Ask::confirm`].
 const MAX_CONFIRMATION_BYTES: usize = 10;
-/// After this many periods, a poll counts as lost, and a member that SWIM does not reach is polled again.
+/// After this many rounds' time, a poll counts as lost, and a member that SWIM does not reach is polled again.
 const RETRY_PERIODS: u32 = 5;
-/// A calm node polls every member within this many rounds, while the member still has the changes since the last poll.
+/// A calm node polls every member within this many rounds, before the member discards the changes since the last poll.
 const MAX_CALM_ROUNDS: usize = 256;
 /// A node that lacks evidence polls every member within this many rounds, which is about half a lease.
 const MAX_EVIDENCE_ROUNDS: usize = 8;
@@ -37,6 +39,7 @@ impl Gossip {
         let mut targets = self.missing_confirmers(now);
         match self.pace {
             Pace::Calm { next_poll } => {
+                // A calm node needs no timer: each renewal of its lease by Redis starts a round if a poll is due.
                 if targets.is_empty() {
                     self.next_round = Moment::NEVER;
                 }
@@ -83,8 +86,8 @@ impl Gossip {
             return reachable.into_iter().collect();
         }
         let own_index = reachable.partition_point(|origin| *origin < self.me.origin);
-        let strides = usize::BITS - reachable.len().leading_zeros();
-        let stride = 1usize << (self.rounds % u64::from(strides.max(1)));
+        let stride_count = usize::BITS - reachable.len().leading_zeros();
+        let stride = 1usize << (self.rounds % u64::from(stride_count.max(1)));
         // This node is not in the list, so index `own_index` is its successor.
         let mut targets = BTreeSet::from([reachable[(own_index + stride - 1) % reachable.len()]]);
         while targets.len() < self.config.fanout {
@@ -96,11 +99,12 @@ impl Gossip {
 
     /// Whether a member may not know this node, has never responded, or may not know that another member was removed.
     fn is_unsettled(&self, origin: &Origin, member: &Member) -> bool {
-        let is_unknown = match self.view.joined {
+        let has_never_responded = match self.view.joined {
+            // Every response lists the protocol versions that the member speaks.
             true => member.speaks.versions.is_empty(),
             false => member.completed_at.is_none(),
         };
-        !member.knows_me || is_unknown || self.view.removed.is_unaware(origin)
+        !member.knows_me || has_never_responded || self.view.removed.is_unaware(origin)
     }
 
     /// Unsettled members are polled more often than others, so that a node joins even a large cluster within seconds.
@@ -165,7 +169,7 @@ impl Gossip {
     }
 
     /// Polls one member, and pushes statements to it: `unsent`, or else those whose confirmation a caller waits for.
-    /// Returns the ID of the exchange, or `None` if the member has no address.
+    /// Returns the ID that pairs the request with its response, or `None` if the member has no address.
     fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementName]) -> Option<u64> {
         let to = self.view.peer(&origin).filter(|peer| !peer.address.is_empty())?;
         // Awaited statements may be many, so only the regular rounds carry them.
@@ -180,7 +184,8 @@ impl Gossip {
             false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
         };
         let pushed = self.pushable(&names);
-        // A member learns such news only by its own polls. Setting `evidence` makes it poll at full speed.
+        // The member learns three things only by its own polls: statements that did not fit, channels that this node
+        // has invalidated (`dirty`), and removed members. The flag `evidence` makes it poll at full speed.
         let has_news = pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
         let to_confirm: Vec<StatementName> = pushed.iter().map(|(name, _)| *name).collect();
         let request = Request::Ask(Ask {

@@ -83,7 +83,7 @@ impl Timer for SystemTimer {
     }
 }
 
-/// The environment of a command. It has no `Debug`, because the variables contain the credential.
+/// The environment of a command. It has no `Debug`, because `env` may contain the admin credential.
 pub(crate) struct Io<'a> {
     pub(crate) stdin: &'a mut dyn Read,
     pub(crate) stdout: &'a mut dyn Write,

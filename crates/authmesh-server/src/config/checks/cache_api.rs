@@ -30,10 +30,10 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         // The admin API is disabled without a credential.
         let credentials = ["admin.token", "admin.token_file", "admin.operators_file"];
         let has_admin_api = credentials.iter().any(|path| settings.is_set(path));
-        let mut others = vec!["server.listen"];
-        others.extend(has_admin_api.then_some("admin.listen"));
-        others.push("logout.listen");
-        check_port(settings, LISTEN, &others, "the cache", problems);
+        let mut other_listeners = vec!["server.listen"];
+        other_listeners.extend(has_admin_api.then_some("admin.listen"));
+        other_listeners.push("logout.listen");
+        check_port(settings, LISTEN, &other_listeners, "the cache", problems);
     } else if (address.is_some() || has_token)
         && ![LISTEN, TOKEN, TOKEN_FILE].iter().any(|path| settings.is_invalid(path))
     {

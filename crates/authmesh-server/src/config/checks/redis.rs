@@ -37,7 +37,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         let message = "mixes URLs with and without TLS: use rediss:// for all of them.";
         problems.report(settings, "redis.url", message);
     } else if !uses_tls {
-        check_plaintext(settings, urls, problems, warnings);
+        check_without_tls(settings, urls, problems, warnings);
     }
     if !settings.is_set("cluster.key_ring_file") {
         let message = "is missing: nodes that share a Redis need the same key ring. Create one with `authmesh keyring \
@@ -60,7 +60,7 @@ fn check_client_cert_pair(settings: &ValueMap, problems: &mut Diagnostics) {
     }
 }
 
-/// Checks the password file of a section, which has the settings `password` and `password_file`.
+/// Checks `SECTION.password_file`. `SECTION.password` comes from an environment variable, and takes precedence.
 pub(crate) fn check_password(
     settings: &ValueMap,
     section: &str,
@@ -80,6 +80,7 @@ pub(crate) fn check_password(
     }
     match read_password(path) {
         Err(message) => problems.push(location, setting, message),
+        // `bare` strips the characters that the warning lists.
         Ok(password) if bare(password.expose()) != password.expose() => warnings.push(
             location,
             setting,
@@ -96,8 +97,7 @@ pub(crate) fn read_password(path: &Path) -> Result<Secret, String> {
     Secret::password(&text).map_err(|error| format!("names a file that {error}"))
 }
 
-/// Checks the settings of a Redis without TLS.
-fn check_plaintext(settings: &ValueMap, urls: &[String], problems: &mut Diagnostics, warnings: &mut Diagnostics) {
+fn check_without_tls(settings: &ValueMap, urls: &[String], problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     for setting in TLS_FILES {
         if settings.is_set(setting) {
             let message = "is set, but redis.url does not use TLS: use rediss://.";

@@ -22,13 +22,13 @@ pub struct Config {
     pub admin: Admin,
     /// Named users of the admin API, each with a role and a credential.
     pub operators: Vec<Operator>,
-    /// The listener for logout tokens.
+    /// The listener for OpenID Connect back-channel logout.
     pub logout: Logout,
     /// The Redis that the nodes share. Default: none.
     pub redis: Option<Redis>,
     /// Direct communication between nodes. Default: none.
     pub gossip: Option<Gossip>,
-    /// The section `[revocations]`, which configures the snapshot on disk.
+    /// The section `[revocations]` (*marks* is their internal name), which configures the snapshot on disk.
     pub marks: Marks,
     /// Sizes and lifetimes of data in memory.
     pub cache: Cache,

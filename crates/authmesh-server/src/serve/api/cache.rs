@@ -33,6 +33,7 @@ const MAX_VALUE_BYTES: usize = 256 << 10;
 /// Bounds the memory of namespaces, which are never freed.
 const MAX_NAMESPACES: usize = 1024;
 const MAX_KEY_BYTES: usize = 4096;
+const MAX_TAGS: usize = 16;
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
 const MAX_TTL: Duration = Duration::from_secs(86_400);
 
@@ -142,7 +143,7 @@ impl QueryOptions {
                 "tag" if value.is_empty() => return Err(reject("`tag` is empty".to_owned())),
                 "tag" => {
                     options.tags.push(value);
-                    options.tags.len() <= 16
+                    options.tags.len() <= MAX_TAGS
                 }
                 "by" => {
                     let by = value
@@ -171,7 +172,7 @@ async fn read(State(app): SharedState, path: EntryPath) -> Result<Response, Prob
     if let Some(value) = cache.get(&key).await {
         return Ok(([(CONTENT_TYPE, "application/json")], value.get().to_owned()).into_response());
     }
-    // Counters live in Redis. If Redis is unavailable, report a miss, as for values.
+    // The key may name a counter instead. If Redis is unavailable, report a miss, as for values.
     match cache.counter(&key).await {
         Ok(Some(count)) => Ok(Json(count).into_response()),
         _ => Err(Problem::new(problem::NOT_FOUND, "the cache has no value for this key")),
@@ -218,10 +219,10 @@ async fn write(
 
 async fn remove(State(app): SharedState, path: EntryPath) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
-    let is_removed = cache.remove(&key).await?;
-    // While Redis is unavailable, a counter cannot be reset, so the caller has to retry.
+    let is_committed = cache.remove(&key).await?;
+    // The key may also name a counter. If Redis is unavailable, the response says not committed, so the caller retries.
     let is_reset = cache.reset(&key).await.is_ok() || app.mesh.health().redis == RedisHealth::NotUsed;
-    Ok(Json(json!(ChangeResult::new(is_removed && is_reset))))
+    Ok(Json(json!(ChangeResult::new(is_committed && is_reset))))
 }
 
 /// Invalidates the entries with any of the tags, or else the whole namespace.

@@ -12,7 +12,8 @@ pub(crate) fn no_store(response: Response) -> Response {
     with_header(response, CACHE_CONTROL, "no-store")
 }
 
-/// Like [`no_store`], but also covers HTTP/1.0 caches, as OAuth requires (RFC 6749 section 5.1).
+/// Like [`no_store`], but also covers HTTP/1.0 caches, as OAuth requires (RFC 6749 section 5.1). It is `async`
+/// for axum's `map_response`.
 pub(crate) async fn oauth_no_store(response: Response) -> Response {
     with_header(no_store(response), PRAGMA, "no-cache")
 }

@@ -21,19 +21,22 @@ use crate::config::{
 use crate::serve::ServeError;
 use crate::serve::base::reload::{FileContent, ReadFn, WatchedFile, WatchedFiles};
 
+/// The provider chooses these secrets, so any length is accepted.
+const MIN_SECRET_BYTES: usize = 1;
+
 /// Creates the clients for one issuer. They share a connection pool.
 #[derive(Debug)]
 pub(crate) struct IssuerClients {
     pub(crate) issuer: Issuer,
     http: HttpClient,
-    /// The file watcher and the issuer's configuration section. `None` if files are read only once.
+    /// The file watcher, and the prefix of the issuer's settings, such as `issuers[0]`. `None`: no file is watched.
     files: Option<(WatchedFiles, String)>,
 }
 
 /// How an OAuth client authenticates at the issuer.
 #[derive(Debug, Clone)]
 struct ClientSettings {
-    /// The configuration section, for messages.
+    /// `upstream` or `sign_out`, for messages.
     section: &'static str,
     id: String,
     method: AuthMethod,
@@ -238,6 +241,7 @@ impl IssuerClients {
         }
     }
 
+    /// Calls `set_auth` whenever the credential's file changes.
     fn watch_credential(
         &self,
         client: ClientSettings,
@@ -255,7 +259,7 @@ impl IssuerClients {
                 (path, "token_file", "bearer token", read_bearer_token)
             }
             (None, Some(path)) => (path, "client_secret_file", "client secret", |path| {
-                read_secret(path, 1).map(ClientCredential::Secret)
+                read_secret(path, MIN_SECRET_BYTES).map(ClientCredential::Secret)
             }),
             (None, None) => return,
         };
@@ -296,10 +300,9 @@ impl ClientSettings {
 }
 
 fn read_bearer_token(path: &Path) -> Result<ClientCredential, String> {
-    read_secret(path, 1).map(ClientCredential::BearerToken)
+    read_secret(path, MIN_SECRET_BYTES).map(ClientCredential::BearerToken)
 }
 
-/// Returns the rules for introspection and userinfo responses.
 pub(crate) fn upstream_rules(
     issuer: &Issuer,
     upstream: &IssuerUpstream,

@@ -34,7 +34,7 @@ struct Hosts {
     normalized: Vec<Option<String>>,
 }
 
-/// Treated as `GET` unless a route lists it explicitly.
+/// A route for `GET` also matches this method.
 pub(crate) const HEAD: &str = "HEAD";
 
 /// Whether a request fulfils a condition of a route.
@@ -179,8 +179,8 @@ impl<'a> OriginalRequest<'a> {
     }
 
     /// Picks a configured origin: an exact match, else one with the same host, else the first.
-    fn public_origin<'b>(&self, url: Option<(&str, &str)>, origins: &'b [String]) -> Option<&'b str> {
-        let url = url.map(|(scheme, authority)| format!("{scheme}://{authority}"));
+    fn public_origin<'b>(&self, proxy_origin: Option<(&str, &str)>, origins: &'b [String]) -> Option<&'b str> {
+        let url = proxy_origin.map(|(scheme, authority)| format!("{scheme}://{authority}"));
         let is_same = |origin: &&String| {
             url.as_ref()
                 .is_some_and(|url| RequestUri::absolute(origin).is_same(RequestUri::absolute(url)))
@@ -194,8 +194,8 @@ impl<'a> OriginalRequest<'a> {
     }
 }
 
-/// Whether a method is one of these. `HEAD` is `GET` without the body (RFC 9110 section 9.3.2). The result for `get` is
-/// [`Match::Maybe`], because some frameworks treat it like `GET`.
+/// Whether a method is one of these. `HEAD` is `GET` without the body (RFC 9110 section 9.3.2). A method in another
+/// case, such as `get`, gives [`Match::Maybe`], because some frameworks ignore the case.
 pub(super) fn match_method(method: Option<&str>, methods: &[String]) -> Match {
     let Some(method) = method else {
         return Match::Maybe;
@@ -212,7 +212,8 @@ pub(super) fn match_method(method: Option<&str>, methods: &[String]) -> Match {
     }
 }
 
-/// Adds `X-Forwarded-*` headers for gateways that keep the client's method and host, and append its path to `prefix`.
+/// Some gateways send no `X-Forwarded-*` headers. They keep the client's method and host, and append the client's path
+/// to `prefix`. This adds those headers to such a request.
 ///
 /// Fails if there is no host, or if headers describe another request. The HTTP library cuts a path at `#`, so gateways
 /// must reject such paths themselves, as Envoy does.

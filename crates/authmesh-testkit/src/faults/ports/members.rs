@@ -26,7 +26,7 @@ impl<T: Members + ?Sized> Members for Faulty<T> {
                 id: id.clone(),
                 sealed: sealed.clone(),
             };
-            // Faults treat this call as `announce`, whose result is only the time, so the flag is returned separately.
+            // Faults treat this call as `announce`, which returns only Redis's time, so the flag travels separately.
             let was_registered = AtomicBool::new(true);
             let forward = || -> BoxFuture<'_, Result<Duration, PortError>> {
                 Box::pin(async {

@@ -1,5 +1,5 @@
 //! The `authmesh doctor` checks of this machine's gossip addresses, and of the seeds (the addresses through which a
-//! node joins the cluster). A node is coherent while it can prove that it has every revocation, and blind otherwise.
+//! node joins the cluster).
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -35,10 +35,10 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
         check_advertised_address(gossip, &seeds, report).await;
     }
     match gossip.expect.filter(|_| config.redis.is_none()) {
-        Some(expect) => report.info(format!(
+        Some(expected_nodes) => report.info(format!(
             "no Redis: the cluster forms when {} have discovered each other. Without snapshots, revocations are lost \
              if all nodes stop",
-            count(expect as u64, "node", "nodes")
+            count(expected_nodes as u64, "node", "nodes")
         )),
         None => report
             .ok("nodes stay coherent while Redis is unavailable, and can detect a Redis that withholds revocations"),

@@ -1,4 +1,4 @@
-//! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API.
+//! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API. A *row* is one element.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::list::{List, MAX_VALUES, too_many_values};
 use crate::cli::common::text::sanitize;
 
-/// Values stay unparsed, so that long numbers keep all digits and the position of a row gives its line.
+/// Values stay unparsed, so that long numbers keep all digits.
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Removes leading comments and the fence of a Markdown code block. Also returns the number of removed leading lines.
@@ -73,6 +73,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
     }
     let (mut list, mut line, mut position) = (List::default(), skipped_lines + 1, 0);
     for row in rows {
+        // Each row is a slice of `text`, so its address gives its offset.
         let start = row.get().as_ptr().addr() - text.as_ptr().addr();
         line += text[position..start].matches('\n').count();
         position = start;

@@ -1,4 +1,5 @@
-//! `authmesh revoke`: revokes tokens on every node.
+//! `authmesh revoke`: revokes tokens on every node. A *target* selects the tokens, such as those of a subject. It is
+//! *broad* if it covers many users. A `SignOutResult` is a receipt, plus the result of ending sessions at the provider.
 
 mod bulk;
 mod journal;
@@ -207,6 +208,7 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                 writeln!(io.stdout, "{output}")?;
             } else {
                 for (index, receipt) in receipts.iter().enumerate() {
+                    // `at` is the index of the target. With `--all-issuers`, a target has one receipt for each issuer.
                     let target = targets.get(receipt.at.unwrap_or(index)).or(targets.first());
                     let mut label = target.map_or_else(|| receipt.scope().to_owned(), Target::label);
                     if let Some(issuer) = receipt.issuer.as_ref().filter(|_| args.all_issuers) {
@@ -249,10 +251,10 @@ fn read_token_file(path: &Path) -> Result<String, Failure> {
     }
 }
 
-/// The body of a 409 response to a broad revocation, which is one that covers many users.
+/// The body of a 409 response to a broad revocation.
 #[derive(Deserialize)]
 struct ConfirmationRequest {
-    /// The value that the request must repeat in its field `confirm`.
+    /// The value that the request must repeat in its field `confirm`. It is unrelated to the option `--confirm`.
     confirm: String,
     /// Number of matching tokens in the node's cache.
     verdicts: u64,
@@ -331,10 +333,10 @@ impl RevokeArgs {
         }
     }
 
-    /// Describes a revocation that covers many users. For a whole issuer, `name` is the issuer's URL, if known.
-    fn describe_consequences(&self, target: &Target<'_>, name: Option<&str>) -> String {
+    /// Describes a broad revocation. `issuer_url` is read only if the target is a whole issuer.
+    fn describe_consequences(&self, target: &Target<'_>, issuer_url: Option<&str>) -> String {
         let issuer = self.describe_issuer();
-        if target.field == "whole_issuer" && name.is_some_and(|name| name.ends_with(API_KEYS_SUFFIX)) {
+        if target.field == "whole_issuer" && issuer_url.is_some_and(|url| url.ends_with(API_KEYS_SUFFIX)) {
             return format!("This permanently revokes every API key of {issuer}. Their owners need new keys.");
         }
         if target.field == "whole_issuer" {

@@ -1,5 +1,5 @@
-//! Prints the receipt of a revocation, and selects the exit code. A receipt lists effects: one for each part of a
-//! sign-out, such as the commit or the call to the provider.
+//! Prints the receipt of a revocation, and selects the exit code. A receipt (`SignOutResult`) lists *effects*: the
+//! result of each step, such as the commit, or the call that ends the user's sessions at the provider.
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};

@@ -24,7 +24,7 @@ pub(crate) struct ForwardSettings {
     /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
     pub(super) routes: Routes,
-    /// The services that may call `/introspect`, `/revoke` and `/follow`.
+    /// The services that may call `/introspect`, `/revoke` and `/follow` (the stream of revocations).
     pub(super) clients: Clients,
 }
 
@@ -32,17 +32,17 @@ impl ForwardSettings {
     /// Fails if the policy of a route is contradictory.
     pub(crate) fn from_config(config: &Config, mesh: &AuthMesh) -> Result<Self, ServeError> {
         let headers = &config.server.headers;
-        let name = |name: &Option<String>| name.as_ref().and_then(|name| name.parse().ok());
+        let header_name = |name: &Option<String>| name.as_ref().and_then(|name| name.parse().ok());
         let mut source = match &config.server.cookie {
             Some(cookie) if config.server.header_first => TokenSource::header().or_cookie(cookie).header_first(),
             Some(cookie) => TokenSource::header().or_cookie(cookie),
             None => TokenSource::header(),
         };
-        if let Some(header) = name(&config.server.token_header) {
+        if let Some(header) = header_name(&config.server.token_header) {
             source = source.or_header(header);
         }
-        let cert_header: Option<HeaderName> = name(&config.possession.client_cert_header);
-        let guard = |verifier| {
+        let cert_header: Option<HeaderName> = header_name(&config.possession.client_cert_header);
+        let new_guard = |verifier| {
             let guard = Guard::new(verifier)
                 .token_source(source.clone())
                 .explain(config.server.explain);
@@ -53,13 +53,13 @@ impl ForwardSettings {
         };
         Ok(Self {
             identity: IdentityHeaders {
-                subject: name(&headers.subject),
-                issuer: name(&headers.issuer),
-                client: name(&headers.client),
-                scopes: name(&headers.scopes),
-                session: name(&headers.session),
-                email: name(&headers.email),
-                expires: name(&headers.expires),
+                subject: header_name(&headers.subject),
+                issuer: header_name(&headers.issuer),
+                client: header_name(&headers.client),
+                scopes: header_name(&headers.scopes),
+                session: header_name(&headers.session),
+                email: header_name(&headers.email),
+                expires: header_name(&headers.expires),
             },
             claims: claim_headers(&config.server.claim_headers)?,
             public_origins: config.possession.origins.clone(),
@@ -69,7 +69,7 @@ impl ForwardSettings {
                 &config.routes,
                 Route::fallback(config.cluster.when_blind),
                 config.server.ignore_path_case,
-                guard,
+                new_guard,
             )?,
             source,
             cert_header,

@@ -24,7 +24,7 @@ const MAX_LOGS_PER_MINUTE: u32 = 10;
 /// The authenticated caller, as a request extension.
 #[derive(Debug, Clone)]
 pub(crate) enum Caller {
-    /// The admin API has checked the role.
+    /// A user of the admin API, which has already checked the user's role.
     Operator,
     Service {
         /// The key's scopes for this API, without [`SCOPE_PREFIX`].
@@ -107,7 +107,7 @@ impl ServiceGuard {
         let action = format!("{} {path}", request.method());
         request.extensions_mut().insert(caller);
         let response = next.run(request).await;
-        // Refreshing and signing are not logged: they are frequent, and of no interest to operators.
+        // A handler sets `AuditSubject` to what it changed. Refreshing and signing set none, because they are frequent.
         if let Some(AuditSubject(subject)) = response.extensions().get() {
             let subject = &*without_tokens(subject);
             tracing::info!(target: "authmesh::audit", action, about = subject, by = key_id, "a service changed token records");
@@ -137,6 +137,7 @@ impl ServiceGuard {
 }
 
 enum CallerError {
+    /// Says what the caller sent instead of a valid API key.
     Credential(&'static str),
     Unavailable(VerifyError),
 }

@@ -1,7 +1,8 @@
 //! The HTTP API for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
 //!
-//! Services call a separate listener, with an API key from the same table. Operators use the admin API, and only they
-//! may grant scopes such as `tokens:issue`. The public keys are served on the forward-auth listener.
+//! Services call this API on its own listener, and authenticate with an API key that is itself a token record.
+//! Operators call it through the admin API, and only they may grant scopes such as `tokens:issue`. The JWKS for the
+//! tokens that authmesh signs is served on the forward-auth listener.
 
 mod api;
 mod caller;

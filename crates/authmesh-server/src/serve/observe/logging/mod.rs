@@ -1,4 +1,5 @@
-//! Sets up the log on standard error, together with the audit trail and the export of traces.
+//! Sets up the log on standard error, together with the export of traces and the audit *trail*. The trail writes
+//! audit events to its own *sinks*: standard error, a file or a collector.
 
 mod lines;
 
@@ -63,12 +64,14 @@ where
     EnvFilter: Filter<S>,
 {
     let not_trail = filter_fn(move |metadata| !(trail_uses_stderr && entry_kind(metadata.target()).is_some()));
-    // Without the hint, every debug event would be passed to this filter.
+    // `and` takes the stricter level hint, but has none unless both filters have one. Without a hint, `tracing`
+    // could not skip disabled levels early.
     filter.and(not_trail.with_max_level_hint(LevelFilter::TRACE))
 }
 
 fn filter(level: &str) -> EnvFilter {
     let directives = std::env::var("AUTHMESH_LOG").unwrap_or_default();
+    // `bare` strips surrounding white space and quotation marks.
     match bare(&directives) {
         "" => EnvFilter::new(level),
         directives => EnvFilter::try_new(directives).unwrap_or_else(|error| {

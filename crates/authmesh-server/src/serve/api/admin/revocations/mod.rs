@@ -1,4 +1,5 @@
-//! `POST /v1/revocations`: one revocation, or a batch that succeeds or fails as a whole.
+//! `POST /v1/revocations`: one revocation, or a batch that succeeds or fails as a whole. A *sign-out* is a revocation
+//! at one issuer, with its follow-up work, such as ending the user's sessions at the provider.
 
 pub(super) mod bulk;
 pub(super) mod list;
@@ -44,10 +45,11 @@ pub(crate) async fn revoke(
 ) -> Result<Json<RevokeResponse>, Problem> {
     match body {
         OneOrMany::One(body) => {
-            let count = query.is_ok_and(|Params(query)| query.count);
+            // A malformed query must not stop a revocation.
+            let counts_evicted = query.is_ok_and(|Params(query)| query.count);
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
-            let requests = body.into_sign_outs(&app, &sender, None, count).await?;
+            let requests = body.into_sign_outs(&app, &sender, None, counts_evicted).await?;
             let mut receipts = app.node.sign_out(requests, wait).await.map_err(|batch| batch.error)?;
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
