@@ -25,7 +25,6 @@ type Versions = Arc<[AtomicU64]>;
 /// A running database: `GET /RECORD` returns the version of a record, `POST /RECORD` increments it. Stops when dropped.
 #[derive(Debug)]
 pub struct Database {
-    /// The address that it listens on.
     pub address: SocketAddr,
     versions: Versions,
     /// Aborts the server's task when dropped.

@@ -56,7 +56,7 @@ impl Drop for SendPermit {
     fn drop(&mut self) {
         let mut queue = self.adapter.queues().lock(self.channel);
         let backlog = std::mem::take(&mut queue.backlog);
-        // Without a runtime, no caller is waiting.
+        // If there is no runtime any more, no caller can be waiting, so the backlog is dropped.
         let runtime = Handle::try_current().ok().filter(|_| !backlog.is_empty());
         queue.is_busy = runtime.is_some();
         drop(queue);
@@ -83,7 +83,7 @@ impl SendPermit {
     }
 }
 
-/// Takes the next batch. Skips the commits of cancelled callers: nothing was sent, and the callers commit again.
+/// Takes the next batch. Skips commits whose callers have given up: the node retries those itself.
 fn next_batch(backlog: &mut VecDeque<QueuedCommit>) -> Vec<(Commit, oneshot::Sender<Outcome>)> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while let Some(QueuedCommit { commit, caller }) = backlog.pop_front() {
@@ -101,11 +101,12 @@ fn next_batch(backlog: &mut VecDeque<QueuedCommit>) -> Vec<(Commit, oneshot::Sen
 }
 
 fn payload_bytes(commit: &Commit) -> usize {
-    let sealed = match &commit.effect {
+    // A revocation (`Mark`) is also written to the revocation table. An invalidation (`Drop`) needs no more data.
+    let table_bytes = match &commit.effect {
         Effect::Mark(mark) => mark.sealed.len(),
         Effect::Drop(_) => 0,
     };
-    commit.statement.len() + sealed
+    commit.statement.len() + table_bytes
 }
 
 enum QueuePosition {

@@ -4,7 +4,7 @@ use authmesh_redis::{ConnectError, RedisConfig};
 
 use crate::config::Config;
 
-/// The settings of the adapter. `None` if no Redis is configured.
+/// `None` if no Redis is configured.
 pub(crate) fn settings(config: &Config) -> Result<Option<RedisConfig>, ConnectError> {
     let Some(redis) = &config.redis else {
         return Ok(None);

@@ -1,5 +1,6 @@
 //! The keyed hashes that identify subjects, sessions, cache keys and tags. They are the same in all simulations.
-//! A *scope* is the hash of what a revocation (`Mark`) applies to. Each hash selects one of the 64 channels.
+//! A *scope* is the hash of what a revocation (`Mark`) applies to. Each hash selects one of the 64 channels
+//! by the upper six bits of its first byte, and an invalidation counter by those of its second byte.
 
 use std::sync::OnceLock;
 
@@ -25,7 +26,7 @@ pub(crate) fn mark_digest(mark: &Mark) -> Digest {
     element_digest(namer(), mark)
 }
 
-/// The scope under which nodes publish how long all revocations live at least (*lifetime guarantees*).
+/// The scope of the special entries by which nodes announce the minimum lifetime of revocations.
 #[must_use]
 pub(crate) fn lifetimes_scope() -> ScopeId {
     static SCOPE: OnceLock<ScopeId> = OnceLock::new();
@@ -52,7 +53,7 @@ pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     EntryName(name)
 }
 
-/// The scope of a cache tag. It shares its invalidation counter with no key.
+/// The scope of a cache tag. Tags use the counters from 40 on, so that they share none with a key.
 #[must_use]
 pub(crate) fn tag(number: usize, channel: ChannelId) -> ScopeId {
     let mut scope = [0xdd; 16];

@@ -42,7 +42,6 @@ impl Rng {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// An index below `n`.
     pub const fn index(&mut self, n: usize) -> usize {
         self.below(n as u64) as usize
     }

@@ -1,4 +1,4 @@
-//! The settings of a session's access tokens, which are stored in the session's row.
+//! The settings of a session's access tokens, which are stored in the session's row in the database.
 //!
 //! They let a revocation by claim or by client match the session even after its last access token has expired.
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 
 use crate::signing::Claims;
 
-/// The JSON field of [`Access`] in the `data` column. Nodes of older releases leave it unchanged.
+/// The JSON field of [`Access`] in the `data` column. Older releases do not know the field, but preserve it.
 pub(crate) const ACCESS_FIELD: &str = "access";
 
 /// The settings of a session's access tokens. For the server's token API.

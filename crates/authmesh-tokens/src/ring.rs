@@ -1,4 +1,4 @@
-//! The token table's own key ring, which authenticates refresh tokens and one-time codes, and encrypts signing keys.
+//! The key ring of the token records. It authenticates refresh tokens and one-time codes, and encrypts signing keys.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use crate::error::Error;
 use crate::value::{TokenId, constant_time_eq, random};
 
-/// [`Sealer`] binds each ciphertext to a cluster name. The table belongs to no cluster, so it uses this constant.
+/// [`Sealer`] binds each ciphertext to a cluster name. Token records belong to no cluster, so they use this name.
 const DOMAIN: &str = "authmesh tokens";
 
 /// Creates and verifies MACs, and encrypts private keys.
@@ -68,7 +68,7 @@ impl Ring {
         keys.ring.key_ids().nth(index)
     }
 
-    /// Encrypts a private key, bound to the row with this ID.
+    /// Encrypts a private key, bound to the database row with this ID. `Kind` is a domain separator.
     pub(crate) fn seal(&self, id: TokenId, secret: &[u8]) -> Result<Vec<u8>, Error> {
         let context = Context::new().name(id.as_bytes());
         Ok(self.keys().sealer.seal(Kind::KeySet, &context, random()?, secret))

@@ -1,5 +1,4 @@
-//! authmesh for services of `http` requests: a layer, extractors for axum, support for tonic, and the parts for other
-//! frameworks.
+//! authmesh middleware: a tower layer, extractors for axum, support for tonic, and components for other frameworks.
 //!
 //! ```no_run
 //! # #[cfg(feature = "axum")]

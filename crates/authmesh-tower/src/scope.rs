@@ -25,7 +25,7 @@ use crate::trace::with_caller_trace;
 /// The number of answers that a request remembers, for several tokens or policies. The oldest is removed first.
 const MAX_ANSWERS: usize = 4;
 /// The number of types for which a request remembers the parsed claims.
-const MAX_CLAIMS: usize = 4;
+const MAX_CLAIM_TYPES: usize = 4;
 
 /// What a request knows about its caller. It is in the request's extensions; clones share it.
 #[derive(Clone)]
@@ -35,9 +35,7 @@ struct Inner {
     state: Mutex<ScopeState>,
     /// Allows one verification at a time, so that waiting callers can reuse its answer.
     verify_lock: tokio::sync::Mutex<()>,
-    /// See [`RequestStats::asked`].
     lookups: AtomicU32,
-    /// See [`RequestStats::verified`].
     verifications: AtomicU32,
     /// Remembers the request's DPoP proof, so that a second check does not count as a replay.
     used_proof: RequestProof,
@@ -45,9 +43,9 @@ struct Inner {
 
 #[derive(Default)]
 struct ScopeState {
-    /// The first guard that admitted the request. Later guards are in `inner`, so a single guard needs no allocation.
+    /// The first guard that admitted the request. It is separate, so that a single guard needs no allocation.
     outermost: Option<Guard>,
-    inner: Vec<Guard>,
+    later_guards: Vec<Guard>,
     /// The answer that was used last.
     current: Option<CachedAnswer>,
     older_answers: Vec<CachedAnswer>,
@@ -181,6 +179,7 @@ impl RequestScope {
             Some(age) => guard.policy_verifier().clone().sensitive().max_age(age),
             None => guard.policy_verifier().clone(),
         };
+        // `recall_of_policy` checks a kept answer again. It returns `None` for another policy, or if it is too old.
         if let Some(answer) = current.and_then(|current| verifier.recall_of_policy(&current.kept)) {
             self.0.lookups.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(answer?));
@@ -248,13 +247,13 @@ impl RequestScope {
         Ok(answer)
     }
 
+    /// Records each guard only once, because a retried request passes the same guard again.
     pub(crate) fn record_admission(&self, guard: &Guard) {
         let mut state = self.0.state.lock();
         if state.outermost.is_none() {
             state.outermost = Some(guard.clone());
         } else if !state.guards().any(|existing| existing.is_same(guard)) {
-            // A retried request passes the same guard again.
-            state.inner.push(guard.clone());
+            state.later_guards.push(guard.clone());
         }
     }
 
@@ -298,7 +297,7 @@ impl RequestScope {
             Rejection::unfit_claims()
         })?);
         let mut state = self.0.state.lock();
-        if state.claims.len() < MAX_CLAIMS {
+        if state.claims.len() < MAX_CLAIM_TYPES {
             state.claims.push(ParsedClaims {
                 verdict: Arc::clone(&answer.verdict),
                 claims: Arc::clone(&claims) as _,
@@ -331,6 +330,7 @@ impl RequestScope {
                 None => {}
             }
         }
+        // If no guard's verifier applies, check the answer by the rules under which it was given.
         Some(last_answer.map_or_else(|| kept.judge(), Ok))
     }
 
@@ -365,11 +365,11 @@ impl RequestScope {
 
 impl ScopeState {
     fn guards(&self) -> impl Iterator<Item = &Guard> {
-        self.outermost.iter().chain(&self.inner)
+        self.outermost.iter().chain(&self.later_guards)
     }
 
     fn innermost(&self) -> Option<&Guard> {
-        self.inner.last().or(self.outermost.as_ref())
+        self.later_guards.last().or(self.outermost.as_ref())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::shell::{self, run as call};
+use crate::shell;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result};
@@ -37,21 +37,17 @@ pub(crate) fn run(workspace: &Workspace, options: &DistOptions) -> Result<Exit> 
 
 /// Builds the release packages in this checkout and in a fresh clone, and checks that their checksums are equal.
 pub(crate) fn check_reproducible(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    call(tools.cargo(workspace).args(["xtask", "dist"]))?;
+    shell::run(tools.cargo(workspace).args(["xtask", "dist"]))?;
     let clone = workspace.target().join("dist-clone");
     let _ = std::fs::remove_dir_all(&clone);
-    call(
-        tools
-            .program(workspace, "git")
-            .args(["clone", "--quiet", "."])
-            .arg(&clone),
-    )?;
+    let mut git = tools.program(workspace, "git");
+    shell::run(git.args(["clone", "--quiet", "."]).arg(&clone))?;
     let mut dist_in_clone = shell::cargo();
     dist_in_clone
         .current_dir(&clone)
         .args(["xtask", "dist"])
         .env_remove("CARGO_TARGET_DIR");
-    call(&mut dist_in_clone)?;
+    shell::run(&mut dist_in_clone)?;
     let read_sums = |folder: &std::path::Path| {
         let path = folder.join("packages/SHA256SUMS");
         std::fs::read_to_string(&path).map_err(|error| Error(format!("could not read {}: {error}", path.display())))

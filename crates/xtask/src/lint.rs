@@ -1,7 +1,7 @@
 //! `cargo xtask lint`: all checks that need no test run.
 
 use crate::deny::Deny;
-use crate::shell::{capture, run as call};
+use crate::shell::{self, capture};
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Need, Tools, install_components};
 use crate::workspace::Workspace;
@@ -53,7 +53,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
 }
 
 fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    let workspace_result = call(tools.cargo(workspace).args(["fmt", "--all", "--check"]));
+    let workspace_result = shell::run(tools.cargo(workspace).args(["fmt", "--all", "--check"]));
     // `cargo fmt` covers only members of the workspace, and these files belong to none.
     let extra_files = [
         "crates/authmesh-proto/probe/src/lib.rs",
@@ -64,12 +64,8 @@ fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
         "tests/services/mistakes/no_prelude.rs",
         "tests/services/tests/services/main.rs",
     ];
-    let extra_result = call(
-        tools
-            .program(workspace, "rustfmt")
-            .args(["--check", "--edition", "2024"])
-            .args(extra_files),
-    );
+    let mut rustfmt = tools.program(workspace, "rustfmt");
+    let extra_result = shell::run(rustfmt.args(["--check", "--edition", "2024"]).args(extra_files));
     workspace_result.and(extra_result)
 }
 
@@ -80,7 +76,7 @@ fn check_lock_files(workspace: &Workspace, tools: &Tools) -> Result<()> {
         .try_for_each(|manifest| {
             let mut update = tools.cargo(workspace);
             update.args(["update", "--workspace", "--locked", "--quiet"]);
-            call(update.args(["--manifest-path", manifest]))
+            shell::run(update.args(["--manifest-path", manifest]))
         })
 }
 
@@ -108,17 +104,15 @@ fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let mut shellcheck = tools.program(workspace, "shellcheck");
     // Newer versions of ShellCheck add hints about style, which must not fail a build.
     shellcheck.args(["--severity=warning", ".cargo/runner", ".ci/run"]);
-    call(shellcheck.args(scripts))
+    shell::run(shellcheck.args(scripts))
 }
 
 fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let file = "docs/snippets/middleware.go";
     let mut vet = tools.program(workspace, "go");
     // Uses the same Go build cache as the tests of the middleware.
-    call(
-        vet.args(["vet", file])
-            .env("GOCACHE", workspace.tools().join("go-cache")),
-    )?;
+    vet.env("GOCACHE", workspace.tools().join("go-cache"));
+    shell::run(vet.args(["vet", file]))?;
     let unformatted = capture(tools.program(workspace, "gofmt").args(["-l", file]))?;
     match unformatted.ok && unformatted.stdout.is_empty() {
         true => Ok(()),
@@ -132,7 +126,7 @@ fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let lint = |targets: &[&str]| {
         let mut clippy = tools.cargo(workspace);
         clippy.args(["clippy", "--workspace"]).args(targets);
-        call(clippy.args(["--", "-D", "warnings"]))
+        shell::run(clippy.args(["--", "-D", "warnings"]))
     };
     lint(&["--all-targets"]).and(lint(&extra_targets))
 }
@@ -141,5 +135,5 @@ fn build_docs(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let mut doc = tools.cargo(workspace);
     doc.env("RUSTDOCFLAGS", "-D warnings")
         .args(["doc", "--workspace", "--no-deps", "--lib"]);
-    call(&mut doc)
+    shell::run(&mut doc)
 }

@@ -75,18 +75,13 @@ fn charts(figures: &[Figure]) -> Result<Vec<Chart<'_>>> {
         .iter()
         .filter_map(|figure| Some((figure, figure.plot.as_ref()?)));
     for (figure, plot) in plotted_figures {
-        let index = match charts.iter().position(|chart| chart.title == plot.chart) {
-            Some(index) => index,
-            None => {
-                charts.push(Chart {
-                    title: &plot.chart,
-                    unit: &figure.unit,
-                    series: Vec::new(),
-                    labels: Vec::new(),
-                });
-                charts.len() - 1
-            }
+        let new_chart = || Chart {
+            title: &plot.chart,
+            unit: &figure.unit,
+            series: Vec::new(),
+            labels: Vec::new(),
         };
+        let index = find_or_push(&mut charts, |chart| chart.title == plot.chart, new_chart);
         let chart = &mut charts[index];
         if chart.unit != figure.unit {
             return Err(Error(format!(

@@ -1,7 +1,6 @@
 //! Proves that `authmesh-proto` needs no standard library, by linking it into the probe: a `no_std` static library.
 
 use std::fs;
-use std::path::Path;
 
 use crate::shell::{CommandOutput, capture, command_line};
 use crate::steps::Outcome;
@@ -29,9 +28,7 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools) -> Outcome {
 /// Copies the workspace's lock file to the probe, so that it tests the dependency versions that are shipped.
 fn copy_lock_file(workspace: &Workspace) -> Result<()> {
     let from = workspace.root().join("Cargo.lock");
-    let to = workspace
-        .root()
-        .join(Path::new(PROBE_MANIFEST).with_file_name("Cargo.lock"));
+    let to = workspace.root().join(PROBE_MANIFEST).with_file_name("Cargo.lock");
     fs::copy(&from, &to)
         .map(|_| ())
         .map_err(|e| Error(format!("could not copy {} to {}: {e}", from.display(), to.display())))

@@ -24,7 +24,7 @@ pub(crate) fn run_suite(workspace: &Workspace, tools: &Tools, arguments: &[Strin
     let status = suite.args(arguments).status();
     Ok(match status.map_err(|e| shell::spawn_error(&suite, &e))?.code() {
         Some(0) => Exit::Passed,
-        // pytest exits with 4 for invalid arguments, and with 5 if they select no test.
+        // 2 is the usual code for wrong usage. pytest uses 4 for that, and 5 if the arguments select no test.
         Some(2 | 4 | 5) => Exit::Unusable,
         _ => Exit::Failed,
     })
@@ -53,12 +53,8 @@ fn prepare_venv(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     let environment = workspace.tools().join("python-suites");
     let python = environment.join("bin/python");
     if !environment.join("bin/pip").exists() {
-        shell::run(
-            tools
-                .program(workspace, "python3")
-                .args(["-m", "venv"])
-                .arg(&environment),
-        )?;
+        let mut system_python = tools.program(workspace, "python3");
+        shell::run(system_python.args(["-m", "venv"]).arg(&environment))?;
     }
     let mut pip = tools.program(workspace, &python);
     pip.args(["-m", "pip", "install", "--disable-pip-version-check", "--quiet"])

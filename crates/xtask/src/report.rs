@@ -105,7 +105,7 @@ impl Report {
         serde_json::from_str(json).map_err(|e| Error(format!("not a report of `cargo xtask bench`: {e}")))
     }
 
-    /// Merges a later report into this one. The later machine wins, and so do later figures with the same name.
+    /// Merges a later report into this one. It replaces the machine's description, and figures with the same name.
     pub(crate) fn merge(&mut self, later: Self) {
         let is_replaced = |figure: &Figure| later.figures.iter().any(|other| other.name == figure.name);
         self.figures.retain(|figure| !is_replaced(figure));
@@ -166,12 +166,8 @@ impl Report {
 
     fn goals_summary(&self) -> String {
         let goal_count = self.figures.iter().filter(|figure| figure.met.is_some()).count();
-        let missed: Vec<&str> = self
-            .figures
-            .iter()
-            .filter(|figure| figure.met == Some(false))
-            .map(|figure| figure.name.as_str())
-            .collect();
+        let missed = self.figures.iter().filter(|figure| figure.met == Some(false));
+        let missed: Vec<&str> = missed.map(|figure| figure.name.as_str()).collect();
         match (goal_count, missed.len()) {
             (0, _) => "No goals were checked.".into(),
             (_, 0) => format!("All {goal_count} goals are met."),

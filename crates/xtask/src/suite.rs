@@ -135,12 +135,12 @@ fn run_one(
     let mut test = tools.program_in(&program.folder, &program.path);
     test.args(run_options.filter)
         .arg(format!("--test-threads={}", run_options.threads));
-    for (name, program) in [
+    for (name, path) in [
         ("AUTHMESH_BIN", run_options.server),
         ("AUTHMESH_PREVIOUS_BIN", run_options.previous),
     ] {
-        if let Some(program) = program {
-            test.env(name, program);
+        if let Some(path) = path {
+            test.env(name, path);
         }
     }
     if let Some(seed) = run_options.seed {

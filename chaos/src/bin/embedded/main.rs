@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | [`settings`] | the part of the configuration file that applies to the SDK |
 //! | [`node`], [`clock`] | the node, and a clock that can be shifted |
-//! | [`defences`], [`forgetful`] | disable protocol mechanisms, to show that the suite detects a broken node |
+//! | [`defences`], [`forgetful`] | deliberate bugs, to show that the suite detects a broken node |
 //! | [`service`], [`admin`], [`records`] | the HTTP routes |
 
 #![forbid(unsafe_code)]
@@ -68,10 +68,8 @@ async fn serve(config: PathBuf) -> Result<ExitCode, Box<dyn Error>> {
         .with_ansi(false)
         .init();
     let credential = std::fs::read_to_string(&settings.admin.token_file)?;
-    let (listener, admin) = (
-        TcpListener::bind(settings.server.listen).await?,
-        TcpListener::bind(settings.admin.listen).await?,
-    );
+    let listener = TcpListener::bind(settings.server.listen).await?;
+    let admin_listener = TcpListener::bind(settings.admin.listen).await?;
     let clock = Arc::new(ShiftedClock::default());
     let mesh = node::start(&settings, Arc::clone(&clock)).await?;
     let service = service::router(&mesh, &settings)?.merge(records::router(&mesh)?);
@@ -79,7 +77,7 @@ async fn serve(config: PathBuf) -> Result<ExitCode, Box<dyn Error>> {
     let mut sigterm = signal(SignalKind::terminate())?;
     let code = tokio::select! {
         result = async { axum::serve(listener, service).await } => { result?; ExitCode::SUCCESS }
-        result = async { axum::serve(admin, admin_api).await } => { result?; ExitCode::SUCCESS }
+        result = async { axum::serve(admin_listener, admin_api).await } => { result?; ExitCode::SUCCESS }
         _ = sigterm.recv() => ExitCode::SUCCESS,
         // Like the server, exit once the cluster has removed (forgotten) this node: it can never be coherent again.
         () = until_forgotten(&mesh) => ExitCode::from(3),

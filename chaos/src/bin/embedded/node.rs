@@ -21,6 +21,7 @@ const JWKS_TIMEOUT: Duration = Duration::from_secs(3);
 const KEY_RING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Result<AuthMesh, Box<dyn Error>> {
+    // Set only by tests that break the node on purpose.
     let disabled = DisabledDefences::from_env()?;
     let mut builder = AuthMesh::builder()
         .name(&settings.cluster.node)

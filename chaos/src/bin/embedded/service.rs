@@ -26,8 +26,8 @@ pub(crate) fn router(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box
 /// The routes of the configuration, behind the SDK's layer. Only the status of their empty responses matters.
 fn protected_service(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box<dyn Error>> {
     let layer = mesh.layer().explain(settings.server.explain);
-    let endpoint = || any(|| async {});
-    let mut service = Router::new().fallback_service(endpoint().layer(layer.clone()));
+    let empty_handler = || any(|| async {});
+    let mut service = Router::new().fallback_service(empty_handler().layer(layer.clone()));
     for route in &settings.routes {
         let mut policy = RoutePolicy::authenticated();
         if !route.scopes.is_empty() {
@@ -45,8 +45,8 @@ fn protected_service(mesh: &AuthMesh, settings: &Settings) -> Result<Router, Box
         let handler = match methods.into_iter().reduce(MethodFilter::or) {
             Some(methods) => on(methods, || async {})
                 .layer(route_layer)
-                .fallback_service(endpoint().layer(layer.clone())),
-            None => endpoint().layer(route_layer),
+                .fallback_service(empty_handler().layer(layer.clone())),
+            None => empty_handler().layer(route_layer),
         };
         service = service.route(&route.path, handler);
     }
@@ -60,8 +60,8 @@ async fn verify(State(service): State<Router>, mut request: Request) -> Response
         return StatusCode::BAD_REQUEST.into_response();
     };
     *request.uri_mut() = uri;
-    let Ok(answer) = service.oneshot(request).await;
-    answer
+    let Ok(response) = service.oneshot(request).await;
+    response
 }
 
 fn readiness(mesh: &AuthMesh) -> StatusCode {

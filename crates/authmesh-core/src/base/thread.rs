@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 struct ThreadState {
-    /// Counts from 1. 0 means not assigned yet.
+    /// The thread's number plus 1, or 0 before a number is assigned.
     number: Cell<usize>,
     /// The number of hits until [`is_sampled`] selects the next one.
     hits_to_skip: Cell<u32>,
@@ -32,8 +32,8 @@ pub(crate) fn number() -> usize {
     })
 }
 
-/// Counts a hit, and returns `true` for one in `interval` hits on average. The gaps are random, because a cyclic access
-/// pattern could otherwise always select the same cache entry.
+/// Call once per hit. Returns `true` for one in `interval` hits on average. The gaps are random, because a cyclic
+/// access pattern could otherwise always select the same cache entry.
 #[inline]
 pub(crate) fn is_sampled(interval: u32) -> bool {
     STATE.with(|state| {

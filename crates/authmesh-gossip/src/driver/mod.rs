@@ -1,5 +1,6 @@
 //! The driver task: moves bytes between the sockets and the engine (the gossip state machine), and runs timers and DNS
-//! lookups. "The node" is the rest of authmesh in this process, which sends commands and reads events.
+//! lookups. "The node" is the rest of authmesh in this process, which sends commands and reads events. An *origin* is
+//! the random ID of one process of a node, and an *item* is the payload of a broadcast.
 
 mod seeds;
 mod sockets;
@@ -28,7 +29,7 @@ pub(crate) const COMMAND_QUEUE_SIZE: usize = 1024;
 pub(crate) const EVENT_QUEUE_SIZE: usize = 1024;
 /// How many datagrams to process before the loop checks its other inputs.
 const RECEIVE_BATCH: usize = 256;
-/// Incoming requests are dropped while this many tasks run for requests, streams and lookups.
+/// Incoming requests are dropped while this many tasks run for requests, TCP connections and DNS lookups.
 const MAX_TASKS: usize = 512;
 /// How often to look up the seeds while the node knows at most [`FEW_MEMBERS`] members.
 const SMALL_CLUSTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
@@ -73,34 +74,35 @@ enum TaskOutput {
 pub(crate) struct Driver {
     pub(crate) engine: Engine,
     pub(crate) sockets: Sockets,
+    /// Can block outgoing packets, to simulate network faults.
     pub(crate) packet_filter: Arc<dyn PacketFilter>,
     pub(crate) seeds: Arc<[String]>,
     /// Tells the node whether the seeds resolve, and which nodes respond at their addresses.
     pub(crate) seed_status: watch::Sender<Seeds>,
+    /// What the tasks for incoming TCP connections share, including the event queue to the node.
     pub(crate) acceptor: Acceptor,
     pub(crate) commands: mpsc::Receiver<Command>,
 }
 
 enum Wakeup {
     Command(Option<Command>),
-    Stream(std::io::Result<(tokio::net::TcpStream, SocketAddr)>),
+    TcpConnection(std::io::Result<(tokio::net::TcpStream, SocketAddr)>),
     Task(TaskOutput),
-    /// The queue to the node has room again.
-    EventQueue,
+    EventQueueHasRoom,
     Socket,
     Timer,
-    /// The node has dropped the event stream.
-    Closed,
+    EventQueueClosed,
 }
 
 impl Driver {
-    /// Runs until the node drops the event stream.
+    /// Runs until the node closes the event queue.
     pub(crate) async fn run(mut self) {
         let limits = StreamLimits::default();
         let mut tasks = JoinSet::new();
         let mut look_up_at = now();
         let mut is_resolving = false;
         let mut accept_resumes_at = Moment::ORIGIN;
+        // One byte more than the limit, so that an oversized datagram can be recognized.
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES + 1];
         loop {
             if !is_resolving && !self.seeds.is_empty() && look_up_at <= now() {
@@ -129,18 +131,18 @@ impl Driver {
                 result = tasks.join_next(), if !tasks.is_empty() => {
                     Wakeup::Task(result.and_then(Result::ok).unwrap_or(TaskOutput::Nothing))
                 }
-                _ = self.acceptor.events.reserve(), if self.engine.has_events() => Wakeup::EventQueue,
-                () = self.acceptor.events.closed() => Wakeup::Closed,
-                accepted = self.sockets.tcp.accept(), if is_accepting => Wakeup::Stream(accepted),
+                _ = self.acceptor.events.reserve(), if self.engine.has_events() => Wakeup::EventQueueHasRoom,
+                () = self.acceptor.events.closed() => Wakeup::EventQueueClosed,
+                accepted = self.sockets.tcp.accept(), if is_accepting => Wakeup::TcpConnection(accepted),
                 _ = self.sockets.udp.readable() => Wakeup::Socket,
                 () = sleep(wait) => Wakeup::Timer,
             };
             match wakeup {
                 Wakeup::Command(Some(command)) => self.handle_command(command, &mut tasks),
-                Wakeup::Command(None) | Wakeup::Closed => return,
-                Wakeup::Stream(Ok((tcp, from))) => self.serve_stream(tcp, from, &limits, &mut tasks),
+                Wakeup::Command(None) | Wakeup::EventQueueClosed => return,
+                Wakeup::TcpConnection(Ok((tcp, from))) => self.serve_tcp(tcp, from, &limits, &mut tasks),
                 // The process has probably run out of file descriptors, so an immediate retry would fail too.
-                Wakeup::Stream(Err(_)) => accept_resumes_at = now().plus(ACCEPT_RETRY_DELAY),
+                Wakeup::TcpConnection(Err(_)) => accept_resumes_at = now().plus(ACCEPT_RETRY_DELAY),
                 Wakeup::Task(TaskOutput::Response { to, number, answer }) => {
                     self.engine.answer(to, number, &answer, now())
                 }
@@ -161,7 +163,7 @@ impl Driver {
                     // The caller may have given up.
                     let _ = done.send(());
                 }
-                Wakeup::Task(TaskOutput::Nothing) | Wakeup::EventQueue | Wakeup::Socket | Wakeup::Timer => {}
+                Wakeup::Task(TaskOutput::Nothing) | Wakeup::EventQueueHasRoom | Wakeup::Socket | Wakeup::Timer => {}
             }
             // Receive before running the timers, so that a response that has already arrived does not time out.
             self.receive(&mut buffer);
@@ -210,13 +212,13 @@ impl Driver {
         }
     }
 
-    /// Passes events to the node while its queue has space. Returns `false` if the node has dropped the stream, or
+    /// Passes events to the node while its queue has space. Returns `false` if the node has closed the queue, or
     /// reads too slowly.
     fn deliver_events(&mut self, tasks: &mut JoinSet<TaskOutput>) -> bool {
         while self.engine.has_events() {
             let permit = match self.acceptor.events.try_reserve() {
                 Ok(permit) => permit,
-                // Membership events must not be dropped. If too many wait, end the stream; the node then reopens it.
+                // Membership events must not be dropped. If too many wait, stop; the node then starts a new driver.
                 Err(_) => return !self.engine.is_stuck() && !self.acceptor.events.is_closed(),
             };
             let Some(event) = self.engine.poll_event() else { break };
@@ -251,7 +253,7 @@ impl Driver {
         true
     }
 
-    fn serve_stream(
+    fn serve_tcp(
         &mut self,
         tcp: tokio::net::TcpStream,
         from: SocketAddr,

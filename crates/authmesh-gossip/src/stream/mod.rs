@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! length of the envelope (4) | envelope around:
-//!     2 | acceptor's nonce (16) | requester's nonce (16) | direction (1): 0 request, 1 response
-//!       | number (4) | last (1) | bytes
+//!     tag (1) | acceptor's nonce (16) | requester's nonce (16) | direction (1): 0 request, 1 response
+//!       | frame number (4) | is last frame (1) | payload
 //! ```
 //!
 //! Frames are numbered from 0 in each direction. The requester chooses its own nonce, and sends it in its first frame.
@@ -79,6 +79,7 @@ struct Nonces {
 #[derive(Debug)]
 struct Frames<S> {
     stream: S,
+    /// Encrypts (`seal`) and decrypts (`open`) with the key ring.
     seal: Arc<dyn DatagramSeal>,
     counters: Arc<Counters>,
 }
@@ -140,8 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         Ok(())
     }
 
-    /// Appends the next frame to `message`. `adopt_requester_nonce`: take that nonce from the frame instead of checking
-    /// it.
+    /// Appends the next frame to `message`. With `adopt_requester_nonce`, that nonce is copied instead of checked.
     async fn read_frame(
         &mut self,
         direction: Direction,

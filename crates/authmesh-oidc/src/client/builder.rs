@@ -257,7 +257,7 @@ impl HttpClientBuilder {
             .referer(false)
             // The node rate-limits requests to the provider, and cannot count retries that reqwest makes.
             .retry(reqwest::retry::never())
-            // Another crate in the build may enable these features. The limits would then count decompressed bytes.
+            // Another crate in the build may enable reqwest's decompression, which would change what the limits count.
             .no_gzip()
             .no_brotli()
             .no_zstd()

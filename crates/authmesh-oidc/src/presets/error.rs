@@ -1,4 +1,4 @@
-//! Errors for invalid or incomplete presets.
+//! Errors of presets, the built-in settings for well-known identity providers.
 
 use super::names;
 

@@ -1,4 +1,4 @@
-//! Templates for sign-out requests, with a placeholder for the user or session ID.
+//! Templates for the requests that sign a user out at the provider, with a placeholder for the user or session ID.
 
 use std::fmt;
 
@@ -94,8 +94,8 @@ impl fmt::Debug for Request {
 
 /// Encodes everything but the unreserved characters of RFC 3986 section 2.3.
 fn percent_encode(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, RESERVED).to_string()
+    const BYTES_TO_ENCODE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, BYTES_TO_ENCODE).to_string()
 }
 
 /// Replaces the placeholder in all strings of a JSON body.

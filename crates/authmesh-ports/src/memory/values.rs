@@ -10,7 +10,7 @@ use authmesh_proto::time::Moment;
 /// The approximate cost of an entry in the map and in the eviction order.
 const ENTRY_OVERHEAD_BYTES: u64 = 192;
 
-/// The encoded bytes, and when they expire.
+/// An encoded cached value or lock, and when it expires. An `EntryName` is the keyed hash of its cache key.
 type Value = (Vec<u8>, Moment);
 
 /// The kinds of entries. The first kind is evicted first.

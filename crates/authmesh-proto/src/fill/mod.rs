@@ -62,7 +62,7 @@ pub type Place = (Epoch, u64);
 /// The result of an attempt to take the lease in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseOutcome {
-    /// This node has the lease. The value must be stored for this epoch and generation.
+    /// This node has the lease. The value must be stored with this epoch and generation (see [`Place`]).
     Taken(Epoch, u64),
     /// Another fill holds the lease, under this nonce.
     Held(Nonce),
@@ -92,8 +92,7 @@ pub enum HoldOutcome {
 pub enum Look {
     /// A valid value, which counts as a hit. The fill ends.
     Counts,
-    /// An outdated value, with its bytes. Every node that is at least as up to date rejects it, so a fill may replace
-    /// it.
+    /// The bytes of an outdated value. A fill may replace it, because every up-to-date node rejects it too.
     Void(Vec<u8>),
     /// No value, or a value whose validity this node cannot determine.
     Nothing,
@@ -127,17 +126,15 @@ pub enum Input {
 pub enum Action {
     /// Capture the invalidation versions, then read L2; respond with [`Input::Looked`].
     Look,
-    /// Take the lease; respond with [`Input::Leased`]. `Some`: it may replace an outdated value with exactly these
-    /// bytes.
+    /// Take the lease; respond with [`Input::Leased`]. `Some`: the outdated value that the lease may overwrite.
     Lease(Option<Vec<u8>>),
     /// Wait until this lease has ended; respond with [`Input::Gone`]. Stop waiting when [`Action::Look`] follows.
     Wait(Nonce),
-    /// Run the loader; respond with [`Input::Loaded`]. Its value is stamped with the versions from before the last
-    /// read.
+    /// Run the loader; respond with [`Input::Loaded`].
     Load,
     /// Renew the lease.
     Renew,
-    /// Store the value in L1, stamped with the versions captured before the last read, and return it to the callers.
+    /// Store the value in L1 with the invalidation versions from before the last read, and return it to the callers.
     Keep,
     /// Return the value to the callers without caching it: the key is on hold.
     Answer,
@@ -158,8 +155,8 @@ pub struct Fill {
     /// The epoch and generation of the fill lease, if this node has taken one.
     lease_place: Option<Place>,
     on_hold: bool,
-    /// The leases that this fill has waited for. Its own nonce stands for a second read after
-    /// [`LeaseOutcome::Present`].
+    /// The nonces of the leases that this fill has waited for. After [`LeaseOutcome::Present`], the fill adds its own
+    /// nonce, so that the repeated read counts as a wait and happens only once.
     waited_for: Vec<Nonce>,
     actions: VecDeque<Action>,
 }
@@ -314,7 +311,7 @@ impl Fill {
             self.actions.push_back(action);
         }
         if let Some(lease_place) = self.lease_place {
-            // The captured versions cannot reveal invalidations in another epoch, so the value is not stored in one.
+            // If the epoch has changed since the read, an invalidation may have been lost, so the value is not stored.
             let is_same_epoch = self.captured_epoch == Some(lease_place.0);
             self.actions.push_back(if has_value && is_same_epoch {
                 Action::Store(lease_place)

@@ -2,7 +2,7 @@
 //! is the set of members that a node knows, and an *origin* is the ID of a run.
 //!
 //! A view's digest covers only its members. Nodes need not agree on the gone runs: after thousands of runs, each node
-//! has evicted different ones. Older versions compare the gone runs as well, so they receive a digest of both.
+//! has evicted different ones. Older releases compare the gone runs as well, so they receive a digest of both.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use super::view::View;
 use crate::ident::Origin;
 
 pub(super) const MAX_GONE: usize = 4096;
-/// A feature flag, announced among the wire versions: the member compares views by their members only.
+/// A feature flag that a member lists among its protocol versions (`speaks`): it compares views by members only.
 pub(super) const COMPARES_MEMBERS: u8 = 128;
 
 #[derive(Debug, Clone)]
@@ -20,7 +20,7 @@ pub(super) struct GoneRuns {
     /// The runs that can be evicted, oldest first.
     by_age: VecDeque<Origin>,
     pub(super) cap: usize,
-    /// Whether the gone runs are part of the comparison of views, as in older versions.
+    /// Whether the gone runs are part of the comparison of views, as in older releases.
     are_compared: bool,
     digest: u64,
 }
@@ -134,6 +134,7 @@ impl View {
     /// Whether this view contains all members of the view that `from` identifies by `digest`. If that member may be
     /// unaware of a removal, the gone runs must match too.
     pub(super) fn covers(&self, from: &Origin, digest: u64) -> bool {
+        // `merged_view` is the member's view whose members this node last added to its own.
         let last_view = self.members.get(from).and_then(|member| member.merged_view);
         last_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
     }
@@ -143,8 +144,8 @@ impl View {
         digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
     }
 
-    /// If a member's view equals this node's, forgets the view last merged from that member. The member may return to
-    /// that view after others have joined and left, and this node must then learn that they left.
+    /// Clears a member's `merged_view` once its view equals this node's. If some nodes leave later, the member can have
+    /// that old view again, and this node must then fetch it to learn that they left.
     pub(super) fn note_digest(&mut self, from: &Origin, digest: u64) {
         if self.has_same_view(from, digest)
             && let Some(member) = self.members.get_mut(from)
@@ -168,8 +169,8 @@ impl View {
 
     /// Records that another member considers a run gone.
     pub(super) fn learn_gone(&mut self, origin: Origin) {
-        // With a full list, a node accepts only runs that it has had as members. Otherwise each new run would evict
-        // another, and members would exchange their evicted runs forever.
+        // With a full list, a node accepts only runs that it has had as members. Otherwise each new entry would evict
+        // an old one, which the node would then learn again from another member, forever.
         let was_member = self.contains(&origin) || self.dropped.contains_key(&origin);
         if was_member || !self.gone.is_full() || self.gone.are_compared {
             self.forget(origin);
@@ -184,7 +185,7 @@ impl Gossip {
         self.view.gone.cap = cap;
     }
 
-    /// Behaves like a version that compares views by their gone runs as well. Call it before the first input.
+    /// Behaves like an older release that compares views by their gone runs as well. Call it before the first input.
     #[doc(hidden)]
     pub fn compare_ended(&mut self) {
         self.config

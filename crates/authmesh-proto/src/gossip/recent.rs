@@ -3,7 +3,8 @@
 //! is *positioned* once this node has read it from the log in Redis.
 //!
 //! The changes answer "what have you applied since version v?". The counters answer "have you applied this statement?".
-//! Counters have no gaps per origin and channel, except where statements arrived out of order.
+//! A change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Marks`), or the
+//! invalidation of a whole channel (`Change::Void`). `has_log` means that the cluster has Redis.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -84,13 +85,14 @@ pub(super) struct RecentStatements {
     pub(super) cap: usize,
     pub(super) origin_cap: usize,
     pub(super) has_log: bool,
-    /// The changes. `first` is the version of the first one.
     pub(super) changes: VecDeque<(Moment, Change)>,
+    /// The version of the first entry of `changes`.
     pub(super) first: u64,
-    /// For each part (channel, bucket) of the revocation table, the version of its newest change. Only that is sent.
+    /// The version of the newest change of each (channel, bucket). Older changes of a bucket are not sent to members.
     pub(super) buckets: BTreeMap<(u8, u8), u64>,
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
+    /// The IDs of recent invalidations of whole channels.
     pub(super) invalidation_reasons: BTreeSet<VoidId>,
     pub(super) reasons_by_age: VecDeque<VoidId>,
 }
@@ -130,12 +132,8 @@ impl RecentStatements {
 
     pub(super) fn contains(&self, name: &StatementName) -> bool {
         let entry = self.origins.get(&name.origin);
-        entry.is_some_and(|entry| {
-            entry
-                .sets
-                .get(&name.channel)
-                .is_some_and(|set| set.contains(name.counter))
-        })
+        let set = entry.and_then(|entry| entry.sets.get(&name.channel));
+        set.is_some_and(|set| set.contains(name.counter))
     }
 
     /// Counts a statement as applied, and keeps it for other members. `positioned`: the log has it.
@@ -226,18 +224,14 @@ impl RecentStatements {
         self.origins.iter().map(to_wire).collect()
     }
 
-    /// Counts these statements as applied, although this node has not received them. Returns the channels in which
-    /// statements were missing, which the caller must invalidate.
+    /// Takes over another member's counters, including those of statements that this node has not received. Returns the
+    /// channels of those statements, which the caller must invalidate.
     pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[Counted]) -> BTreeSet<ChannelId> {
         let mut stale_channels = BTreeSet::new();
         for counted in counters {
             if !self.origins.contains_key(&counted.origin) && self.origins.len() >= self.origin_cap {
-                stale_channels.extend(
-                    counted
-                        .channels
-                        .iter()
-                        .filter_map(|(channel, ..)| ChannelId::new(*channel)),
-                );
+                let channels = counted.channels.iter();
+                stale_channels.extend(channels.filter_map(|(channel, ..)| ChannelId::new(*channel)));
                 continue;
             }
             let entry = self.origins.entry(counted.origin).or_default();
@@ -272,7 +266,7 @@ impl RecentStatements {
 
     /// Clears the list of changes because it is incomplete. Every member that polls must then compare all state.
     pub(super) fn restart(&mut self) {
-        // Skips one version, so that a member that knew the newest one does not think that it knows all.
+        // Skips one version, so that even a member that had the newest version notices that changes are missing.
         self.first = self.version() + 2;
         self.changes.clear();
         self.buckets.clear();
@@ -342,13 +336,13 @@ impl RecentStatements {
             self.changes.pop_front();
             self.first += 1;
         }
-        // Removes old statements that have left the list of changes or got their position late. Otherwise each new
-        // member would receive them and commit them again.
+        // The loop above misses statements whose change was cleared, or that were positioned only after their change
+        // was dropped. If they stayed, each new member would receive them and commit them again.
         let oldest = now.as_nanos().saturating_sub(self.retention.as_nanos() as u64);
         self.store.remove_older(Moment::from_nanos(oldest), !self.has_log);
         let mut unpositioned = Vec::new();
         while self.store.len() > self.cap {
-            // Only statements without a position are left. The channels of the dropped ones are invalidated.
+            // Statements without a position are kept regardless of their age, so the store can still be too large.
             let Some((statement, positioned)) = self.store.pop_first() else {
                 break;
             };
@@ -359,10 +353,10 @@ impl RecentStatements {
         }
         self.store.reclaim();
         self.changes.shrink_to(2 * self.changes.len());
-        let retention = self.retention.saturating_mul(6);
+        let counter_retention = self.retention.saturating_mul(6);
         let store = &self.store;
         self.origins.retain(|origin, entry| {
-            now.since(entry.updated_at) <= retention || store.has_origin(origin) || is_member(origin)
+            now.since(entry.updated_at) <= counter_retention || store.has_origin(origin) || is_member(origin)
         });
         unpositioned
     }

@@ -1,6 +1,8 @@
 //! The view: the members of the cluster, what each of them is known to have applied, and which lease follows from that.
-//! Members are identified by their *origins*, the IDs of their runs. A *Redis proof* shows that a node had read all
-//! logs at some instant. A member *confirms* this node by saying that its own view has this node.
+//! A *run* is one process of a node, and its random ID is its *origin*. Each member keeps renewing a *registration*,
+//! its record in Redis. A *Redis proof* shows that a node had read all revocation logs at some instant. `has_log` means
+//! that the cluster has Redis. A member *confirms* this node by saying that its own view has this node. A *poll* asks a
+//! member for the changes that it has applied, and a *full sync* compares all state with it.
 //!
 //! **Evidence** of a member: this node has applied everything that the member had applied at some instant. Evidence is
 //! transitive. If this node has applied everything that P had, and P everything that M had, then this node has applied
@@ -47,11 +49,11 @@ pub(super) struct Member {
     pub(super) knows_me: bool,
     /// This node has applied everything that the member had applied at this instant.
     pub(super) evidence: Option<Moment>,
-    /// This node has applied all of its changes up to this version.
+    /// This node has applied all of the member's changes up to this sequence number.
     pub(super) synced_version: u64,
     /// Whether this node has completed a full sync with the member.
     pub(super) synced: bool,
-    /// When the newest poll was sent whose response is completely applied.
+    /// The send time of the newest poll whose response this node has completely applied.
     pub(super) completed_at: Option<Moment>,
     /// Whether the member was coherent, according to its last response.
     pub(super) coherent: bool,
@@ -59,10 +61,11 @@ pub(super) struct Member {
     pub(super) joined: bool,
     /// The digests of the member's view when this node last fetched it, if that view differs from this node's.
     pub(super) merged_view: Option<ViewDigests>,
-    /// What the member announced in its last response, to a poll from `announced_at`. Empty before the first one.
+    /// The protocol versions and features that the member supports. Empty before its first response.
     pub(super) speaks: super::message::Speaks,
+    /// The send time of the poll whose response set `speaks`.
     pub(super) announced_at: Moment,
-    /// The ID of the running exchange by stream.
+    /// The ID of the TCP request to the member that is in progress, if any.
     pub(super) active_pull: Option<u64>,
     /// Whether the member's view, when this node last fetched it, had a run that this node knows to be gone.
     pub(super) lists_gone_run: bool,
@@ -83,10 +86,11 @@ pub(super) struct View {
     pub(super) members: BTreeMap<Origin, Member>,
     /// The digest of `members`, kept up to date because every poll needs it.
     pub(super) members_digest: u64,
+    /// The runs that have left or were removed for good.
     pub(super) gone: GoneRuns,
-    /// Members that this node has dropped because their registration lapsed, and when. They return when they send
-    /// something.
+    /// Members that were dropped because their registration lapsed, and when. They return when they send something.
     pub(super) dropped: BTreeMap<Origin, Moment>,
+    /// Removed members that may still hold a lease.
     pub(super) removed: RemovedMembers,
     /// The changes that are not reported yet.
     pub(super) changes: Vec<ViewChange>,
@@ -98,7 +102,7 @@ pub(super) struct View {
     pub(super) vouched: bool,
     /// This node has the revocations of the cluster, from Redis or from a coherent member.
     pub(super) loaded: bool,
-    /// Without a log: this node lacks revocations that are known to exist, until a coherent member supplies them.
+    /// Without Redis: this node lacks revocations that are known to exist, until a coherent member supplies them.
     pub(super) awaits_cluster: bool,
     /// This node has revocations from its own disk, or from the table of a member.
     pub(super) has_stored_marks: bool,
@@ -108,13 +112,13 @@ pub(super) struct View {
     pub(super) own_proof: Option<Moment>,
     /// The instant before this node's registration was last written.
     pub(super) registered_at: Option<Moment>,
-    /// When the registration was first known to be written again after it lapsed.
+    /// When this node learned that its lapsed registration had been written again.
     pub(super) reregistered_at: Option<Moment>,
     /// When all members were last known to have this node in their views.
     pub(super) known_at: Option<Moment>,
     /// The instant before the newest read of all registrations.
     pub(super) listed_at: Option<Moment>,
-    /// `None` if the transport does not report its seeds.
+    /// Which nodes respond at the configured seed addresses. `None` if the transport does not report that.
     pub(super) seeds: Option<Seeds>,
 }
 
@@ -190,10 +194,10 @@ impl View {
     }
 
     /// Adds a member from another member's view.
-    pub(super) fn learn_from_view(&mut self, now: Moment, peer: &Peer, cap: usize) {
+    pub(super) fn learn_from_view(&mut self, now: Moment, peer: &Peer, max_members: usize) {
         // Another member's view must not bring back a member whose registration this node has seen lapse.
         if !self.dropped.contains_key(&peer.origin) {
-            self.add_member(now, peer, cap);
+            self.add_member(now, peer, max_members);
         }
     }
 
@@ -205,7 +209,7 @@ impl View {
     }
 
     /// Adds or updates a member. `false`: the member is gone, or the view is full.
-    pub(super) fn add_member(&mut self, now: Moment, peer: &Peer, cap: usize) -> bool {
+    pub(super) fn add_member(&mut self, now: Moment, peer: &Peer, max_members: usize) -> bool {
         if peer.origin == self.me || self.gone.contains(&peer.origin) {
             return false;
         }
@@ -220,7 +224,7 @@ impl View {
             }
             return true;
         }
-        if self.members.len() + 1 >= cap {
+        if self.members.len() + 1 >= max_members {
             return false;
         }
         self.dropped.remove(&peer.origin);
@@ -269,7 +273,7 @@ impl View {
         self.removed.note_aware(&origin);
     }
 
-    /// Updates the view from the list of all registrations.
+    /// Updates the view from the list of all registrations, which was requested at `sent_at`.
     pub(super) fn on_registrations(
         &mut self,
         now: Moment,
@@ -277,12 +281,12 @@ impl View {
         list: Vec<super::io::Registered>,
         config: &GossipConfig,
     ) {
-        let listed_before = self.listed_at.filter(|at| self.is_after_registration(*at));
+        let previous_read_at = self.listed_at.filter(|at| self.is_after_registration(*at));
         let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.peer.origin).collect();
         for registered in list {
-            let origin = registered.peer.origin;
-            // A dropped member returns only when its record changes, not because it still exists.
-            let is_renewed = registered.moves && registered.still_for < config.gone_after;
+            let (origin, has_changed, unchanged_for) = (registered.peer.origin, registered.moves, registered.still_for);
+            // A dropped member returns only when its registration changes, not because the registration still exists.
+            let is_renewed = has_changed && unchanged_for < config.gone_after;
             if origin == self.me || self.dropped.contains_key(&origin) && !is_renewed {
                 continue;
             }
@@ -290,20 +294,18 @@ impl View {
                 continue;
             }
             if let Some(member) = self.members.get_mut(&origin) {
-                member.last_active = member
-                    .last_active
-                    .max(subtract_age(sent_at, registered.still_for).unwrap_or_default());
-                member.was_renewed = registered.moves;
-                // A record confirms that the member knows this node only if it was written after this node registered.
-                // That is certain if it changed after an earlier read of the list that followed the registration.
-                let written_at = subtract_age(sent_at, registered.still_for);
-                let is_recent = registered.moves && listed_before.is_some() && written_at > listed_before;
-                // A member without gossip renews by Redis alone, and need not know other members.
+                let written_at = subtract_age(sent_at, unchanged_for);
+                member.last_active = member.last_active.max(written_at.unwrap_or_default());
+                member.was_renewed = has_changed;
+                // The member's registration confirms this node only if it was written after this node's own. That is
+                // certain if it changed after `previous_read_at`, because this node was already registered by then.
+                let is_recent = has_changed && previous_read_at.is_some() && written_at > previous_read_at;
+                // A member without gossip renews its lease by Redis alone, and need not know other members.
                 member.knows_me |= registered.knows_me && is_recent || registered.peer.address.is_empty();
             }
         }
         self.listed_at = self.listed_at.max(Some(sent_at));
-        // Only a node with a fresh Redis proof can tell that the member stopped writing: other reads may be stale.
+        // Without a fresh Redis proof, the list may be stale, and does not show that a member has stopped renewing.
         let has_fresh_proof = self.own_proof.is_some_and(|at| now.since(at) < config.lease);
         if has_fresh_proof {
             self.drop_lapsed(now, &listed_origins, config);
@@ -352,7 +354,8 @@ impl View {
             .is_some_and(|at| now.since(at) <= config.registration_life)
     }
 
-    /// Records evidence of `origin` at `sent_at`, and the evidence that `origin` relayed. `ages` is sorted by origin.
+    /// Records evidence of `origin` at `sent_at`, and what `origin` relayed: the `ages` of its evidence of other
+    /// members, sorted by origin, and the age of its newest Redis proof.
     pub(super) fn record_evidence(
         &mut self,
         origin: Origin,
@@ -365,9 +368,9 @@ impl View {
             member.completed_at = member.completed_at.max(Some(sent_at));
         }
         let mut members = self.members.iter_mut().peekable();
-        for (subject, age) in ages {
-            while members.next_if(|(origin, _)| *origin < subject).is_some() {}
-            if let Some((_, member)) = members.next_if(|(origin, _)| *origin == subject) {
+        for (other_member, age) in ages {
+            while members.next_if(|(origin, _)| *origin < other_member).is_some() {}
+            if let Some((_, member)) = members.next_if(|(origin, _)| *origin == other_member) {
                 member.evidence = member.evidence.max(subtract_age(sent_at, *age));
             }
         }
@@ -382,7 +385,7 @@ impl View {
         !self.vouched || self.own_proof.is_none_or(|at| now.since(at) > max_age)
     }
 
-    /// The ages of this node's evidence, in the order of its view.
+    /// The ages of this node's evidence of each member, itself included, sorted by origin. `u8::MAX`: none or too old.
     pub(super) fn ages(&self, now: Moment) -> Vec<u8> {
         let age = |(_, member): (&Origin, &Member)| {
             let Some(at) = member.evidence else { return u8::MAX };
@@ -403,7 +406,7 @@ impl View {
             .collect()
     }
 
-    /// Joins if all others have this node in their views. `true`: it has just joined.
+    /// Joins the cluster if all members have this node in their views. Returns whether this call made the node join.
     pub(super) fn try_join(&mut self, now: Moment, config: &GossipConfig) -> bool {
         if self.forgotten || self.joined && (self.vouched || !config.has_log) {
             return false;
@@ -412,17 +415,17 @@ impl View {
             return false;
         }
         // If two nodes join at once, the one that reads the registrations last sees the other.
-        let lists_all =
+        let knows_all_members =
             self.is_registered(now, config) && self.listed_at.is_some() && self.listed_at >= self.reregistered_at;
-        self.vouched |= lists_all;
+        self.vouched |= knows_all_members;
         self.note_known();
         if self.joined {
             return false;
         }
         let has_cluster = self.members.values().any(|member| member.joined);
         self.joined = match config.has_log {
-            true => (lists_all || has_cluster) && self.loaded,
-            // Joining a cluster does not need as many nodes as founding one.
+            true => (knows_all_members || has_cluster) && self.loaded,
+            // Joining a cluster does not need as many nodes as bootstrapping (founding) one.
             false => has_cluster && self.loaded || self.may_found(now, config),
         };
         self.loaded |= self.joined;
@@ -440,20 +443,20 @@ impl View {
 
     /// Limits `redis_end` to the life of this node's registration. No lease until all members confirm the node.
     pub(super) fn redis_lease_end(&self, redis_end: Moment, config: &GossipConfig) -> Moment {
-        let counts = config.has_log && self.joined && self.vouched && !self.forgotten;
+        let is_lease_valid = config.has_log && self.joined && self.vouched && !self.forgotten;
         match self.registered_at {
-            Some(at) if counts => redis_end.min(at.plus(config.registration_life)),
+            Some(at) if is_lease_valid => redis_end.min(at.plus(config.registration_life)),
             _ => Moment::ORIGIN,
         }
     }
 
-    /// Whether confirmation by the whole view means confirmation by all nodes. That requires that no node can have
-    /// joined or hold a lease without this node's knowledge, and that no removed member still holds a lease. After the
-    /// gossip lease's time limit this is uncertain, since others may have dropped this node and its whole view.
+    /// Whether the view contains every node that may hold a lease, so that no other node needs to acknowledge a
+    /// revocation. Once the newest Redis proof is too old for a gossip lease, this is uncertain: the rest of the
+    /// cluster may have dropped this node and all members that it knows.
     pub(super) fn is_complete(&self, now: Moment, config: &GossipConfig) -> bool {
         let is_within_limit = |at: Moment| now.since(at) <= self.gossip_only_limit(at, config);
-        let by_log = !config.has_log || self.newest_proof.is_some_and(is_within_limit);
-        self.joined && !self.forgotten && by_log && self.removed.have_leases_ended()
+        let is_proof_recent = !config.has_log || self.newest_proof.is_some_and(is_within_limit);
+        self.joined && !self.forgotten && is_proof_recent && self.removed.have_leases_ended()
     }
 
     /// The end of the lease that follows from the evidence. [`Moment::ORIGIN`]: there is none.
@@ -468,18 +471,18 @@ impl View {
             return oldest.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
         }
         // A lone node without Redis gets no lease: other nodes may have joined and may consider it gone.
-        let (Some(redis), false) = (self.newest_proof, evidence.is_empty()) else {
+        let (Some(proof_at), false) = (self.newest_proof, evidence.is_empty()) else {
             return Moment::ORIGIN;
         };
         // A lease follows from evidence of every member, or from evidence of a majority (counting this node) together
         // with a Redis proof. In each case it counts from the oldest of these instants.
-        let full_at = evidence.iter().min().copied().flatten();
+        let all_members_at = evidence.iter().min().copied().flatten();
         let middle = evidence.len() / 2;
-        let quorum_at = evidence.select_nth_unstable(middle).1.map(|at| at.min(redis));
+        let quorum_at = evidence.select_nth_unstable(middle).1.map(|at| at.min(proof_at));
         let expiry = |at: Option<Moment>| at.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
-        expiry(full_at)
+        expiry(all_members_at)
             .max(expiry(quorum_at))
-            .min(redis.plus(self.gossip_only_limit(redis, config)))
+            .min(proof_at.plus(self.gossip_only_limit(proof_at, config)))
     }
 }
 

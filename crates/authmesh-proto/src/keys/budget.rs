@@ -4,7 +4,8 @@ use core::time::Duration;
 
 use crate::time::Moment;
 
-/// A token bucket of fetch attempts, which gains one per period. Only [`Spender::Cluster`] may take the last `reserve`.
+/// A token bucket that holds up to `size` fetch attempts, and gains one per `period`. The last `reserve` attempts are
+/// only for [`Spender::Cluster`], so that forged tokens cannot keep a node from following a real key rotation.
 #[derive(Debug)]
 pub(super) struct Budget {
     size: u32,
@@ -44,8 +45,8 @@ impl Budget {
             self.available -= 1;
             return Ok(());
         }
-        let missing = reserved - self.available;
-        let until = self.refilled_at.plus(self.period.saturating_mul(missing + 1));
+        let periods_to_wait = reserved - self.available + 1;
+        let until = self.refilled_at.plus(self.period.saturating_mul(periods_to_wait));
         Err(until.since(now))
     }
 

@@ -1,5 +1,6 @@
 //! When a newer JWKS is fetched, and what callers do until it arrives. A *kid* is a key ID. A *generation* is the
-//! cluster-wide version of a JWKS, which the node that fetched it announces to all nodes.
+//! cluster-wide version of a JWKS, which the node that fetched it announces to all nodes. The *budget* is the rate
+//! limit for fetches, and [`Moment::ORIGIN`] is the zero of the monotonic clock.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -51,9 +52,9 @@ pub struct RefreshRequest {
 /// What a caller without a key must do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// Start this refresh, then look again. The machine already counts it as in progress.
+    /// Start this refresh, then look for the key again. The machine already counts it as in progress.
     Fetch(RefreshRequest),
-    /// Wait for the end of the refresh with this number, then look again.
+    /// Wait for the end of the refresh with this number, then look for the key again.
     Wait {
         /// The number of the refresh.
         refresh: u64,
@@ -95,8 +96,8 @@ pub enum End {
         /// The `Retry-After` of the issuer, if it sent one.
         retry_after: Option<Duration>,
     },
-    /// The issuer was not called, because another node's fetch failed recently, or the cluster's *budget* (its rate
-    /// limit for fetches) is spent. The current JWKS stays.
+    /// The issuer was not called, because another node's fetch failed recently, or the cluster's budget is spent. The
+    /// current JWKS stays.
     Refused {
         /// How long to wait before asking again.
         retry_after: Duration,
@@ -218,7 +219,6 @@ impl KeyMachine {
         if self.in_progress.is_some() {
             return Moment::NEVER;
         }
-        // Even with refreshes on demand, a timer starts the first fetch.
         let mut due = match self.is_on_demand() {
             true => Moment::NEVER,
             false => self.refresh_at,
@@ -260,7 +260,7 @@ impl KeyMachine {
         must_confirm.then(|| self.begin(Why::Confirm))
     }
 
-    /// Whether a due refresh starts only when the JWKS is used, rather than by a timer.
+    /// Whether a due refresh starts only when the JWKS is used. The first fetch is always started by a timer.
     const fn is_on_demand(&self) -> bool {
         self.policy.refresh_ahead_percent == 0 && self.fetched_at.is_some()
     }
@@ -279,7 +279,7 @@ impl KeyMachine {
         if now < self.retry_at {
             return not_now(self.retry_at.since(now));
         }
-        // A caller without any JWKS does not wait for the minimum interval between fetches.
+        // A caller without any JWKS does not wait for the minimum interval, so its fetch replaces the planned one.
         if let Some((_, Why::UnknownKid)) = self.planned.take() {
             self.budget.refund();
         }
@@ -355,8 +355,8 @@ impl KeyMachine {
                     && generation < target
                     && self.announced_generation == target
                 {
-                    // A fetched JWKS gets at least the generation of any announcement that is still in effect. So the
-                    // announcement of `target` has expired, and this node stops waiting for that generation.
+                    // A fetched JWKS gets at least the generation of any announcement that is still in effect. This one
+                    // got less, so the announcement of `target` has expired, and the node stops waiting for it.
                     self.announced_generation = generation;
                 }
                 self.record_fetch(now, now.since(asked), max_age, generation, jitter);
@@ -369,19 +369,19 @@ impl KeyMachine {
             } => {
                 self.refund(refresh);
                 // If this node had a trusted JWKS, the new one is known to be newer. Otherwise it may be outdated.
-                let is_first_set = now >= self.trusted_until;
+                let had_no_trusted_jwks = now >= self.trusted_until;
                 self.record_fetch(now, age, max_age, generation, jitter);
                 let limit = self.policy.confirm_within;
                 if age <= limit {
                     self.confirm_at = None;
-                } else if is_first_set {
-                    // Nine tenths, so that the response arrives within the limit.
+                } else if had_no_trusted_jwks {
+                    // At a random time within nine tenths of the limit, so that the response arrives in time.
                     self.confirm_at = Some(now.plus(fraction(limit / 10 * 9, jitter)));
                 }
             }
             End::Failed { retry_after } => {
                 if let Some(refresh) = refresh.filter(|refresh| refresh.why == Why::UnknownKid) {
-                    // The budget counts attempts, of which the first is already counted.
+                    // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
                     for _ in 1..refresh.attempts {
                         let _ = self.budget.draw(now, Spender::Request);
                     }

@@ -1,6 +1,7 @@
 //! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The *follower* applies the
 //! revocation logs, whose entries are *statements*. A *head* is a log's last entry, and a *table* holds one channel's
-//! revocations.
+//! revocations, split into *buckets*. A *registration* is a member's record in Redis. An *epoch* is a stretch of a log
+//! without lost writes.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -33,6 +34,7 @@ pub(super) enum CallPurpose {
     /// Search for statements that were logged before this node began to follow the log.
     Search(ChannelId),
     Commit(StatementName),
+    /// Write back what the channel's table in Redis lacks.
     Repair(ChannelId, Repair),
     StartEpoch(ChannelId),
     Register,
@@ -54,7 +56,7 @@ pub(super) struct Calls {
     pub(super) last_id: u64,
     /// Calls in flight, each with the time when it was sent.
     pub(super) pending: BTreeMap<CallId, (CallPurpose, Moment)>,
-    /// Calls that are made at the end of the current step.
+    /// Calls that are made once the current input has been handled.
     pub(super) queue: VecDeque<(Call, CallPurpose)>,
     /// Reads that wait until fewer than [`MAX_CONCURRENT_READS`] are in flight.
     pub(super) waiting_reads: VecDeque<(Call, CallPurpose)>,
@@ -70,7 +72,6 @@ impl<S: Rules> NodeMachine<S> {
         self.actions.push_back(Action::Call(id, call));
     }
 
-    /// Queues a call until the end of this step, or until a read slot is free.
     pub(super) fn queue_call(&mut self, call: Call, purpose: CallPurpose) {
         self.calls.queue.push_back((call, purpose));
     }
@@ -107,13 +108,13 @@ impl<S: Rules> NodeMachine<S> {
         match (purpose, answer) {
             (CallPurpose::Heads, answer) => {
                 if matches!(answer, Some(Answer::Heads(None))) {
-                    // Redis is up but rejects this node, so it may have revocations that the node must not start
-                    // without.
+                    // Redis is up but rejects this node. It may have revocations, so the node must wait for them.
                     self.expect_revocations();
                 }
                 self.on_heads_call_ended(now, answer.is_some());
                 let heads = match answer {
                     Some(Answer::Heads(Some(Heads { heads, registered }))) => {
+                        // The same call also reports whether this node's registration exists.
                         self.on_looked_up(now, sent_at, registered);
                         Some(heads)
                     }
@@ -178,7 +179,9 @@ impl<S: Rules> NodeMachine<S> {
                 self.tell_follower(follower::Input::Notification(entry));
                 Attempt::Whole { replicas }
             }
+            // The statement is in the log, but not in the table. `Whole` means that it is in both.
             Some(Answer::LogOnly) => Attempt::Announced,
+            // A deliberate bug for the simulator: treat the failed commit as successful.
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::Passed { name, whole: true }));

@@ -1,6 +1,7 @@
 //! Switches for the node's safety rules. The simulator turns one off to show that its checks detect the resulting bug.
 //! A *statement* carries one revocation or invalidation, and a *head* is the last entry of a log in Redis. A *proof* is
 //! a read that shows that the node has missed no log entry. Each *member* (node) keeps a *registration* in Redis.
+//! A *tag* is a label by which a group of cached values can be invalidated together.
 
 /// A safety rule. A statement's *position* is its place in the log, known once this node has read it there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,7 +12,7 @@ pub enum Rule {
     PositionBeforeRequest,
     /// An L2 value is only valid if this node has applied its log up to the head that was read with the value.
     HeadBesideValue,
-    /// An L2 value is only valid if the channels of its tags need no repair.
+    /// An L2 value is only valid if this node is not resynchronizing the channel of any of its tags.
     SettledTags,
     /// A tagged L2 value is only valid if this node has applied the same log entries as the node that wrote it.
     KnownTags,
@@ -21,12 +22,12 @@ pub enum Rule {
     ApplyAgainFromLog,
     /// Statements from gossip are kept and committed until the log has them.
     HoldUnpositioned,
-    /// The gossip state machine is told of the log's statements before it is told of the proof that covers them.
+    /// The gossip state machine receives the log's statements before the proof that covers them.
     ChangesBeforeProof,
     /// Redis proofs are valid only while this node is registered, and only if they are newer than its registration.
     ProofsOfMembers,
-    /// A node whose registration was removed has no Redis lease until every member has confirmed that it knows the
-    /// node.
+    /// A node whose registration was removed gets no lease from Redis until every member has confirmed that it knows
+    /// the node.
     RemovedNodesAsk,
     /// [`Rule::RemovedNodesAsk`] does not apply if the registration still existed when it was written again.
     RegisteredNodesGoOn,
@@ -38,7 +39,8 @@ pub enum Rule {
     DoubtLostRegistry,
     /// After the log has lost statements, cached entries stay only if every member has since answered a gossip poll.
     AnswersAfterLoss,
-    /// A revocation that has expired by both this node's clock and a second clock is neither repaired nor applied.
+    /// A revocation is neither applied nor written back to Redis once it has expired by this node's clock and by the
+    /// clock of Redis or of other members.
     ExpiredIsPast,
     /// A revocation lives as long as the longest token that any member accepts.
     LongestLifetime,

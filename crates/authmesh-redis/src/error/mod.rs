@@ -1,4 +1,5 @@
-//! Classifies Redis errors by whether the request may have been executed.
+//! Classifies Redis errors by whether the request may have been executed. `PortError` is the error that the node gets;
+//! `PortError::Unknown` means that the outcome is unknown. `peer` is the server's name for messages.
 
 mod advice;
 mod tls;
@@ -198,6 +199,7 @@ pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
 pub(crate) fn from_commit_reply(peer: &str, text: &str) -> PortError {
     let split = |text| str::split_once(text, ' ').unwrap_or((text, ""));
     let (code, details) = split(text);
+    // The script's own error code: a command failed after earlier ones had taken effect.
     if code == "HALFWAY" {
         let (code, details) = split(details);
         let reason = advice::explain(code, details);

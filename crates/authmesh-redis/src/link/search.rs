@@ -1,4 +1,5 @@
 //! Searches for the current slot map (which Redis server serves which hash slot), by querying the known servers.
+//! A `Link` holds the connections to all servers. A map `is_single` if Redis is one server, not a Redis Cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,11 +26,10 @@ const MAX_CANDIDATES: usize = 16;
 /// How long to wait for one server before also querying the next.
 const STAGGER_DELAY: Duration = Duration::from_millis(100);
 
-/// When the last search ended, and why it failed, if it did.
 #[derive(Default)]
 pub(super) struct LastSearch {
-    last_at: Option<Instant>,
-    last_error: Option<PortError>,
+    ended_at: Option<Instant>,
+    error: Option<PortError>,
 }
 
 impl Link {
@@ -68,24 +68,19 @@ impl Link {
         {
             return Ok(Arc::clone(known_map));
         }
-        if let Some(delay) = search.last_at.and_then(|last| MIN_INTERVAL.checked_sub(last.elapsed())) {
-            match (&known_map, &search.last_error) {
+        if let Some(delay) = search
+            .ended_at
+            .and_then(|last| MIN_INTERVAL.checked_sub(last.elapsed()))
+        {
+            match (&known_map, &search.error) {
                 (None, Some(error)) => return Err(error.clone()),
                 _ => tokio::time::sleep(delay).await,
             }
         }
         let result = self.query_candidates(known_map.as_deref()).await;
-        search.last_at = Some(Instant::now());
-        match result {
-            Ok(map) => {
-                search.last_error = None;
-                Ok(self.set_map(map))
-            }
-            Err(error) => {
-                search.last_error = Some(error.clone());
-                Err(error)
-            }
-        }
+        search.ended_at = Some(Instant::now());
+        search.error = result.as_ref().err().cloned();
+        result.map(|map| self.set_map(map))
     }
 
     pub(crate) fn handle_moved(&self, slot: SlotId, address: &Address) {
@@ -119,7 +114,7 @@ impl Link {
             tokio::select! {
                 Some(result) = queries.join_next() => match result {
                     Ok(Ok((map, true))) => return Ok(map),
-                    // The server may be partitioned, and not know that it has been replaced.
+                    // A server that reports an unhealthy cluster may be partitioned, and its map may be outdated.
                     Ok(Ok((map, false))) => unhealthy_map = Some(map),
                     // A rejection is more informative than an unavailable server.
                     Ok(Err(error)) if best_error.is_none() || matches!(error, PortError::Refused(_)) => best_error = Some(error),
@@ -141,7 +136,7 @@ impl Link {
             }
         }
         let connected_count = servers.partition_point(RedisServer::is_connected);
-        // Rotate, because more servers may be unavailable than one search queries.
+        // Start at a different unconnected server each time, because one search may not query all of them.
         let other_count = servers.len() - connected_count;
         if other_count > 0 {
             let rotation = self.0.search_offset.fetch_add(1, Ordering::Relaxed) % other_count;
@@ -166,7 +161,8 @@ impl Link {
             command.arg(subcommand);
             command
         });
-        let replies = server.commands(&commands, false).await;
+        let is_importing_slot = false;
+        let replies = server.commands(&commands, is_importing_slot).await;
         let mut replies = replies.map_err(|failure| failure.error)?.into_iter();
         let map = match replies.next() {
             Some(Ok(Value::Array(ranges))) if ranges.is_empty() => {
@@ -178,7 +174,7 @@ impl Link {
         };
         let state = match replies.next() {
             Some(Ok(info)) => redis::from_redis_value::<String>(info).ok(),
-            // The user may not run CLUSTER INFO: assume that the cluster is healthy.
+            // The ACL may forbid CLUSTER INFO: assume that the cluster is healthy.
             Some(Err(_)) | None => None,
         };
         let is_healthy = state.is_none_or(|state| !state.contains("cluster_state:fail"));

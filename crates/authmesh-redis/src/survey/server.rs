@@ -1,4 +1,5 @@
-//! Reads the version, role, settings and clock of one Redis server.
+//! Reads the version, role, settings and clock of one Redis server, for a *survey* (`authmesh doctor`). The error
+//! type `Silent` describes a server that is unreachable or unusable.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -98,13 +99,13 @@ impl<'a> Info<'a> {
     }
 }
 
-/// Omits the settings that the user may not read.
+/// Omits the settings that the Redis user is not allowed to read.
 async fn read_settings(client: &mut SurveyClient) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     for name in SETTINGS {
         match connect::read_setting(&mut client.connection, name).await {
             Ok(value) => settings.extend(value.map(|value| (name.to_owned(), value))),
-            // The user may not run CONFIG GET at all.
+            // The ACL probably forbids CONFIG GET, so the other settings would fail too.
             Err(_) => break,
         }
     }

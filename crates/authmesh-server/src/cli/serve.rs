@@ -73,7 +73,7 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
         }
         Err(error) => {
             output::say(error);
-            // Wait without a limit until the error is written, provided that a signal can still end the process.
+            // Standard error may be blocked. Wait for it without a limit, provided that a signal can end the process.
             if signals.disable_graceful_stop() {
                 flush_timeout = Duration::MAX;
             }

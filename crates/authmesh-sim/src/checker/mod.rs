@@ -5,7 +5,8 @@
 //! tokens that were issued up to its *cutoff* (`not_before`).
 //!
 //! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
-//! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation.
+//! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
+//! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce.
 
 mod excuses;
 
@@ -23,12 +24,12 @@ use crate::trace::{Seconds, Topic};
 
 pub use excuses::{EXCUSES_ARE_BOUNDED, Excuse, ExcuseCounts, Period};
 
-/// The coherence lease in true time, by the slowest clock, with a small margin.
+/// The longest true duration of a lease: 3 s on the slowest clock, plus a small margin.
 pub const LEASE: Nanos = 3 * SECOND + 2 * MS + MS;
 
 /// The tolerated clock skew, in seconds.
 const MAX_SKEW: Unix = 300;
-/// A node that corrects its slow clock errs on the late side, by up to the round trip to Redis. In seconds.
+/// By how many seconds a node can overshoot when it corrects its slow clock: up to one round trip to Redis.
 const MAX_OVERCORRECTION: Unix = 5;
 
 /// Identifies one *run*, the life of a node from a start to its stop: the node's index and the run's number.
@@ -73,7 +74,7 @@ struct Copies {
     sender_joined_at: Nanos,
     /// Like `receipt_at`, but `None` after a failover has lost the statement, or its last copy is gone.
     all_confirmed_at: Option<Nanos>,
-    /// Since when a complete receipt obliges every coherent node to have the statement, with no lease of delay.
+    /// Since when every coherent node must have the statement. After a complete receipt, that applies immediately.
     required_since: Option<Nanos>,
     /// Since when all nodes have had the statement, so that they recommit it if Redis loses it.
     settled_at: Option<Nanos>,
@@ -97,8 +98,8 @@ impl Copies {
         self.confirmed_at.is_some_and(|at| at + LEASE <= now)
     }
 
-    /// A statement that only dead nodes knew is lost, and no node can notice.
-    fn release_if_lost(&mut self) {
+    /// A statement that only dead nodes knew is lost without any node noticing, so it is no longer required.
+    fn unbind_if_lost(&mut self) {
         if self.holders.is_empty() && self.entries.is_empty() {
             (self.all_confirmed_at, self.required_since) = (None, None);
         }
@@ -112,7 +113,7 @@ pub struct RevocationTime {
     pub at: Unix,
     /// By how many seconds the node's clock was ahead. Negative if it was behind.
     pub clock_error: i64,
-    /// Whether the node had enough other clocks to correct that error, if its own was behind.
+    /// Whether the node could compare with enough other clocks to correct its own, if that was behind.
     pub is_correctable: bool,
 }
 
@@ -137,7 +138,6 @@ struct MarkRecord {
 /// A token, as the checker sees it.
 #[derive(Debug)]
 pub struct Token {
-    /// Its subject's number.
     pub subject: usize,
     pub iat: Unix,
     /// How long it lives, in hours.
@@ -155,7 +155,6 @@ struct AppliedState {
     marks: BTreeMap<MarkKey, Unix>,
 }
 
-/// The true history.
 #[derive(Debug)]
 pub struct Checker {
     drops: BTreeMap<StatementName, DropRecord>,
@@ -169,7 +168,8 @@ pub struct Checker {
     key_count: usize,
     /// Whether a commit is binding only once its sender has the confirmation, as in a cluster with gossip.
     needs_receipt: bool,
-    /// Until when receipts may be wrong, because a former primary may keep a node coherent that no other node knows.
+    /// Until when receipts may be wrong: a former Redis primary may still renew the lease of a node that the rest of
+    /// the cluster does not know.
     misled_until: Nanos,
     /// The first violation.
     pub violation: Option<Violation>,
@@ -216,7 +216,7 @@ impl Checker {
         let drops = self.drops.values_mut().map(|record| &mut record.copies);
         for copies in drops.chain(self.marks.values_mut().map(|record| &mut record.copies)) {
             if copies.holders.remove(&run) {
-                copies.release_if_lost();
+                copies.unbind_if_lost();
             }
         }
     }
@@ -325,8 +325,7 @@ impl Checker {
         };
         match &statement.body {
             Body::Mark(mark) if mark.kind.is_about_tokens() => {
-                // An entry that did not also update the table does not count, because nodes that load the table miss
-                // it.
+                // `whole`: the entry also updated the table. Otherwise nodes that load the table would miss it.
                 let record = self.marks.get_mut(&(mark.key, mark.not_before)).filter(|_| *whole);
                 record.map(|record| &mut record.copies)
             }
@@ -378,7 +377,7 @@ impl Checker {
             copies.entries.retain(|_, (channel, _)| !is_wiped(*channel));
             if copies.entries.len() < old_len {
                 copies.required_since = None;
-                copies.release_if_lost();
+                copies.unbind_if_lost();
             }
         }
     }
@@ -448,7 +447,7 @@ impl Checker {
         (version < expected.confirmed).then_some(Excuse::LostCommit)
     }
 
-    /// Checks a token that a blind node accepted. `excuse` says why the node may have missed a revocation, if it may.
+    /// Checks a token that a blind node accepted. With an `excuse`, the node is allowed to have missed a revocation.
     #[must_use]
     pub fn check_accepted_blind(
         &mut self,
@@ -482,8 +481,9 @@ impl Checker {
         self.check_none_applied(node, token, now);
         self.check_none_binding(node, token, now);
         let required_since = |copies: &Copies| copies.required_since.filter(|since| *since < now);
+        // A sender that joined after the node's removal never knew the node, so its receipt does not cover the node.
         let knew_node = |copies: &Copies| removed_at.is_none_or(|at| copies.sender_joined_at < at);
-        let receipt = self.binding_mark(token, |copies| required_since(copies).filter(|_| knew_node(copies)));
+        let receipt = self.find_covering_mark(token, |copies| required_since(copies).filter(|_| knew_node(copies)));
         if let Some((key, not_before, since)) = receipt {
             let message = format!(
                 "node {node} was coherent and accepted a token of subject {} (iat {}), but the receipt of {} for the revocation of \
@@ -496,15 +496,16 @@ impl Checker {
             let channel = Topic::Channel(key.scope.slot().channel);
             let topics = vec![Topic::Node(node), Topic::Subject(token.subject), channel];
             self.fail("2: a receipt means refused everywhere", now, topics, message);
-        } else if self.binding_mark(token, required_since).is_some() {
+        } else if self.find_covering_mark(token, required_since).is_some() {
             return Some(Excuse::JoinDuringRemoval);
         }
-        // The checks above ignore a revocation from its loss until it is written back.
+        // The checks above skip a revocation that Redis has lost and not yet got back. Report that case as excused.
         let promised_since = |copies: &Copies| {
             let receipt_at = copies.receipt_at.filter(|at| *at < now);
             receipt_at.or(copies.confirmed_at.filter(|_| copies.is_overdue(now)))
         };
-        self.binding_mark(token, promised_since).map(|_| Excuse::LostCommit)
+        self.find_covering_mark(token, promised_since)
+            .map(|_| Excuse::LostCommit)
     }
 
     /// Checks that an accepted token did not escape a later revocation whose cutoff came from a slow clock.
@@ -543,7 +544,7 @@ impl Checker {
         marks.filter(|((_, not_before), record)| !record.kind.compares_time() || token.iat <= *not_before)
     }
 
-    /// Checks by the true time a token that a node rejected as revoked.
+    /// Checks that a token that a node rejected as revoked was really issued before its revocation.
     #[must_use]
     pub fn check_rejected(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
         let mut excuse = None;
@@ -569,9 +570,13 @@ impl Checker {
         excuse
     }
 
-    /// Finds a revocation that covers the token and for which `since` returns a time. Ignores revocations that are much
-    /// older than the token, and cover it only because a clock was ahead.
-    fn binding_mark(&self, token: &Token, since: impl Fn(&Copies) -> Option<Nanos>) -> Option<(MarkKey, Unix, Nanos)> {
+    /// The key and cutoff of a revocation that covers the token and for which `since` returns a time, and that time.
+    /// Ignores revocations that are much older than the token, and cover it only because a clock was ahead.
+    fn find_covering_mark(
+        &self,
+        token: &Token,
+        since: impl Fn(&Copies) -> Option<Nanos>,
+    ) -> Option<(MarkKey, Unix, Nanos)> {
         let is_meant = |record: &MarkRecord| record.times.iter().any(|time| token.iat <= time.at + MAX_SKEW);
         let mut candidates = self.covering_marks(token).filter(|(_, record)| is_meant(record));
         candidates.find_map(|((key, not_before), record)| Some((*key, *not_before, since(&record.copies)?)))
@@ -579,7 +584,7 @@ impl Checker {
 
     /// Finds a revocation that covers the token, and has been binding for longer than a lease.
     fn overdue_mark(&self, token: &Token, now: Nanos) -> Option<(MarkKey, Unix, Nanos)> {
-        self.binding_mark(token, |copies| {
+        self.find_covering_mark(token, |copies| {
             copies
                 .binding_since(self.needs_receipt)
                 .filter(|since| since + LEASE <= now)
@@ -635,7 +640,7 @@ impl Checker {
         required
     }
 
-    /// The revocations that all nodes must have once everything is repaired, each with its subject.
+    /// The revocations that all nodes must have once everything is repaired, each with its cutoff and subject.
     #[must_use]
     pub fn required_marks(&self, wall: Unix, is_alive: impl Fn(RunId) -> bool) -> BTreeMap<MarkKey, (Unix, usize)> {
         let mut required: BTreeMap<MarkKey, (Unix, usize)> = BTreeMap::new();

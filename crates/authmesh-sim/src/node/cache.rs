@@ -1,7 +1,8 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
 //! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
-//! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* is an unbroken stretch of a log.
+//! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* (or `Incarnation`) is a stretch of a
+//! log without lost writes. A *slot* selects the counter of a key or tag. `now.boot` is the monotonic clock.
 
 use std::time::Duration;
 
@@ -34,18 +35,17 @@ pub(super) struct Flight {
     start_stamps: [Stamp; 2],
     pub(super) fill: Fill,
     /// The node's invalidation counters, and its position in each log, from before the last L2 read.
-    versions: Captured,
-    applied: Vec<Option<(Incarnation, Position)>>,
+    counters: Captured,
+    log_positions: Vec<Option<(Incarnation, Position)>>,
     /// The callers, each with whether it joined a fill that was already running.
     waiters: Vec<(Expectation, bool)>,
     /// The loaded value. Every simulated value is just its own version number.
     version: Option<u64>,
 }
 
-/// What a read of L2 found.
 #[derive(Debug)]
 pub enum L2Lookup {
-    /// A valid version.
+    /// A valid value, which is just its version number.
     Valid(u64),
     /// An invalid record, for example one from before an invalidation. A fill may overwrite it.
     Invalid(Vec<u8>),
@@ -62,12 +62,11 @@ impl Node {
     pub fn get(&mut self, now: Now, key: usize, expected: Expectation) {
         if let Some(version) = self.l1_version(now, key) {
             if self.is_coherent(now) {
-                let from = "memory";
                 self.outputs.push(Output::LookupDone {
                     key,
                     version,
                     expected,
-                    from,
+                    from: "memory",
                 });
                 return;
             }
@@ -89,11 +88,8 @@ impl Node {
     fn join_or_start(&mut self, now: Now, key: usize, expected: Expectation) {
         let (name, tag) = (self.keys[key].name, self.keys[key].tags[0]);
         let start_stamps = [name.slot(), tag.slot()].map(|slot| self.shared.versions.capture(slot));
-        if let Some(flight) = self
-            .flights
-            .iter_mut()
-            .find(|flight| flight.key == key && flight.start_stamps == start_stamps)
-        {
+        let can_join = |flight: &&mut Flight| flight.key == key && flight.start_stamps == start_stamps;
+        if let Some(flight) = self.flights.iter_mut().find(can_join) {
             flight.waiters.push((expected, true));
             return;
         }
@@ -103,8 +99,8 @@ impl Node {
             key,
             start_stamps,
             fill: Fill::new(FillConfig::default(), Nonce(self.shared.rng.borrow_mut().bytes())),
-            versions: self.shared.versions.capture_all(),
-            applied: Vec::new(),
+            counters: self.shared.versions.capture_all(),
+            log_positions: Vec::new(),
             waiters: vec![(expected, false)],
             version: None,
         };
@@ -112,12 +108,8 @@ impl Node {
     }
 
     pub(super) fn tick_flights(&mut self, now: Now) {
-        let due: Vec<u64> = self
-            .flights
-            .iter()
-            .filter(|flight| now.boot >= flight.fill.poll_timeout())
-            .map(|flight| flight.id)
-            .collect();
+        let is_due = |flight: &&Flight| now.boot >= flight.fill.poll_timeout();
+        let due: Vec<u64> = self.flights.iter().filter(is_due).map(|flight| flight.id).collect();
         for id in due {
             if let Some(flight) = self.take_flight(id) {
                 self.advance(now, flight, None);
@@ -141,15 +133,15 @@ impl Node {
         while let Some(action) = flight.fill.poll() {
             match action {
                 Action::Look => {
-                    flight.versions = self.shared.versions.capture_all();
-                    flight.applied = ChannelId::all().map(|id| self.machine.applied(id)).collect();
+                    flight.counters = self.shared.versions.capture_all();
+                    flight.log_positions = ChannelId::all().map(|id| self.machine.applied(id)).collect();
                     let is_coherent = self.is_coherent(now);
                     let read = self.machine.begin_read(now, name).filter(|_| is_coherent);
                     if let Some(read) = read {
                         let flight = flight.id;
                         self.start_call(Job::ReadL2 { flight, read }, Op::Look(name), L2_TIMEOUT);
                     } else {
-                        let position = flight.applied[name.slot().channel.index()];
+                        let position = flight.log_positions[name.slot().channel.index()];
                         let input = Input::Looked {
                             look: fill::Look::Nothing,
                             captured: position.map(|(epoch, _)| epoch),
@@ -158,6 +150,7 @@ impl Node {
                         flight.fill.handle(now.boot, input);
                     }
                 }
+                // `over` is the outdated value that the lease may overwrite.
                 Action::Lease(over) => {
                     let ttl = nanos(FillConfig::default().lease);
                     let op = Op::Lease { name, nonce, over, ttl };
@@ -183,8 +176,8 @@ impl Node {
                         result = Some((self.store_in_l1(now, &flight, version), "source"));
                     }
                 }
-                Action::Store(epoch) => {
-                    let value = self.encode_record(now, &flight, epoch);
+                Action::Store(epoch_and_generation) => {
+                    let value = self.encode_record(now, &flight, epoch_and_generation);
                     let ttl = nanos(self.value_ttl);
                     let op = Op::Store {
                         name,
@@ -204,16 +197,16 @@ impl Node {
         }
     }
 
-    fn stamps(&self, key: usize, versions: &Captured) -> Vec<Stamp> {
+    fn stamps(&self, key: usize, counters: &Captured) -> Vec<Stamp> {
         let key = &self.keys[key];
         let slots = std::iter::once(key.name.slot()).chain(key.tags.iter().map(|tag| tag.slot()));
-        slots.map(|slot| versions.stamp(slot)).collect()
+        slots.map(|slot| counters.stamp(slot)).collect()
     }
 
     fn store_in_l1(&mut self, now: Now, flight: &Flight, version: u64) -> CachedEntry {
         let entry = CachedEntry {
             version,
-            stamps: self.stamps(flight.key, &flight.versions),
+            stamps: self.stamps(flight.key, &flight.counters),
             expires: now.boot.plus(self.value_ttl),
         };
         self.l1.insert(flight.key, entry.clone());
@@ -240,7 +233,7 @@ impl Node {
     fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Incarnation, u64)) -> Vec<u8> {
         let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
             tag: *tag,
-            applied: flight.applied[tag.slot().channel.index()],
+            applied: flight.log_positions[tag.slot().channel.index()],
         });
         let record = Record {
             filled_at: now.wall,
@@ -259,7 +252,7 @@ impl Node {
         .encode()
     }
 
-    /// Validates bytes that were read from L2.
+    /// Validates bytes that were read from L2, together with `head`, the last entry of the key's log.
     #[must_use]
     pub fn judge(&self, now: Now, key: usize, head: Option<Head>, value: Option<Vec<u8>>, sent_at: Moment) -> L2Lookup {
         let (Some(head), Some(value)) = (head, value) else {
@@ -270,6 +263,7 @@ impl Node {
         let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| Judgement::Void);
         let read = L2Read { name, asked: sent_at };
         let judgement = node::judge(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
+        // `Counts`: the record is valid. `Void`: it is outdated.
         match judgement {
             Judgement::Counts(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
                 Ok(version) => L2Lookup::Valid(u64::from_be_bytes(version)),
@@ -286,7 +280,7 @@ impl Node {
             Some(Answer::Looked(head, value)) => self.judge(now, flight.key, head, value, read.asked),
             _ => L2Lookup::Miss,
         };
-        let lookup = match lookup {
+        let look = match lookup {
             L2Lookup::Valid(version) => {
                 flight.version = Some(version);
                 let entry = self.store_in_l1(now, &flight, version);
@@ -295,9 +289,9 @@ impl Node {
             L2Lookup::Invalid(bytes) => fill::Look::Void(bytes),
             L2Lookup::Miss => fill::Look::Nothing,
         };
-        let position = flight.applied[self.keys[flight.key].name.slot().channel.index()];
+        let position = flight.log_positions[self.keys[flight.key].name.slot().channel.index()];
         let input = Input::Looked {
-            look: lookup,
+            look,
             captured: position.map(|(epoch, _)| epoch),
             coherent: self.is_coherent(now),
         };

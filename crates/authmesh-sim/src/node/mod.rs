@@ -46,29 +46,26 @@ pub use cache::L2Lookup;
 
 const L2_TIMEOUT: u64 = 250 * MS;
 
-/// A cache key of the simulation.
 #[derive(Debug)]
 pub struct CacheKey {
-    /// Its name.
+    /// The keyed hash of the key.
     pub name: EntryName,
-    /// The tags of its entries, the tag of the namespace first.
+    /// The hashes of the tags by which its value can be invalidated. The first is the tag of its namespace.
     pub tags: Vec<ScopeId>,
 }
 
 /// How a node takes part in gossip.
 #[derive(Debug, Clone)]
 pub struct GossipSetup {
-    /// Its periods and limits.
     pub config: GossipConfig,
     pub address: String,
     pub name: String,
-    /// Whether only later runs of this node have the same name.
+    /// Whether the name is unique in the cluster, so that a new run with this name replaces the previous one.
     pub is_unique: bool,
     /// How often it writes its registration, the record in Redis that shows that it is alive.
     pub register: Duration,
 }
 
-/// A node's size and lifetime limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     /// The TTL of a cached value, in L1 and L2.
@@ -110,36 +107,28 @@ pub struct Setup {
 pub enum Output {
     /// Call Redis. Report a timeout to the node after `timeout` nanoseconds.
     Send {
-        /// The job that the response belongs to.
         job: u64,
         op: Op,
-        /// In nanoseconds.
         timeout: u64,
     },
     /// Read the source for a flight, and give the node the value later.
     Load {
         flight: u64,
-        /// The key.
         key: usize,
     },
     /// Notify the node when another node's single-flight lock on a cache entry has ended.
     AwaitLeaseEnd {
-        /// The flight that waits.
         flight: u64,
-        /// The entry.
         name: EntryName,
         /// Identifies the holder of the lock.
         nonce: Nonce,
     },
-    /// A statement was applied.
     Applied(StatementName),
-    /// A revocation was applied, from any transport.
+    /// A revocation of the tokens issued up to this time was applied, from any transport.
     RevocationApplied(MarkKey, Unix),
     /// A lookup has returned a value.
     LookupDone {
-        /// The key.
         key: usize,
-        /// The version of its value.
         version: u64,
         /// The oldest versions that the caller may get.
         expected: Expectation,
@@ -148,32 +137,26 @@ pub enum Output {
     },
     /// A lookup must be retried, because its key was invalidated while it waited for a fill.
     Retry {
-        /// The key.
         key: usize,
         /// The oldest versions that the caller may get.
         expected: Expectation,
     },
-    /// Send a message by gossip.
     Gossip(Message),
     /// Send a notice to a member through Redis.
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
-        /// The statement.
         name: StatementName,
         /// Whether every coherent node has applied the statement. If not, only the log has confirmed it.
         whole: bool,
     },
     /// What the follower, the state machine that reads the logs in Redis, reports.
     FollowerEvent(Event),
-    /// What gossip reports.
     GossipEvent(gossip::Event),
 }
 
-/// The result of checking a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenResult {
-    /// The token is valid.
     Accepted,
     Revoked,
     /// The node is not coherent, so it may not decide.
@@ -192,7 +175,7 @@ pub struct BlindResult {
 
 /// The purpose of a pending Redis call.
 enum Job {
-    /// A call of the state machine, and when it was made.
+    /// A call of the state machine, when it was made, and the partial results if it reads several Redis shards.
     Call(CallId, Moment, Option<PendingHeads>),
     ReadL2 {
         flight: u64,
@@ -226,6 +209,7 @@ pub struct Node {
     next_job: u64,
     /// Revocations that have not reached every node, each with whether it is committed.
     revoking: BTreeMap<StatementName, bool>,
+    /// The number of Redis shards.
     shards: usize,
     keys: Rc<Vec<CacheKey>>,
     /// The longest lifetime of tokens that it accepts, in hours.
@@ -235,7 +219,7 @@ pub struct Node {
     has_snapshot: bool,
     /// The latest time of issue among the tokens that the node has accepted.
     highest_iat: Unix,
-    /// Whether the node gossiped before it had read the clock of Redis, and so took the members' clocks instead.
+    /// Whether the node checked its clock against those of the members, because it had not read Redis's clock yet.
     has_used_members_clocks: bool,
     /// Whether this node is recommitting its revocations to an empty Redis.
     is_recommitting: bool,
@@ -324,7 +308,6 @@ impl Node {
         }
     }
 
-    /// Takes the outputs that have accumulated since the last call.
     pub fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
@@ -339,7 +322,6 @@ impl Node {
         self.machine.standing().forgotten
     }
 
-    /// Whether the node holds a coherence lease.
     #[must_use]
     pub fn is_coherent(&self, now: Now) -> bool {
         now.boot < self.coherent_until
@@ -361,7 +343,6 @@ impl Node {
         flights.min().unwrap_or(Moment::NEVER).min(machine).min(sealing)
     }
 
-    /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
         self.machine.tick(now, &self.shared);
         self.drive(now);
@@ -375,12 +356,11 @@ impl Node {
         self.drive(now);
     }
 
-    /// Handles a log notification.
+    /// Handles a log entry that arrives by pub/sub.
     pub fn on_notification(&mut self, now: Now, entry: &Entry) {
         self.handle(now, Input::Notification(self.open(entry)));
     }
 
-    /// Whether the members' clocks instead of Redis's have served as the reference for this node's own clock.
     #[must_use]
     pub const fn has_used_members_clocks(&self) -> bool {
         self.has_used_members_clocks
@@ -391,7 +371,6 @@ impl Node {
         self.was_coherent
     }
 
-    /// Whether the node is recommitting its revocations to an empty Redis.
     #[must_use]
     pub const fn is_recommitting(&self) -> bool {
         self.is_recommitting
@@ -412,9 +391,7 @@ impl Node {
     }
 
     /// Submits a statement. The node applies it at once, and retries the commit until it succeeds.
-    ///
-    /// # Errors
-    /// [`Rejected`] if some member may not support the statement, or if the revocation table is full.
+    /// Fails if some member may not support the statement, or if the revocation table is full.
     pub fn submit(&mut self, now: Now, body: Body) -> Result<(), Rejected> {
         let is_revocation = matches!(&body, Body::Mark(mark) if mark.kind.is_about_tokens());
         let names = self.machine.submit(now, vec![body], &self.shared)?;
@@ -424,7 +401,6 @@ impl Node {
         Ok(())
     }
 
-    /// Leaves the cluster gracefully.
     pub fn leave(&mut self, now: Now) {
         self.machine.leave(now, &self.shared);
         self.drive(now);
@@ -466,8 +442,8 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. The node waits until all members have a revocation, but only until Redis has an
-    /// invalidation.
+    /// Reports confirmations. A revocation is tracked until all members have it (`whole`). An invalidation is tracked
+    /// only until it is committed.
     fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
         let has_majority = self.rules.has_defect(Control::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
@@ -520,6 +496,7 @@ impl Node {
             Control::RedisLeaseUnregistered if has_joined => until.max(redis_lease),
             Control::PlainMajority if has_joined => {
                 let members = self.machine.gossip().into_iter().flat_map(Gossip::members);
+                // For each member, the instant up to which this node has all of that member's statements.
                 let mut evidence: Vec<_> = members.map(|(_, _, at)| at).collect();
                 evidence.sort_unstable_by(|a, b| b.cmp(a));
                 let median = evidence.get(evidence.len().div_ceil(2).wrapping_sub(1));
@@ -529,7 +506,8 @@ impl Node {
         }
     }
 
-    /// Verifies the token with the index `number`, using the cached verdict if that is still valid.
+    /// Verifies the token with the index `number`, using the cached verdict if that is still valid. `token` is the
+    /// checker's view of the token, and `bearer` has what the node matches revocations against.
     pub fn verify(&mut self, now: Now, number: usize, token: &Token, bearer: &Bearer) -> TokenResult {
         if !self.is_coherent(now) {
             return TokenResult::Blind;
@@ -556,6 +534,7 @@ impl Node {
     fn is_too_long(&self, now: Now, token: &Token) -> bool {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
         let is_older = self.machine.config().max_token_lifetime.is_none();
+        // Nodes announce how long revocations live at least. A token must not outlive a revocation.
         let guarantees = match is_older || self.rules.has_defect(Control::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
@@ -582,7 +561,7 @@ impl Node {
         self.outputs.push(Output::Send { job, op, timeout });
     }
 
-    /// The name of the next statement in a channel.
+    /// The ID that this node's next statement in a channel will have.
     #[must_use]
     pub fn next_name(&self, channel: ChannelId) -> StatementName {
         self.machine.next_name(channel)

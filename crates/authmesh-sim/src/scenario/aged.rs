@@ -6,7 +6,8 @@ use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, SECOND};
 use crate::rng::Rng;
 
-/// How many 5 s fast-forwards there are. In each, a node compares its revocations with one of the 64 tables in Redis.
+/// The number of 5 s fast-forwards. Each triggers an *audit*: a node compares its revocations with one of the 64 tables
+/// in Redis.
 const AUDITS: u64 = 70;
 
 impl Scenario {
@@ -21,12 +22,12 @@ impl Scenario {
         scenario.subjects = 2;
         if transports != Transports::Gossip && rng.per_mille(400) {
             let secs = *pick(&mut rng, &[-86_400, -7_200, 7_200, 1_000_000]);
-            scenario.faults.push((
-                rng.between(SECOND, FIRST_SKIP_AT),
-                Fault::ClockJump(rng.index(nodes), secs),
-            ));
+            let jump_at = rng.between(SECOND, FIRST_SKIP_AT);
+            scenario
+                .faults
+                .push((jump_at, Fault::ClockJump(rng.index(nodes), secs)));
         }
-        // This node loads the earlier revocations late in their lifetime.
+        // `add_skip` fast-forwards by hours. The node that joins afterwards loads revocations that are already old.
         let first_hours = rng.between(12, 22);
         let join_at = scenario.add_skip(FIRST_SKIP_AT, first_hours);
         scenario.faults.push((join_at - RECOVERY_TIME / 2, Fault::Join(nodes)));
@@ -38,15 +39,14 @@ impl Scenario {
         }
         // A node that joins now copies all revocations from a node that may still have expired ones.
         scenario.faults.push((audit_at, Fault::Join(nodes + 1)));
-        // Nodes of an older version recommit expired revocations for as long as they run.
+        // Nodes of an older version recommit expired revocations for as long as they run, so they must leave.
         scenario.older_nodes = rng.index(nodes);
         let departures = (0..scenario.older_nodes).map(|node| (audit_at + RECOVERY_TIME / 2, Fault::Leave(node)));
         scenario.faults.extend(departures);
         // By now, the last joiner has read from the log what it had received by gossip.
         scenario.faults_end = audit_at + 8 * SECOND;
-        scenario
-            .faults
-            .push((scenario.faults_end, Fault::FastForward(*pick(&mut rng, &[2, 5]) * HOUR)));
+        let last_skip = Fault::FastForward(*pick(&mut rng, &[2, 5]) * HOUR);
+        scenario.faults.push((scenario.faults_end, last_skip));
         scenario.end = scenario.faults_end + 20 * SECOND;
         scenario.faults.sort_by_key(|(at, _)| *at);
         scenario.mesh = GossipScenario::for_skips(transports, nodes + 2, &mut rng);

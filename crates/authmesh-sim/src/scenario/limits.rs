@@ -6,12 +6,13 @@ use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
+/// In seconds.
 pub(super) const HOUR: u64 = 3600;
 /// When the first *skip* happens: a fast-forward of all clocks.
 pub(super) const FIRST_SKIP_AT: Nanos = 8 * SECOND;
 /// How long nodes need to become coherent again after a fast-forward or a restart.
 pub(super) const RECOVERY_TIME: Nanos = 3 * SECOND;
-/// For this many hours after an upgrade, nodes assume that every limit also applied before the upgrade.
+/// For this many hours after an upgrade, nodes assume that their current limits also applied before the upgrade.
 const UPGRADE_GRACE_HOURS: u64 = 26;
 
 impl Scenario {
@@ -25,16 +26,20 @@ impl Scenario {
         scenario.call_interval = 12 * MS;
         scenario.subjects = 2;
         scenario.lifetimes = vec![1, 24, 168];
-        // Later revocations would hide that earlier ones expire too soon.
+        // No random revocations: a later one would hide that an earlier one expires too soon.
         scenario.write_rate = 0;
-        let is_mixed = rng.per_mille(500);
+        let has_mixed_limits = rng.per_mille(500);
         for node in 0..nodes {
-            let limit = if is_mixed { *pick(&mut rng, &[1, 24, 168]) } else { 24 };
+            let limit = if has_mixed_limits {
+                *pick(&mut rng, &[1, 24, 168])
+            } else {
+                24
+            };
             scenario.faults.push((0, Fault::Limit(node, limit)));
         }
         let has_upgrade = rng.per_mille(400);
-        // An older node with a lower limit creates revocations that expire too soon.
-        if !(has_upgrade && is_mixed) {
+        // Skip the case with a known limitation: an older node with a lower limit makes revocations that expire early.
+        if !(has_upgrade && has_mixed_limits) {
             scenario.add_revocations(&mut rng, nodes, FIRST_SKIP_AT - RECOVERY_TIME);
         }
         let mut at = scenario.add_skip(FIRST_SKIP_AT, rng.between(1, 40));

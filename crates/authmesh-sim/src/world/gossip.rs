@@ -1,8 +1,9 @@
 //! The gossip network: datagrams may be lost, duplicated or reordered, streams may break, and broadcasts may miss
 //! members. A simple model of SWIM detects failures slowly and makes mistakes.
 //!
-//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A *statement* carries a revocation
-//! or an invalidation. A *control* is a defect that a test injects on purpose.
+//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A `RunId` is the node's index and
+//! the run's number. A *statement* carries a revocation or an invalidation. A *control* is a defect that a test injects
+//! on purpose. A *stream* is a TCP connection, and `mesh` is a scenario's gossip configuration.
 
 use std::collections::BTreeMap;
 
@@ -210,13 +211,11 @@ impl World {
         let Some(node) = node_at(&to.address).filter(|node| *node < self.hosts.len()) else {
             return;
         };
-        let Some(peer) = self.hosts[run.0].node.as_ref().map(|asker| asker.machine.origin()) else {
-            return;
-        };
+        let Some(origin) = self.node_origin(run.0) else { return };
         let step = GossipStep::Request {
             to: to.origin,
             from: run,
-            peer: self.peer_at(run.0, peer),
+            peer: self.peer_at(run.0, origin),
             exchange,
             request,
             by_stream,
@@ -265,9 +264,9 @@ impl World {
     }
 
     fn broadcast(&mut self, run: RunId, item: &[u8]) {
-        let misses = self.gossip().map_or(1000, |gossip| gossip.misses);
+        let miss_rate = self.gossip().map_or(1000, |gossip| gossip.misses);
         for node in (0..self.hosts.len()).filter(|node| *node != run.0) {
-            if self.hosts[node].node.is_none() || self.rng.per_mille(misses) || !self.can_reach(run.0, node) {
+            if self.hosts[node].node.is_none() || self.rng.per_mille(miss_rate) || !self.can_reach(run.0, node) {
                 continue;
             }
             let delay = self.draw_latency() + self.rng.below(300 * MS);
@@ -299,14 +298,13 @@ impl World {
                 }
                 self.network.next_request_id += 1;
                 let request_id = self.network.next_request_id;
-                let responder = run.0;
-                let asker = PendingRequest {
+                let pending = PendingRequest {
                     requester: from,
                     exchange,
-                    responder,
+                    responder: run.0,
                     by_stream,
                 };
-                self.network.pending.insert(request_id, asker);
+                self.network.pending.insert(request_id, pending);
                 let limit = if by_stream {
                     MAX_STREAM_BYTES
                 } else {
@@ -374,13 +372,10 @@ impl World {
         if !self.gossip().is_some_and(|gossip| gossip.seeds) || self.has_defect(Control::FoundedByFew) {
             return;
         }
+        let swim_peers = &self.network.swim_peers;
         let origin_at = |target| match target == prober {
             true => self.node_origin(prober),
-            false => self
-                .network
-                .swim_peers
-                .get(&(prober, target))
-                .map(|(origin, _)| *origin),
+            false => swim_peers.get(&(prober, target)).map(|(origin, _)| *origin),
         };
         let seeds = Seeds {
             resolved: true,
@@ -394,13 +389,13 @@ impl World {
         }
     }
 
-    /// Whether this host is a seed address. In the 30-day scenario, only hosts with a running or restarting node are.
+    /// Every host is a seed, except in the 30-day scenario, where it needs a running or restarting node.
     fn is_seed(&self, host: usize) -> bool {
         let host = &self.hosts[host];
         !self.month.is_active || host.will_restart || host.node.is_some() && !host.is_leaving
     }
 
-    /// One SWIM probe. The other parameters are the fields of [`GossipScenario`] with the same names.
+    /// One SWIM probe, with `indirect` also through a third node. `probe_errors` of 1,000 probes give a wrong result.
     fn probe(&mut self, prober: usize, target: usize, indirect: bool, probe_errors: u64, max_failed_probes: u32) {
         let has_link = |world: &Self, a: usize, b: usize| world.can_reach(a, b) && world.can_reach(b, a);
         let is_up = self.hosts[target].suspended_until <= self.now && !self.hosts[target].is_leaving;
@@ -455,7 +450,7 @@ impl World {
         self.network.swim_peers.retain(|(prober, _), _| *prober != node);
     }
 
-    /// Executes [`Fault::Split`](crate::scenario::Fault::Split).
+    /// Partitions the network. Bit `n` of `sides` is the side of node `n`. The node `bridge` still reaches both sides.
     pub(super) fn split(&mut self, sides: u64, direction: Direction, bridge: Option<usize>, duration: Nanos) {
         let end = self.fault_end(duration);
         let side = |node: usize| sides >> (node % 64) & 1 == 1;
@@ -506,7 +501,7 @@ impl World {
         node.leave(now);
         let origin = node.machine.origin();
         if self.has_log() {
-            // Nothing waits for the response.
+            // Removes the node's registration from Redis. Nothing waits for the response.
             self.send(run, 0, Op::Forget(origin), SECOND);
         }
         for other in (0..self.hosts.len()).filter(|other| *other != run.0) {
@@ -536,6 +531,7 @@ impl World {
         }
         let contact = survivors[self.rng.index(survivors.len())];
         self.departures.removed_at.entry(origin).or_insert(self.now);
+        // The Redis shard that holds the list of members.
         let shard = self.shard_of[0];
         if self.now >= self.shards[shard].down_until {
             self.shards[shard].remove_member(&origin);
@@ -571,6 +567,7 @@ fn alter_response(defect: Option<Control>, bytes: Vec<u8>) -> Vec<u8> {
             tell.state.redis_age = tell.state.redis_age.map(|_| 0);
         }
         (Some(Control::NoAntiEntropy), Answer::Tell(tell)) => {
+            // The member claims to have made no statements, and to have applied no changes.
             tell.state.said = 0;
             tell.changes = Some(Vec::new());
             tell.statements.clear();

@@ -1,4 +1,4 @@
-//! The builder of a fault.
+//! The builder of a fault that a test injects into a node's calls to Redis, gossip or a provider.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Runs statements through a pooler, such as PgBouncer, and on connections that the application supplies.
+//! Runs SQL statements through a pooler, such as PgBouncer, and on connections that the application supplies.
 //!
 //! Each statement is an unnamed prepared statement. It runs in a transaction, because sqlx sends it in two parts
 //! (prepare and execute), and a pooler must pass both to the same server connection.
@@ -16,6 +16,11 @@ use crate::value::TokenId;
 
 /// How much longer the server's statement timeout is than the caller's timeout.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+
+// SQLSTATE codes.
+const FEATURE_NOT_SUPPORTED: &str = "0A000";
+const READ_ONLY_SQL_TRANSACTION: &str = "25006";
+const NO_ACTIVE_SQL_TRANSACTION: &str = "25P01";
 
 /// Selects how a transaction begins, so that it fails on a standby (a read replica).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,8 +64,9 @@ pub(super) async fn detect_standby<T>(
     result: Result<T, sqlx::Error>,
 ) -> Result<T, sqlx::Error> {
     match result {
-        // read_only_sql_transaction
-        Err(error) if has_code(&error, "25006") && is_standby(connection).await? => Err(standby_error()),
+        Err(error) if has_code(&error, READ_ONLY_SQL_TRANSACTION) && is_standby(connection).await? => {
+            Err(standby_error())
+        }
         result => result,
     }
 }
@@ -97,8 +103,7 @@ pub(super) async fn begin(
         begin = format!("{begin}; SET LOCAL {}", statement_timeout(caller_timeout));
     }
     let result = connection.begin_with(sqlx::AssertSqlSafe(begin)).await;
-    result.map_err(|error| match has_code(&error, "0A000") {
-        // feature_not_supported
+    result.map_err(|error| match has_code(&error, FEATURE_NOT_SUPPORTED) {
         true => standby_error(),
         false => error,
     })
@@ -125,8 +130,7 @@ async fn is_in_transaction(connection: &mut PgConnection) -> Result<bool, sqlx::
     let result = sqlx::raw_sql("SAVEPOINT authmesh").execute(connection).await;
     match result {
         Ok(_) => Ok(true),
-        // no_active_sql_transaction
-        Err(error) if has_code(&error, "25P01") => Ok(false),
+        Err(error) if has_code(&error, NO_ACTIVE_SQL_TRANSACTION) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -141,6 +145,7 @@ impl CallerStatements for PgConnection {
         })
     }
 
+    /// Revokes the token records of `owner` that have one of these kinds, and returns their IDs.
     fn end_rows<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>> {
         Box::pin(async move {
             if is_in_transaction(self).await? {

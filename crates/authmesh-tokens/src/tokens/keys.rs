@@ -63,17 +63,17 @@ impl Tokens {
         let Some(thumbprint) = base64url::decode(kid.as_bytes()) else {
             return false;
         };
-        let key = [(ScopeKind::SigningKey, &thumbprint[..])];
-        let is_withdrawn =
-            self.0.mesh.revoked_by(signing.issuer(), self.now() + 1, &key) == Some(ScopeKind::SigningKey);
+        // The key is withdrawn if a token that it signs from now on would be revoked because of the key.
+        let (ids, issued_at) = ([(ScopeKind::SigningKey, &thumbprint[..])], self.now() + 1);
+        let is_withdrawn = self.0.mesh.revoked_by(signing.issuer(), issued_at, &ids) == Some(ScopeKind::SigningKey);
         if is_withdrawn {
             signing.drop_signer(&kid);
         }
         is_withdrawn
     }
 
-    /// Switches to a newer version of the table's key ring, so that its keys can be rotated without a restart. The
-    /// first key creates refresh tokens and one-time codes, and encrypts signing keys. The others verify and decrypt.
+    /// Switches to a newer version of the token records' key ring, without a restart. The ring's first key creates
+    /// refresh tokens and one-time codes, and encrypts signing keys. Its other keys only verify and decrypt.
     ///
     /// # Errors
     /// [`Error::Invalid`] if this process has no key ring, or if `ring` is a different ring. All versions of a ring
@@ -102,7 +102,7 @@ impl Tokens {
         Ok(self.rotate_key(compromised).await?.map(|rotated| rotated.replaced))
     }
 
-    /// Switches to another signing key. It starts to sign within 6 min, once verifiers' cached JWKS must contain it.
+    /// Switches to another signing key. It starts to sign within 6 min, after verifiers have refreshed their JWKS.
     /// With `compromised`, the key with that `kid` leaves the JWKS on every node immediately, its tokens are rejected,
     /// and another key signs from now on. Returns `None` if no key has that `kid`.
     ///

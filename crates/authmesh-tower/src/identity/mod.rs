@@ -107,7 +107,9 @@ impl IdentityHeaders {
 
 /// Removes the headers that a server could confuse with one of `names`.
 fn strip<'a, N: Iterator<Item = &'a HeaderName>>(headers: &mut HeaderMap, names: impl Fn() -> N) {
-    let spoofed = headers.keys().filter(|name| names().any(|id| is_confusable(id, name)));
+    let spoofed = headers
+        .keys()
+        .filter(|name| names().any(|own| is_confusable(own, name)));
     let spoofed: Vec<HeaderName> = spoofed.cloned().collect();
     for name in spoofed {
         headers.remove(name);
@@ -159,8 +161,8 @@ fn header_value(encoded: String) -> HeaderValue {
 /// Whether the text has only spaces and visible ASCII characters other than `%`.
 fn is_plain(text: &str) -> bool {
     // Without an early exit, the compiler vectorizes the loop.
-    let is_kept = |byte: u8| (byte == b' ') | byte.is_ascii_graphic() & (byte != b'%');
-    text.bytes().fold(true, |all, byte| all & is_kept(byte))
+    let is_plain_byte = |byte: u8| (byte == b' ') | byte.is_ascii_graphic() & (byte != b'%');
+    text.bytes().fold(true, |all, byte| all & is_plain_byte(byte))
 }
 
 fn encode(value: &str) -> String {

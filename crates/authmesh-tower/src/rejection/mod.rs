@@ -391,6 +391,7 @@ impl From<CredentialError> for Rejection {
 
 impl From<VerifyError> for Rejection {
     fn from(error: VerifyError) -> Self {
+        // `issuer_answered`: the issuer responded, but its response is invalid.
         let problem = match error.issuer_answered() {
             true => Some(problems::ISSUER_ANSWER_REFUSED),
             false => ProblemType::from_code(error.code()),

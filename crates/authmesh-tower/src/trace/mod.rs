@@ -1,8 +1,7 @@
 //! Continues the HTTP client's trace (W3C Trace Context) in the work that a request causes.
 //!
-//! Needs the feature `opentelemetry`, which is on by default; without it, the functions here only run what they are given.
-//! The application must set a propagator (`opentelemetry::global::set_text_map_propagator`), which reads the headers.
-//! Cache hits need no trace.
+//! Needs the feature `opentelemetry`, which is on by default. The application must also set a propagator
+//! (`opentelemetry::global::set_text_map_propagator`), which reads the headers. Cache hits are not traced.
 
 #[cfg(feature = "opentelemetry")]
 mod propagation;

@@ -19,7 +19,7 @@ const REFILL_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) enum CoherenceLine {
     Blind {
         cause: String,
-        /// The earlier changes that were not logged.
+        /// The number of earlier changes between coherent and blind that were not logged.
         omitted: u64,
     },
     StillBlind {
@@ -49,10 +49,12 @@ pub(crate) struct CoherenceWatch {
     unlogged_changes: u64,
     cause: BlindCause,
     cause_since: Moment,
-    /// The cause to log after the recovery: the last lasting one that was not a recovery step, or else the first one.
+    /// The cause to log after the recovery: the latest one that lasted [`MIN_CAUSE_AGE`] and was not a recovery step.
+    /// If there is none, the first cause.
     main_cause: String,
     logged_cause: String,
     logged_at: Moment,
+    /// A token bucket for the lines about changes.
     line_budget: Budget,
 }
 
@@ -167,7 +169,7 @@ impl CoherenceLine {
                 omitted,
             } => tracing::info!(
                 target: "authmesh::reports::coherence",
-                blind_seconds = seconds(*blind_for),
+                blind_seconds = seconds_to_one_decimal(*blind_for),
                 cause = cause.as_str(),
                 changes_left_out = nonzero(*omitted),
                 "this node is coherent again: it has every revocation"
@@ -180,8 +182,7 @@ fn nonzero(omitted: u64) -> Option<u64> {
     Some(omitted).filter(|omitted| *omitted > 0)
 }
 
-/// Rounded to one decimal.
-fn seconds(time: Duration) -> f64 {
+fn seconds_to_one_decimal(time: Duration) -> f64 {
     (time.as_secs_f64() * 10.0).round() / 10.0
 }
 

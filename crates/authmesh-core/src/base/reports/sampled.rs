@@ -16,7 +16,7 @@ pub enum Topic {
     Refusal,
     /// A request to the admin API had no valid credential.
     AdminCredential,
-    /// A client that asked about a token had no valid credentials.
+    /// An OAuth client, such as a caller of `/introspect`, had no valid credentials.
     ClientCredential,
     /// A logout token was rejected.
     Logout,

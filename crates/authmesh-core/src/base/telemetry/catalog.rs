@@ -1,5 +1,6 @@
 //! The table of all metrics. In their names, a *mark* is a revocation, a *drop* the invalidation of a cache key, a
-//! *statement* either of them, a *bell* a pub/sub message, and *unopened* means that decryption failed.
+//! *statement* either of them, a *bell* a pub/sub message, and *unopened* means that decryption failed. An issuer is
+//! *learned* if it was not configured, but matched the URL template of a multi-tenant provider.
 //!
 //! Names follow the conventions of OpenTelemetry: a name does not contain the unit, no name is a prefix of another, and
 //! times are in seconds. Prometheus adds the unit and `_total`. `docs/metrics.md` is made from this table, and a test

@@ -1,4 +1,4 @@
-//! Finds tokens in pasted text: headers, JSON, wrapped lines, lists.
+//! Finds tokens in pasted text: headers, JSON, wrapped lines, lists. `bare` strips surrounding quotes and white space.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -123,12 +123,14 @@ impl Candidate {
     fn continues_with(&mut self, next: &str) -> bool {
         let text = &self.text;
         self.jwt.as_mut().is_some_and(|jwt| match &jwt.dots[..] {
+            // The signature has not begun.
             [] | [_] => true,
             [.., last] if last + 1 == text.len() => !jwt.is_unsigned(text),
             [_, last] => {
                 let length = text.len() - last - 1;
                 !begins_as_jwt(next) && !jwt.has_whole_signature(text, length)
             }
+            // More than two dots, as in an encrypted token (JWE), whose length is unknown.
             _ => !begins_as_jwt(next),
         })
     }

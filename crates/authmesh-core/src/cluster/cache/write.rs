@@ -28,7 +28,7 @@ use crate::base::limits;
 use crate::cluster::node::{COMMIT_WAIT, Ticket, WriteGuard};
 use crate::ports::{BoxFuture, PortError, Store};
 
-/// If the hold is lost during the invalidation this many times, the write continues without it.
+/// How often a write tries to hold and invalidate its keys. If it loses the hold each time, it continues unprotected.
 const MAX_HOLD_ATTEMPTS: usize = 2;
 /// How long a write may continue after the shutdown has begun. Then its keys are invalidated, and stay on hold.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -173,6 +173,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
 struct SourceWriter {
     shared: Arc<CacheState>,
+    /// The keyed hashes of the keys.
     names: BTreeSet<EntryName>,
     /// Identifies this write's holds among those of concurrent writes.
     nonce: Nonce,
@@ -183,6 +184,7 @@ struct SourceWriter {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HoldState {
+    /// Every key was already on hold for this write.
     Renewed,
     /// At least one hold was new, or had been lost.
     Taken,
@@ -217,8 +219,8 @@ impl SourceWriter {
         if committed && !matches!(result, Err(WriteError::StillRunning)) {
             self.release_holds().await;
         }
-        result.map(|result| Written {
-            answer: result,
+        result.map(|answer| Written {
+            answer,
             held: is_protected,
             committed,
         })
@@ -230,7 +232,7 @@ impl SourceWriter {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
             let tickets = self.invalidate_keys();
-            // Without Redis, invalidations take effect at once, and the in-process L2 cannot lose a hold.
+            // Without Redis (no log), invalidations take effect at once, and the in-process L2 cannot lose a hold.
             if !self.shared.node.ports.has_log {
                 return state != HoldState::Missing;
             }
@@ -238,7 +240,8 @@ impl SourceWriter {
             if state == HoldState::Missing || !self.await_commits(tickets).await {
                 return false;
             }
-            // A hold can be lost in a failover, or outdated by the invalidation during a slot migration.
+            // Check that the holds still exist. A failover can lose them, and during a Redis Cluster slot migration,
+            // the invalidation discards all L2 entries of the channel, holds included.
             if self.hold(self.rules.hold).await == HoldState::Renewed {
                 return true;
             }
@@ -265,14 +268,12 @@ impl SourceWriter {
             return HoldState::Missing;
         }
         let mut state = HoldState::Renewed;
-        for outcome in self
-            .call_for_each_key("hold", move |store, name, nonce| store.hold(name, nonce, ttl))
-            .await
-        {
+        let outcomes = self.call_for_each_key("hold", move |store, name, nonce| store.hold(name, nonce, ttl));
+        for outcome in outcomes.await {
             match outcome {
-                Some(HoldOutcome::Renewed) => {}
                 Some(HoldOutcome::Taken) if state != HoldState::Missing => state = HoldState::Taken,
-                Some(HoldOutcome::Taken) => {}
+                Some(HoldOutcome::Renewed | HoldOutcome::Taken) => {}
+                // The channel has no log yet, the key has too many holds, or the call failed.
                 Some(HoldOutcome::Unborn | HoldOutcome::Crowded) | None => state = HoldState::Missing,
             }
         }

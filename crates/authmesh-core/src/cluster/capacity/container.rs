@@ -26,7 +26,7 @@ impl Container {
 
     /// Finds the smallest limit of the process's cgroup and its ancestors, given the text of `/proc/self/cgroup`.
     fn find(proc_cgroup: &str, root: &Path) -> Option<Self> {
-        let in_tree = |controller: &str, limit_file: &'static str, usage_file, reclaimable_key| {
+        let limited_cgroups = |controller: &str, limit_file: &'static str, usage_file, reclaimable_key| {
             let folders = cgroup_folders(proc_cgroup, root, controller).into_iter();
             folders.filter_map(move |folder| {
                 let limit = read_number(&folder.join(limit_file)).filter(|limit| *limit < UNLIMITED)?;
@@ -38,9 +38,9 @@ impl Container {
                 })
             })
         };
-        let v2 = in_tree("", "memory.max", "memory.current", "inactive_file");
+        let v2 = limited_cgroups("", "memory.max", "memory.current", "inactive_file");
         let (limit_file, usage_file) = ("memory.limit_in_bytes", "memory.usage_in_bytes");
-        let v1 = in_tree("memory", limit_file, usage_file, "total_inactive_file");
+        let v1 = limited_cgroups("memory", limit_file, usage_file, "total_inactive_file");
         v2.chain(v1).min_by_key(|container| container.limit)
     }
 
@@ -62,7 +62,7 @@ fn cgroup_folders(proc_cgroup: &str, root: &Path, controller: &str) -> Vec<PathB
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
         controllers.split(',').any(|name| name == controller).then_some(path)
     });
-    // A container may see its host's path for the cgroup, while its own cgroup is mounted at the root.
+    // In a container, the path may be the host's and lead outside the mount. The container's cgroup is then the root.
     let group = group.filter(|path| !path.contains("..")).unwrap_or_default();
     let top = root.join(controller);
     let own_folder = top.join(group);

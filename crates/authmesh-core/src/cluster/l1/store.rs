@@ -6,9 +6,8 @@
 //! write -> index, then mini-moka -> rows that mini-moka evicts leave the index
 //! ```
 //!
-//! mini-moka does bookkeeping on every read, so only a sample of the hits is reported to it.
-//!
-//! Several stores can share a [`Pool`], which holds the mini-moka cache and limits their total size.
+//! mini-moka does bookkeeping on every read, so only a sample of the hits is reported to it. Several stores can share a
+//! [`Pool`], which holds the mini-moka cache and limits their total size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -46,7 +45,7 @@ pub(crate) trait Row: Send + Sync + 'static {
     }
 }
 
-/// A flag in `handles`: the row has left the index. Thread caches check it.
+/// A flag in `handles`: the row has left the index, so the per-thread caches must not serve it any more.
 const GONE: u32 = 1 << 31;
 
 /// The store's bookkeeping inside each row.
@@ -138,7 +137,7 @@ impl<R: Row> Store<R> {
             None => &*row_from_index.insert(self.get(key)?),
         };
         let result = serve(row)?;
-        // Sampling costs branch mispredictions, so it only starts when evictions are near.
+        // Hit counts matter only for evictions, and sampling has a cost, so it starts when the pool is half full.
         if self.pool.is_half_full() && thread::is_sampled(HIT_SAMPLE_INTERVAL) {
             self.pool.count_hit(&row.state().pool_key());
         }
@@ -169,6 +168,7 @@ impl<R: Row> Store<R> {
         pool_guard.insert(Arc::clone(&row) as _, self.index.downgrade());
         drop((write_guard, pool_guard));
         drop(old_row);
+        // Drops the evicted rows, for which no lock may be held either.
         self.pool.free_released();
     }
 
@@ -229,6 +229,7 @@ impl<R: Row> Store<R> {
         }
     }
 
+    /// The number of keys and aliases in the index.
     #[cfg(test)]
     pub(super) fn names(&self) -> usize {
         self.index.names()

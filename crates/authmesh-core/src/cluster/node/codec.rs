@@ -1,5 +1,6 @@
 //! Encrypts (*seals*) and decrypts (*opens*) what nodes exchange: *statements* (revocations and cache invalidations in
-//! the log), *marks* (revocations in a table of Redis) and *notices* (messages to one member).
+//! the log), *marks* (revocations in a table of Redis) and *notices* (messages to one member). A `Context` is the
+//! associated data of the encryption, and an `Origin` is the ID of a member.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use crate::ports::{Entropy, StoredMark};
 #[derive(Debug)]
 pub(crate) struct Codec {
     pub(crate) namer: Namer,
-    /// Identifies the *naming key*, from which `namer` derives names. That key never changes.
-    naming: NamingKeyId,
+    /// The *naming key*, from which `namer` derives names, never changes.
+    naming_key_id: NamingKeyId,
     /// Replaced when the key ring changes. Operations that have begun finish under the old one.
     sealer: ArcSwap<Sealer>,
     /// Issues and checks the nonces that clients must put into DPoP proofs. Replaced together with `sealer`.
@@ -34,7 +35,7 @@ impl Codec {
     pub(crate) fn new(ring: &KeyRing, cluster: &str, entropy: Arc<dyn Entropy>) -> Self {
         Self {
             namer: Namer::new(ring, cluster),
-            naming: ring.naming_id(),
+            naming_key_id: ring.naming_id(),
             sealer: ArcSwap::from_pointee(Sealer::new(ring, cluster)),
             nonces: ArcSwap::from_pointee(ServerNonces::new(ring, cluster)),
             cluster: cluster.into(),
@@ -52,7 +53,7 @@ impl Codec {
 
     /// Switches to the encryption keys of `ring`. Returns `false` and changes nothing if the naming key differs.
     pub(crate) fn set_ring(&self, ring: &KeyRing) -> bool {
-        let has_same_naming_key = ring.naming_id() == self.naming;
+        let has_same_naming_key = ring.naming_id() == self.naming_key_id;
         if has_same_naming_key {
             self.sealer.store(Arc::new(self.sealer.load().with_ring(ring)));
             self.nonces.store(Arc::new(ServerNonces::new(ring, &self.cluster)));
@@ -81,8 +82,10 @@ impl Codec {
         let decrypt = |sealed: &[u8]| self.open_statement(entry.channel, sealed);
         let payload = match &entry.payload {
             Payload::Statement(sealed) => decrypt(sealed).map(OpenedPayload::Statement),
+            // An entry that was logged without updating the table, during a Redis Cluster slot migration.
             Payload::Bare(sealed) if sealed.is_empty() => Ok(OpenedPayload::Nothing),
             Payload::Bare(sealed) => decrypt(sealed).map(OpenedPayload::LogOnly),
+            // The first entry after a restart of the log.
             Payload::Mint => Ok(OpenedPayload::Nothing),
         };
         let payload = payload.unwrap_or_else(OpenedPayload::Refused);
@@ -104,6 +107,7 @@ impl Codec {
         Ok(statement)
     }
 
+    /// Redis needs some plaintext to merge revocations: the `hour` of the expiry, the hash `field`, and the `rank`.
     pub(crate) fn seal_mark(&self, mark: &Mark) -> StoredMark {
         let field = mark.key.field();
         let channel = mark.key.scope.slot().channel;
@@ -135,10 +139,8 @@ impl Codec {
         Notice::decode(&bytes).map_err(|_| OpenError::Forged)
     }
 
-    /// Decrypts an *element* (a stored revocation) of the table of a channel (shard).
-    ///
-    /// # Errors
-    /// When this node lacks the key, or the element was altered or moved, or its plaintext fields contradict it.
+    /// Decrypts a revocation from a channel's table. Fails if this node lacks the key, or if the revocation was
+    /// altered, was moved, or contradicts its plaintext fields.
     pub(crate) fn open_mark(&self, channel: ChannelId, stored: &StoredMark) -> Result<Mark, UnreadableMark> {
         let context = mark_context(channel, &stored.field, stored.rank);
         let bytes = match self.sealer().open(Kind::Mark, &context, &stored.sealed) {
@@ -156,22 +158,19 @@ impl Codec {
             && Some(mark.expires) == stored.hour.checked_mul(3600)
             && mark.key.scope.slot().channel == channel
             && element_digest(&self.namer, &mark) == stored.digest;
-        if is_valid {
-            Ok(mark)
-        } else {
-            Err(UnreadableMark::Garbage)
-        }
+        is_valid.then_some(mark).ok_or(UnreadableMark::Garbage)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnreadableMark {
-    /// A node with this key, or of a newer version, may be able to read the element.
+    /// A node with this key, or of a newer version, may be able to read the revocation.
     Foreign(Option<SealKeyId>),
-    /// The element was not written with the cluster's key ring.
+    /// The revocation was not written with the cluster's key ring.
     Garbage,
 }
 
+/// The rank is the revocation's `not_before`. It is not an expiry, but takes that place in the context.
 fn mark_context(channel: ChannelId, field: &[u8; 33], rank: u64) -> Context {
     Context::new().channel(channel).name(field).expires(rank)
 }

@@ -1,8 +1,8 @@
 //! Joining a Redis into which other nodes are still writing their revocations, after it was emptied or replaced.
 //!
-//! Such a Redis has only some of the revocations, and nothing in it shows that. So a node announces in its statistics
-//! that it is going to write. A node that joins without gossip takes no *lease* (the time during which it counts as
-//! having every revocation) until all writers have finished.
+//! Such a Redis has only some of the revocations, and nothing in it shows that. So a writer announces its writing in
+//! the statistics (*figures*) that each node publishes in Redis. A node that joins without gossip takes no lease until
+//! all writers have finished. `Node::boot` reads the monotonic clock.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub(crate) struct JoinState {
     min_lease_end: AtomicU64,
     /// Notified once the node has read all logs. The check for writers starts then.
     caught_up: Notify,
-    /// Revocations were loaded from the snapshot, so the node may serve before it is coherent.
-    restored: AtomicBool,
+    /// A node with a snapshot may serve before it is coherent.
+    has_snapshot: AtomicBool,
     /// This node is writing its revocations into an empty Redis.
     is_writing: AtomicBool,
     /// Locked during an announcement, so that nothing is written before it.
@@ -39,8 +39,9 @@ pub(crate) struct JoinState {
 }
 
 impl JoinState {
+    /// Records that revocations were loaded from the snapshot.
     pub(crate) fn restored(&self) {
-        self.restored.store(true, Ordering::Release);
+        self.has_snapshot.store(true, Ordering::Release);
     }
 
     /// Takes the state machine's `loaded` flag (the node has the revocations) and lease end, and returns those that
@@ -50,16 +51,16 @@ impl JoinState {
         if min_end == 0 {
             return (loaded, lease_end);
         }
-        let restored = self.restored.load(Ordering::Acquire);
+        let has_snapshot = self.has_snapshot.load(Ordering::Acquire);
         // With a snapshot, `loaded` is set before all logs are read, so only a lease shows that the node has caught up.
-        if min_end == UNDECIDED && (lease_end > 0 || loaded && !restored) {
+        if min_end == UNDECIDED && (lease_end > 0 || loaded && !has_snapshot) {
             self.caught_up.notify_one();
         }
         if lease_end >= min_end {
             self.min_lease_end.store(0, Ordering::Release);
             return (loaded, lease_end);
         }
-        (loaded && restored, 0)
+        (loaded && has_snapshot, 0)
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -67,8 +68,8 @@ impl JoinState {
     }
 }
 
-/// Call this before the driver runs. No lease is valid until all writers have finished. A node with gossip does not
-/// wait, because it gets what Redis lacks from the other nodes.
+/// Call this before the event loop runs. A node with gossip does not wait for writers, because it gets what Redis lacks
+/// from the other nodes. Without Redis (`has_log` is false), there is nothing to do.
 pub(crate) fn start_join_tasks(node: &Arc<Node>) {
     if !node.ports.has_log {
         return;
@@ -109,11 +110,12 @@ async fn wait_for_writers(node: Arc<Node>) {
     }
 }
 
-/// `writer_stats` holds each writer's last published statistics, and when they last changed.
+/// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed.
 async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec<u8>, Moment)>) -> bool {
     let now = node.boot();
     let writers = node.published_figures().await.into_iter();
-    let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != node.origin.0);
+    let own_id = node.origin.0;
+    let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != own_id);
     let mut has_live_writer = false;
     for (entry, _) in writers {
         let (sealed, changed_at) = writer_stats

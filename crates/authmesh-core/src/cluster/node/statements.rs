@@ -1,5 +1,6 @@
 //! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
-//! are committed to the cluster. In the protocol, a revocation is a `Mark`, and a key invalidation is a `Drop`.
+//! are committed to the cluster. In the protocol, a revocation is a `Mark`, and a key invalidation is a `Drop`. The
+//! *driver* is the node's event loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,30 +31,29 @@ pub(crate) struct Ticket {
     /// `None` if a whole channel (one of 64 shards of the cache) was invalidated instead. No progress is reported then.
     pub(crate) name: Option<StatementName>,
     progress: watch::Receiver<Progress>,
-    /// The snapshot write to wait for. Only set for a revocation on a node with a snapshot and no Redis.
-    write: Option<PendingWrite>,
+    /// Only set for a revocation on a node with a snapshot and no Redis.
+    snapshot_write: Option<PendingWrite>,
 }
 
 impl Ticket {
-    /// A ticket that never reports progress.
-    fn unnamed() -> Self {
+    fn without_progress() -> Self {
         Self {
             name: None,
             progress: watch::Sender::new(Progress::default()).subscribe(),
-            write: None,
+            snapshot_write: None,
         }
     }
 
-    /// Waits until `is_enough` accepts the progress, at most until the deadline. Returns the last progress.
-    /// Cancel safe.
+    /// Waits until `is_enough` accepts the progress, or until the deadline. Returns the last progress. Cancel safe.
     pub(crate) async fn wait(&mut self, deadline: Instant, mut is_enough: impl FnMut(&Progress) -> bool) -> Progress {
         // An error means that the deadline has passed, or the driver has ended.
         let _ = timeout_at(deadline, self.progress.wait_for(|progress| is_enough(progress))).await;
-        let is_written = match &mut self.write {
+        let is_written = match &mut self.snapshot_write {
             Some(write) => write.wait(deadline).await,
             None => true,
         };
         let mut progress = *self.progress.borrow();
+        // A revocation that is neither on disk nor on another machine would be lost in a crash.
         progress.committed &= is_written || progress.has_copy();
         progress
     }
@@ -98,9 +98,9 @@ struct AwaitedStatement {
 /// The submitted statements that callers are waiting for.
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
-    /// Lock order: first the machine, then this.
+    /// Code that also locks the state machine must lock the state machine first.
     awaited: Mutex<BTreeMap<StatementName, AwaitedStatement>>,
-    /// Wakes the driver (the node's event loop), because the state machine has new actions.
+    /// Wakes the driver, because the state machine has new actions.
     pub(super) wake: Notify,
     /// The number of running `Cache::write` calls. Each still has keys to invalidate.
     running_writes: AtomicUsize,
@@ -135,7 +135,7 @@ impl Statements {
         self.awaited.lock().clear();
     }
 
-    /// Whether the driver can stop, because all is committed or `deadline` has passed. If so, submissions fail.
+    /// Whether the driver can stop, because everything is committed or `deadline` has passed. Later submissions fail.
     pub(super) fn try_end(&self, machine: &NodeMachine, deadline: Instant) -> bool {
         let is_drained = machine.is_done() && self.running_writes.load(Ordering::Acquire) == 0;
         let has_ended = is_drained || Instant::now() >= deadline;
@@ -148,11 +148,11 @@ impl Node {
     /// Submits a statement. When this returns, it is in effect on this node, and will be committed even if the caller
     /// drops the ticket.
     pub(crate) fn submit(&self, body: Body) -> Result<Ticket, RevokeError> {
-        let name = match &body {
+        let invalidated_key = match &body {
             Body::Drop(name) => Some(*name),
             Body::Mark(_) => None,
         };
-        match (self.submit_all(vec![body]), name) {
+        match (self.submit_all(vec![body]), invalidated_key) {
             (Err(RevokeError::Busy), Some(name)) => Ok(self.invalidate_whole_channel(&name)),
             (tickets, _) => tickets?.pop().ok_or(RevokeError::Busy),
         }
@@ -162,8 +162,7 @@ impl Node {
     pub(crate) async fn submit_and_wait(&self, body: Body) -> Result<bool, RevokeError> {
         let mut ticket = self.submit(body)?;
         let deadline = Instant::now() + COMMIT_WAIT;
-        let Progress { committed, .. } = ticket.wait(deadline, |progress| progress.committed).await;
-        Ok(committed)
+        Ok(ticket.wait(deadline, |progress| progress.committed).await.committed)
     }
 
     /// Fails early if [`Node::submit_all`] has no room for `count` statements, before the caller does any work.
@@ -176,7 +175,7 @@ impl Node {
 
     /// Submits several statements in this order, all or none. Otherwise as [`Node::submit`].
     pub(crate) fn submit_all(&self, bodies: Vec<Body>) -> Result<Vec<Ticket>, RevokeError> {
-        match self.tasks.shutdown.is_cancelled() {
+        match self.is_shutting_down() {
             true => Err(RevokeError::ShutDown),
             false => self.submit_to(&mut self.machine(), bodies),
         }
@@ -205,9 +204,9 @@ impl Node {
 
     /// Submits a revocation unless an existing one covers it, so that identical revocations cause only one statement.
     ///
-    /// The log has every revocation of this node, except for those that are still uncommitted.
+    /// A revocation that is in this node's table and not in `uncommitted` is known to be in the log in Redis.
     pub(crate) fn submit_once(&self, mark: Mark) -> Result<Deduplication, RevokeError> {
-        if self.tasks.shutdown.is_cancelled() {
+        if self.is_shutting_down() {
             return Err(RevokeError::ShutDown);
         }
         let mut machine = self.machine();
@@ -222,13 +221,12 @@ impl Node {
         ticket.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
-    /// Registers a write to a cache source. During shutdown, the node briefly waits for the write's final
-    /// invalidations.
+    /// Registers a write to the database behind a cache. A shutdown briefly waits for the write's invalidations.
     pub(crate) fn begin_writing(self: &Arc<Self>) -> Result<WriteGuard, RevokeError> {
-        // Counted first, because the driver reads the count after the shutdown.
+        // Count the write before checking for a shutdown, so that the driver cannot end without seeing it.
         self.statements.running_writes.fetch_add(1, Ordering::AcqRel);
         let guard = WriteGuard(Arc::clone(self));
-        match self.tasks.shutdown.is_cancelled() {
+        match self.is_shutting_down() {
             true => Err(RevokeError::ShutDown),
             false => Ok(guard),
         }
@@ -256,7 +254,7 @@ impl Node {
             Ticket {
                 name: Some(name),
                 progress: receiver,
-                write: batch.map(|batch| self.write_queue.pending_write(batch)),
+                snapshot_write: batch.map(|batch| self.write_queue.pending_write(batch)),
             }
         });
         let tickets = tickets.collect();
@@ -264,14 +262,14 @@ impl Node {
         Ok(tickets)
     }
 
-    /// Invalidates an entry's whole channel: on this node at once, and on the others by starting a new epoch of its
-    /// log. This needs no room in the commit queue. Revocations have no such fallback.
+    /// Invalidates an entry's whole channel: on this node at once, and on other nodes by restarting the channel's log.
+    /// This needs no room in the commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> Ticket {
         let channel = name.slot().channel;
         self.counters.soiled.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);
-        Ticket::unnamed()
+        Ticket::without_progress()
     }
 
     pub(super) fn invalidate_channel(&self, channel: ChannelId) {
@@ -286,6 +284,7 @@ impl Node {
         };
         let previous = awaited.progress.send_replace(progress);
         let record_timing = |timing| self.record_timing(timing, awaited.timer, &[("kind", attr_value(awaited.kind))]);
+        // `whole`: every coherent node has applied the statement. `confirmed`: at least one other node has.
         if progress.whole && progress.confirmed && !previous.whole {
             record_timing(Timing::Propagation);
         }
@@ -295,7 +294,7 @@ impl Node {
         }
     }
 
-    /// Whether every member understands statements of this kind.
+    /// Whether every member understands statements of this kind (a type number of the wire format).
     pub(crate) fn may_send(&self, kind: u16) -> bool {
         self.machine().may_send(self.now(), kind)
     }
@@ -308,7 +307,7 @@ const fn kind_label(body: &Body) -> &'static str {
     }
 }
 
-/// Counts a running write to a cache source until it is dropped.
+/// Keeps a write counted in `running_writes` while the guard lives.
 pub(crate) struct WriteGuard(Arc<Node>);
 
 impl WriteGuard {

@@ -1,5 +1,6 @@
 //! Reads and writes the file with a node's revocations (*marks*), in the format of [`authmesh_proto::snapshot`]. The
-//! file is replaced atomically. Between replacements, new revocations are appended as further snapshots.
+//! file is replaced atomically. Between replacements, new revocations are appended as further snapshots. A snapshot
+//! consists of a header and encrypted *parts*, each with up to [`MARKS`] revocations.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
@@ -57,16 +58,13 @@ fn write_snapshot(
             marks = rest;
         }
     }
-    let last = Part {
-        last: true,
-        marks: Vec::new(),
-    };
-    write_part(last, &mut out)?;
+    let marks = Vec::new();
+    write_part(Part { last: true, marks }, &mut out)?;
     out.flush()?;
     Ok(count)
 }
 
-/// Why a file was not read to its end. The parts before the error were already passed to the caller.
+/// Why a file was not read to its end. The caller has already received the revocations before the error.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     #[error("{0}")]

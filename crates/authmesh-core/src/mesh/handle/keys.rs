@@ -41,13 +41,15 @@ impl AuthMesh {
         let shared = &self.0.shared;
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
         let mut keys = issuer.use_keys(&shared.node).await?;
+        // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
         if !keys.set.names(kid) {
+            // `true`: the node may request the JWKS from the nodes that fetch it for the cluster.
             keys = issuer.await_key(&shared.node, kid, true, |set| set.names(kid)).await?;
         }
         keys.set.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
     }
 
-    /// Derives a client's secret from the node's key ring. See [`client_secret`](crate::keyring::client_secret).
+    /// Derives an OAuth client's secret from the node's key ring. See [`client_secret`](crate::keyring::client_secret).
     #[doc(hidden)]
     #[must_use]
     pub fn client_secret(&self, client: &str) -> String {

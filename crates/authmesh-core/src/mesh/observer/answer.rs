@@ -1,5 +1,6 @@
 //! Serves the consistency checks of other nodes (members). They compare revocations by digests: first one per channel
-//! (its *root*), then one per *bucket* of a channel, and finally one per revocation (an *element*).
+//! (its *root*), then one per *bucket* of a channel, and finally one per revocation (an *element*). A request
+//! (`Question`) may also list cache keys, whose cached values are then compared.
 
 use std::sync::Arc;
 

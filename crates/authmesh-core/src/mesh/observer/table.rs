@@ -1,4 +1,5 @@
-//! Compares this node's revocations with the table in Redis, for the consistency check.
+//! Compares this node's revocations with the table in Redis, for the consistency check. A *mark* is a revocation.
+//! A difference is only a *suspect* until [`recheck`] finds it again, because an update may still be on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,16 +32,17 @@ pub(super) struct TableMismatch {
 
 pub(super) async fn compare(
     node: &Arc<Node>,
-    channels: usize,
+    sample_size: usize,
     checked: &mut Checked,
     failure_count: &mut u64,
 ) -> Vec<TableMismatch> {
-    // A cluster that uses only gossip has no table in Redis.
+    // A cluster that uses only gossip has no table in Redis. A standalone node has one in memory.
     if node.gossip().is_some() && !node.ports.has_log {
         return Vec::new();
     }
     let mut suspects = Vec::new();
-    for channel in reservoir(channels, u64::from_le_bytes(node.random()), ChannelId::all()) {
+    // Picks random channels, by reservoir sampling.
+    for channel in reservoir(sample_size, u64::from_le_bytes(node.random()), ChannelId::all()) {
         // Skip a channel that this node is resynchronizing, which reloads its table anyway.
         if node.machine().follower().settled(channel).is_none() {
             continue;
@@ -60,7 +62,7 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
     let differences = compare_table(node, channel).await?;
     // `whole`: the table in Redis agrees with its log.
     let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
-    let to_difference = |lacks| {
+    let to_mismatch = |lacks| {
         move |mark: Mark| {
             let missing = MissingRevocation {
                 lacks,
@@ -74,8 +76,8 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
             }
         }
     };
-    let only_here = differences.lacking_there.into_iter().map(to_difference(Lacks::There));
-    let only_in_redis = differences.lacking_here.into_iter().map(to_difference(Lacks::Here));
+    let only_here = differences.lacking_there.into_iter().map(to_mismatch(Lacks::There));
+    let only_in_redis = differences.lacking_here.into_iter().map(to_mismatch(Lacks::Here));
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
 }
 

@@ -1,5 +1,6 @@
 //! Tells a follower (a service that verifies tokens itself) about revoked signing keys. A follower sees only a token's
-//! `kid`, and not the node's JWKS. A *mark* is a revocation, and its *scope* is the keyed hash of the revoked key.
+//! `kid`, and not the node's JWKS. A *mark* is a revocation. Its *scope* is the keyed hash of the revoked key's `kid`
+//! or thumbprint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use super::{encode_scope, row};
 use crate::verify::verifier::Verifier;
 
-/// The revocations of signing keys that one stream has sent.
+/// The revocations of signing keys that were sent to one follower.
 #[derive(Default)]
 pub(super) struct KeyRevocations {
     marks: BTreeMap<MarkKey, Mark>,
@@ -51,7 +52,7 @@ impl KeyRevocations {
                     continue;
                 };
                 published.insert(by_kid);
-                // The node that made the revocation may not have known this `kid`.
+                // Repeat each revocation by thumbprint as one by `kid`, which its sender may not have known.
                 let marks = self.marks.values().filter(|mark| mark.key.scope == by_thumbprint);
                 rows.extend(marks.map(|mark| row(mark, by_kid)));
             }

@@ -13,15 +13,15 @@ use parking_lot::Mutex;
 
 use crate::base::limits::TOKENS_OF_A_SUBJECT;
 
-/// Beyond this limit, the subject with the fewest revoked tokens is dropped.
+/// Beyond this limit, the node stops counting for the subject with the fewest revoked tokens.
 const MAX_SUBJECTS: usize = 4096;
 
 /// The suffix of the issuer name under which `authmesh-tokens` issues API keys.
 pub const API_KEYS_SUFFIX: &str = "/api-keys";
 
-/// A made-up session ID that every token record (a session or API key in the database) matches, and no token does. A
-/// subject revocation that replaces token revocations exempts this ID, so that the user's records survive: the caller
-/// did not ask to sign the user out.
+/// A made-up session hash that every token record (a session or API key in the database) has, and no token has. A
+/// collapsed revocation makes an exception for this session. It therefore covers the subject's tokens but not the
+/// records, because the caller did not ask to sign the user out.
 pub(super) const TOKEN_RECORDS_SCOPE: ScopeId = ScopeId([0xff; 16]);
 
 /// The subject and `iat` of a verified token, for collapsing its revocation into a revocation of the subject.

@@ -1,4 +1,4 @@
-//! Reads claims by JSON pointer (RFC 6901), or by the name that the issuer's rules give to a pointer.
+//! Reads claims by JSON pointer (RFC 6901), or by a name, such as `roles`, that the configuration maps to pointers.
 
 use std::borrow::Cow;
 
@@ -128,7 +128,8 @@ fn end_of_string(json: &[u8], begin: usize) -> Option<usize> {
     }
 }
 
-/// Sets the highest bit of the first byte of `block` that equals `value`. The bits of later bytes are meaningless.
+/// Searches eight bytes at once (SWAR). Returns 0 if no byte equals `value`. Otherwise the lowest set bit of the result
+/// lies in the first matching byte.
 const fn find_byte_in_block(block: u64, value: u8) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let difference = block ^ (ONES * value as u64);

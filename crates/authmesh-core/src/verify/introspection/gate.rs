@@ -45,6 +45,7 @@ pub(crate) struct CallPermit {
     lane: Arc<Lane>,
     other_lane: Arc<Lane>,
     is_known: bool,
+    /// Whether this is the one test request that an open breaker lets through, and its result is not reported yet.
     is_probe: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -109,7 +110,7 @@ impl Gate {
 }
 
 impl Lane {
-    /// Fails if the breaker would reject a request now. Does not use up an open breaker's test call (probe).
+    /// Fails if the breaker would reject a request now. Does not use up an open breaker's test request (probe).
     fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
         let mut breaker = self.breaker.lock();
         let admission = breaker.enter(now);

@@ -11,7 +11,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// The longest recent delay of a recheck. It takes no lock, because every request updates it during an outage.
 #[derive(Debug, Default)]
 pub(crate) struct LagGauge {
-    /// For even and odd periods: the period's number in the upper 32 bits, and its longest delay in seconds below.
+    /// For even and odd periods: the period's number (upper 32 bits) and its longest delay in seconds (lower 32 bits).
     periods: [AtomicU64; 2],
 }
 
@@ -19,7 +19,7 @@ impl LagGauge {
     /// Records that a token was accepted although its recheck was overdue by `delay`.
     pub(crate) fn record(&self, now: Moment, delay: Duration) {
         let period = period(now);
-        // Rounded up, so that 0 means no delay at all.
+        // At least 1, so that 0 means no delay at all.
         let seconds = delay.as_secs().saturating_add(1).min(u32::MAX.into());
         let (slot, value) = (&self.periods[usize::from(period % 2 == 1)], period << 32 | seconds);
         if slot.load(Ordering::Relaxed) < value {

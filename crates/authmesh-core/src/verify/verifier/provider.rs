@@ -1,5 +1,6 @@
 //! Verifies tokens through a provider: calls it, applies the policy to its response, and serves a stale verdict while
-//! the provider is slow or unavailable.
+//! the provider is slow or unavailable. A `ProviderAnswer` is the provider's response, and an `Answer` is the result
+//! for the caller. In `Now`, `boot` is the monotonic clock and `wall` is the Unix time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -53,7 +54,7 @@ impl ProviderQuery<'_> {
 struct PreReadState {
     /// The cache key of the provider's response.
     name: EntryName,
-    /// The invalidation versions of that key and of all verdicts.
+    /// The invalidation counters of that key and of the verdict cache as a whole.
     stamps: [Stamp; 2],
     revocation_counter: u64,
 }
@@ -62,9 +63,6 @@ impl Verifier {
     /// Finds the provider for a token. Returns `None` if the token is verified by its signature instead.
     ///
     /// A JWS only goes to the provider that its `iss` names, so no provider sees the tokens of another issuer.
-    ///
-    /// # Errors
-    /// When the token has characters that no token can have.
     pub(crate) fn provider_query<'a>(&'a self, token: &'a [u8]) -> Result<Option<ProviderQuery<'a>>, VerifyError> {
         if self.shared.upstreams.is_empty() {
             return Ok(None);
@@ -113,6 +111,7 @@ impl Verifier {
         };
         let since_redis_loss = || self.shared.node.validity.since_loss(self.shared.node.boot());
         let max_age = self.max_age_now();
+        // If Redis has lost writes, revocations may be missing, so a sensitive route needs a response from after that.
         let freshness = Freshness::YoungerThan(match self.sensitive {
             true => max_age.min(since_redis_loss()),
             false => max_age,
@@ -160,7 +159,7 @@ impl Verifier {
             };
             match answer {
                 Ok(Ok((answer, level))) => drop(verifier.make_verdict(&query, &pre_read, &answer, level)),
-                // The next caller can try again.
+                // The provider was unavailable. The next caller can try again.
                 Ok(Err(ProviderError::CouldNotAsk { .. })) | Err(_) => {
                     if let VerdictSource::Provider(state) = &entry.source {
                         state.refreshing.store(false, Ordering::Release);
@@ -198,7 +197,7 @@ impl Verifier {
         }
     }
 
-    /// The provider's response, and the cache level that it came from.
+    /// The provider's response, and the cache level that it came from. `was_active`: the token has been valid before.
     async fn provider_answer(
         &self,
         query: &ProviderQuery<'_>,
@@ -212,17 +211,17 @@ impl Verifier {
             .await
     }
 
-    /// Gets a response from L1, L2 or the provider. `is_known` selects the capacity reserved for valid tokens.
+    /// Gets a response from L1, L2 or the provider. `was_active` selects the capacity reserved for valid tokens.
     pub(super) async fn upstream_answer(
         &self,
         upstream: &Arc<Upstream>,
         token: &str,
         name: EntryName,
         freshness: Freshness,
-        is_known: bool,
+        was_active: bool,
     ) -> Result<(Arc<ProviderAnswer>, Level), ProviderError> {
         let node = &self.shared.node;
-        let request = || upstream.request(node, token, name, is_known);
+        let request = || upstream.request(node, token, name, was_active);
         let max_age = self.max_age_now();
         if max_age.is_zero() && matches!(freshness, Freshness::YoungerThan(_)) {
             return Ok((upstream.ask_uncached(request()).await?, Level::Source));
@@ -286,6 +285,7 @@ impl Verifier {
                 })),
                 stamps: pre_read.stamps,
                 revocation_counter: AtomicU64::new(pre_read.revocation_counter),
+                // The JWKS version is unused, because no signature was verified.
                 key_edition: AtomicU64::new(0),
                 verified_at: times.asked,
                 from: claims.from,
@@ -410,7 +410,7 @@ fn check_answer(
         return Err(VerifyError::expired(now.wall, expires_at));
     }
 
-    let bindings = (Binding::from_claims(jws_claims), Binding::from_claims(&response));
+    let (token_binding, response_binding) = (Binding::from_claims(jws_claims), Binding::from_claims(&response));
     let is_dpop = ["token_type", "typ"].iter().any(|name| {
         let kind = response.get(*name).and_then(Value::as_str);
         kind.is_some_and(|kind| kind.eq_ignore_ascii_case("dpop"))
@@ -451,8 +451,8 @@ fn check_answer(
     let binding = if rules.bound_as_bearer {
         checked.binding
     } else {
-        // A `null` in the response does not remove the token's own binding.
-        let binding = Binding::merge(bindings.0?, bindings.1?)?;
+        // A binding (`cnf`) in either place counts, so a `null` in the response does not remove the token's own.
+        let binding = Binding::merge(token_binding?, response_binding?)?;
         if is_dpop && binding.is_none_or(|binding| binding.jkt().is_none()) {
             return Err(VerifyError::UnsupportedBinding(
                 "the provider reports a DPoP token, but no key",

@@ -24,7 +24,7 @@ pub(crate) struct Inputs {
 impl Inputs {
     /// Stores a value under the preferred name of its setting. `written_path` may use an alias.
     ///
-    /// A variable replaces a value from the file. A second value from the same source is an error.
+    /// An environment variable replaces a value from the file. Two values from the file, or two variables, conflict.
     pub(crate) fn insert(&mut self, written_path: String, input: InputValue, problems: &mut Diagnostics) {
         let path = alias::preferred_path(&written_path).into_owned();
         if let Some(existing) = self.values.get(&path)

@@ -16,10 +16,12 @@ use crate::config::settings::catalog::{GROUPS, SETTINGS};
 #[must_use]
 pub fn settings_as_json() -> String {
     let settings: Map<String, Value> = SETTINGS.iter().map(entry).collect();
-    let sections: Map<String, Value> = GROUPS
+    // Sections such as `issuers`, with how often each may appear.
+    let repeated_sections: Map<String, Value> = GROUPS
         .iter()
         .map(|group| (group.name.to_owned(), json!({"min": group.min, "max": group.max})))
         .collect();
+    // Pairs of settings of which one must be less than the other.
     let order: Vec<Value> = ORDER
         .iter()
         .map(|(lesser, greater, may_be_equal)| json!({"lesser": lesser, "greater": greater, "equal": may_be_equal}))
@@ -29,7 +31,7 @@ pub fn settings_as_json() -> String {
         .collect();
     let document = json!({
         "settings": settings,
-        "repeated": sections,
+        "repeated": repeated_sections,
         "order": order,
         "presets": presets,
         "other_variables": NON_SETTING_VARIABLES,
@@ -54,7 +56,8 @@ fn describe_preset(preset: &Preset) -> Value {
 }
 
 /// The JSON key and description of a setting. A setting with an alias is listed under the alias, because other tools
-/// rely on that older key. The field `preferred` then has its preferred path and variable.
+/// rely on that older key. The field `preferred` then has its preferred path and environment variable.
+/// `Setting::variable(0)` is the variable for the first instance of a repeated section.
 fn entry(setting: &Setting) -> (String, Value) {
     let mut description = describe(setting);
     let Some(path) = alias::aliased_path(setting.path) else {

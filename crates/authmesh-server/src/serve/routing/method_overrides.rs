@@ -51,7 +51,7 @@ pub(crate) fn methods(headers: &HeaderMap, real_method: &str) -> Result<Vec<&'st
         if URI_HEADERS.contains(&name.as_str()) {
             let query = value.as_bytes().iter().position(|byte| *byte == b'?');
             let query = query.map_or(&[][..], |at| &value.as_bytes()[at + 1..]);
-            // Most queries need no parsing.
+            // Skip the parsing if the word "method" cannot be in the query, even percent-encoded.
             if !contains_word_method(query) && !query.contains(&b'%') {
                 continue;
             }
@@ -75,14 +75,14 @@ fn contains_word_method(text: &[u8]) -> bool {
 
 fn is_override_header(name: &HeaderName) -> bool {
     let name = name.as_str();
-    // Proxies always send one of `NON_OVERRIDE_HEADERS`, so check those first. Header names are in lower case.
+    // The first test is a fast path for the headers that proxies always send. Header names are in lower case.
     let mut parts = name.as_bytes().windows(6);
     !NON_OVERRIDE_HEADERS.contains(&name)
         && parts.any(|part| part[0] == b'm' && part == b"method")
         && !NON_OVERRIDE_HEADERS.contains(&&*normalize_name(name.as_bytes()))
 }
 
-/// `method` alone is an ordinary parameter, for example of a search in logs.
+/// Matches names such as `_method` (normalized to `-method`) and `x-http-method`. Plain `method` is not an override.
 fn is_override_parameter(name: &[u8]) -> bool {
     let name = normalize_name(name);
     name.contains("method") && (name.starts_with(['-', 'x']) || name.contains("override"))

@@ -2,7 +2,7 @@
 //!
 //! Many frameworks and web servers treat different paths as one endpoint, so a token must satisfy the rules of all:
 //!
-//! | address | the same as | for |
+//! | path | treated as | by |
 //! | --- | --- | --- |
 //! | `/Admin` | `/admin` | Express, ASP.NET, Windows |
 //! | `/admin.json` | `/admin` | Rails, Django REST framework, Spring up to 5.2 |
@@ -26,8 +26,9 @@ const NO_EXTENSION: Modes = 1 << 1;
 const NO_FINAL_SLASH: Modes = 1 << 2;
 /// A web server adds an omitted file extension or index file.
 const AS_FILE: Modes = 1 << 3;
+const ALL_FOUR_MODES: Modes = 0b1111;
 /// The low four bits are the modes above. The high four bits are the same modes, ignoring case.
-const CASE_SENSITIVE: Modes = 0b1111;
+const CASE_SENSITIVE: Modes = ALL_FOUR_MODES;
 const IGNORING_CASE: Modes = CASE_SENSITIVE << CASE_SHIFT;
 const CASE_SHIFT: u32 = 4;
 
@@ -86,7 +87,7 @@ impl Prefix {
 
     fn matching_modes(&self, path: &[u8], ignore_case: bool) -> Modes {
         if covers(&self.path, path, ignore_case) {
-            return CASE_SENSITIVE;
+            return ALL_FOUR_MODES;
         }
         let is_equal = |a: &[u8], b: &[u8]| a == b || (ignore_case && a.eq_ignore_ascii_case(b));
         let mut modes = 0;
@@ -157,7 +158,7 @@ fn without_script(path: &[u8]) -> Option<[Vec<u8>; 2]> {
     }
 }
 
-/// Replaces the two non-ASCII letters that equal `k` and `s` in case-insensitive comparisons in Java and Go.
+/// Replaces the Kelvin sign with `k` and the long s with `s`, as case-insensitive comparisons in Java and Go do.
 fn with_ascii_letters(path: &[u8]) -> Option<Vec<u8>> {
     let text = rewrite(path, |rest, text| {
         let (letter, after) = match rest {

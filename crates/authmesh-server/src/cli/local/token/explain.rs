@@ -60,7 +60,8 @@ pub(crate) struct TokenExplainArgs {
 }
 
 pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    args.source.check(true)?;
+    let is_dash_optional = true;
+    args.source.check(is_dash_optional)?;
     if let Some(path) = &args.jwks {
         let keys = jwks::load(path, io)?;
         return match io.read_token()? {
@@ -79,9 +80,9 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
             return Ok(Exit::No);
         }
     };
-    let text = token.as_text();
+    let token = token.as_text();
     let method = args.method.as_deref().map(str::to_ascii_uppercase);
-    let mut request = serde_json::json!({ "token": text });
+    let mut request = serde_json::json!({ "token": token });
     // Older nodes reject these fields, even if they are null.
     for (name, value) in [("path", &args.path), ("method", &method), ("host", &args.host)] {
         if let Some(value) = value {
@@ -89,10 +90,11 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
         }
     }
     let response = admin.post("v1/explain", &request)?;
+    // `check_status` hides the token if an error message echoes it.
     response
-        .check_status(&[text])?
+        .check_status(&[token])?
         .parse::<Explanation>()?
-        .print(UnverifiedClaims::parse(text).as_ref(), io)
+        .print(UnverifiedClaims::parse(token).as_ref(), io)
 }
 
 /// Claims that are read from the token itself and may be forged. The node's response does not include claims.
@@ -128,7 +130,7 @@ struct Explanation {
     #[serde(default)]
     reason: String,
     hint: Option<String>,
-    /// How the node came to accept the token, such as `hit` or `verified`.
+    /// How the node accepted the token, such as `hit` (from the cache) or `verified`.
     outcome: Option<String>,
     /// The cache level that had the result, such as `l1`.
     level: Option<String>,

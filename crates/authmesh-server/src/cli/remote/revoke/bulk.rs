@@ -1,6 +1,6 @@
-//! `authmesh revoke --from`: revokes the values of a file, and continues after an interruption.
+//! `authmesh revoke --from`: revokes the IDs that a file lists, and continues after an interruption.
 //!
-//! The first pass revokes the values in batches. If the identity provider supports it, a second pass terminates the
+//! The first pass revokes the IDs in batches. If the identity provider supports it, a second pass terminates the
 //! users' sessions there. The [`Journal`] records the progress of both passes.
 
 use std::fs::File;
@@ -23,8 +23,8 @@ use crate::cli::common::text::{HIDDEN, count, path_name, sanitize, thousands};
 use crate::serve::{Effect, EffectStatus, SignOutResult};
 
 const MAX_LIST_BYTES: u64 = 256 << 20;
-/// Limits of one request. The node would accept twice as many bytes.
 const MAX_BATCH_ENTRIES: usize = 1000;
+/// Half of the node's limit for a request body.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The node's limit for `--why` and `--by`.
 const MAX_NOTE_BYTES: usize = 256;
@@ -36,7 +36,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The command stops when the node has rejected this many lines.
 const MAX_REJECTED_LINES: usize = 100;
-/// The second pass stops if the provider has found none of the first this many users: the list has the wrong IDs.
+/// The second pass stops once the provider has processed this many users and found none: the list has the wrong IDs.
 const MAX_UNKNOWN_USERS: usize = 100;
 /// Batches of the second pass are smaller, because the provider handles only a few users per second.
 const MAX_PROVIDER_BATCH: usize = 100;
@@ -110,7 +110,7 @@ enum Step {
 /// Why a run stopped before the end of the list.
 pub(super) struct Interruption {
     pub(super) reason: String,
-    /// `No` if the node rejected the request, `Unknown` if the request failed.
+    /// The exit code: `No` (1) if the node rejected the request, `Unknown` (2) if the request failed.
     pub(super) exit: Exit,
 }
 
@@ -431,7 +431,7 @@ impl BulkRun<'_> {
         if let Some(receipt) = progress.receipts.first() {
             journal.issuer.clone_from(&receipt.issuer);
         }
-        // The summary has its own rows for IDs and nodes, and the second pass reports on the provider.
+        // The final summary reports doubtful IDs and missing nodes separately. The second pass reports on the provider.
         self.count_effects(batch, &progress.receipts, |effect| match effect.name {
             Effect::ID_WARNING | Effect::MISSING_NODES => false,
             Effect::PROVIDER => !progress.provider,
@@ -512,6 +512,7 @@ impl BulkRun<'_> {
             }
             let mut body = self.args.bulk_fields();
             body.insert(self.id_kind.to_owned(), entry.value.as_str().into());
+            // The API revokes a whole client only if the request repeats the client's ID.
             if self.id_kind == "client" {
                 body.insert("confirm".to_owned(), entry.value.as_str().into());
             }

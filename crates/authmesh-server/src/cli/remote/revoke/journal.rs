@@ -52,7 +52,7 @@ pub(super) struct Journal {
     /// The warnings and failures in the receipts. An effect is the result of a sign-out step, such as the commit.
     #[serde(default)]
     pub(super) effects: Vec<EffectCount>,
-    /// The issuer in a receipt. A resumed run needs it to ask the node whether the earlier revocations still exist.
+    /// The issuer that the node reported. A resumed run needs it to check that the earlier revocations still exist.
     #[serde(default)]
     pub(super) issuer: Option<String>,
 }
@@ -96,7 +96,7 @@ pub(super) struct EffectCount {
     pub(super) count: usize,
     /// The first of the entries, with the text of its effect.
     pub(super) first: EntryProblem,
-    /// The index of the last of the entries. An entry that has a receipt for each issuer counts once.
+    /// The index of the last of the entries, so that an entry with several receipts (one per issuer) counts once.
     last_index: usize,
 }
 
@@ -133,7 +133,6 @@ impl Journal {
         self.failed.iter().any(|rejection| rejection.index == Some(index))
     }
 
-    /// Counts an effect of the entry at `index`.
     pub(super) fn count_effect(&mut self, entries: &[ListEntry], index: usize, effect: Effect) {
         let is_same = |known: &&mut EffectCount| known.name == effect.name && known.status == effect.status;
         match self.effects.iter_mut().find(is_same) {

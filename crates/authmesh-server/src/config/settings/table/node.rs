@@ -1,7 +1,7 @@
 //! Settings of the node itself: its identity, listeners, cluster and memory.
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none. "Marks" is another name for revocations.
+//! is a fixed default, and `Unset` means no default. "Marks" is another name for revocations.
 
 use std::net::SocketAddr;
 

@@ -1,7 +1,7 @@
 //! Settings of token records. "Links" and "codes" are one-time tokens, for example to reset a password.
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none.
+//! is a fixed default, and `Unset` means no default.
 
 use std::net::SocketAddr;
 

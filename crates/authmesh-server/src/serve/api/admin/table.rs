@@ -1,5 +1,8 @@
-//! The admin API's endpoint table. Roles, timeouts, the OpenAPI document and the manual are derived from it. The macro
-//! `endpoints!` explains the syntax of a row. In paths and operation IDs, a *mark* is a stored revocation.
+//! The admin API's endpoint table. Roles, timeouts, the OpenAPI document and the manual are derived from it.
+//!
+//! A row is `METHOD "path" as operationId, role, handler`. `extra` adds to the request timeout, and `problems` lists
+//! the handler's errors (RFC 9457). A *mark* is a stored revocation, and an *incarnation* is the ID of one process of a
+//! node. `STORE` means that Redis or the database is unavailable, and `COULD_NOT_ASK` that the provider is.
 
 use std::sync::LazyLock;
 

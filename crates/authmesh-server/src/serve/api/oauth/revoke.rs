@@ -25,9 +25,9 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Err(response) => return response,
     };
     let (target, records) = app.node.resolve_token(&request.token);
-    // `records` are the token's rows in authmesh's own database. Their `issuer` is set only for a refresh token that
-    // authmesh issued, and such a token has no audience to check.
-    if records.issuer.is_none() {
+    // `records` selects the token's rows in authmesh's own database. A refresh token has no audience to check.
+    let is_own_refresh_token = records.issuer.is_some();
+    if !is_own_refresh_token {
         let check = app.is_for_other_service(request.client, &request.token);
         match timeout(app.limits.request_timeout, check).await {
             Ok(false) => {}
@@ -59,7 +59,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         ),
         Ok(Err(RevokeError::Token(error))) if error.fault() == Fault::Token => {
             // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid
-            // to this node, but still works at the provider, so success must not be reported for it.
+            // to this node, but still works at the provider, so success must not be reported for it. A node with token
+            // records (`tokens`) assumes that refresh tokens are its own.
             let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
             if is_refresh && app.node.tokens.is_none() && !is_invalid_everywhere(&error) {
                 return oauth_error(
@@ -82,7 +83,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
 
 impl OAuthState {
     /// Whether a token is valid, but only for other clients' services (RFC 7009 section 2.1). Checks only JWTs, because
-    /// opaque tokens and API keys may have no audience.
+    /// opaque tokens and API keys may have no audience. `answer` verifies a token.
     async fn is_for_other_service(&self, client: &OAuthClient, token: &str) -> bool {
         let is_jwt = token.matches('.').count() == 2;
         is_jwt

@@ -32,7 +32,7 @@ impl Metrics {
         Self::with_exporters(&Exporters::none())
     }
 
-    /// Creates a separate registry whose metrics are also exported, if there is a collector.
+    /// Creates a Prometheus registry. Its metrics also go to the OpenTelemetry collector, if one is configured.
     pub(crate) fn with_exporters(exporters: &Exporters) -> Result<Self, ServeError> {
         let registry = Registry::new();
         let exporter = opentelemetry_prometheus::exporter()

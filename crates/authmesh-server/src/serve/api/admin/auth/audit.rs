@@ -62,15 +62,12 @@ impl AuditedAction {
             return;
         };
         let operator = self.operator.as_deref();
-        let subject = response
-            .extensions()
-            .get::<AuditSubject>()
-            .map(|AuditSubject(subject)| without_tokens(subject));
+        let extensions = response.extensions();
+        // What the action was about, with anything that looks like a token removed.
+        let subject = extensions.get::<AuditSubject>();
+        let subject = subject.map(|AuditSubject(subject)| without_tokens(subject));
         let subject = subject.as_deref();
-        let problem = response
-            .extensions()
-            .get::<ProblemName>()
-            .map(|ProblemName(name)| *name);
+        let problem = extensions.get::<ProblemName>().map(|ProblemName(name)| *name);
         tracing::info!(
             target: "authmesh::audit",
             action, about = subject, by = operator, from = address, status = response.status().as_u16(), problem, "admin action"

@@ -13,6 +13,8 @@ use crate::serve::api::rest::handler_types::{JsonBody, Params};
 use crate::serve::api::rest::openapi::revocation_kinds;
 use crate::serve::api::rest::problem::{self, Problem};
 
+const DEFAULT_LIMIT: usize = 100;
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListQuery {
@@ -58,7 +60,7 @@ pub(crate) async fn list(
         if query.kind.is_some() || query.after.is_some() {
             return Err(bad_query("`newest=true` cannot be combined with `kind` or `after`"));
         }
-        let marks = app.node.mesh.newest_marks(query.limit.unwrap_or(100));
+        let marks = app.node.mesh.newest_marks(query.limit.unwrap_or(DEFAULT_LIMIT));
         return Ok(Json(RevocationPage { marks, next: None }));
     }
     let kind = query.kind.map(|kind| {
@@ -73,7 +75,7 @@ pub(crate) async fn list(
     let page = app.node.mesh.marks(MarkQuery {
         kind: kind.transpose()?,
         after: after.transpose()?,
-        limit: query.limit.unwrap_or_default(),
+        limit: query.limit.unwrap_or(DEFAULT_LIMIT),
     });
     Ok(Json(RevocationPage {
         marks: page.marks,
