@@ -13,8 +13,8 @@
 //! | [`load`], [`tokens`] | requests, revocations, users |
 //! | [`database`] | the records that services cache |
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |
-//! | [`shift`] | clocks that show the wrong time |
-//! | [`relay`] | a proxy in front of Redis that drops log notifications |
+//! | [`shift`] | shifts the clocks of processes, to simulate clock skew |
+//! | [`relay`] | a proxy in front of Redis that drops pub/sub messages |
 //! | [`report`] | results as HTML, Markdown and JSON |
 
 #![forbid(unsafe_code)]

@@ -9,7 +9,7 @@ use actix_web::body::{EitherBody, MessageBody};
 use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform};
 use actix_web::http::header::AUTHORIZATION;
 use actix_web::{Error, HttpMessage as _};
-use authmesh_tower::guard::{Admission, Finish};
+use authmesh_tower::guard::{Admission, ResponseChanges};
 use authmesh_tower::{Guard, Rejection};
 use pin_project_lite::pin_project;
 
@@ -120,8 +120,8 @@ where
 }
 
 /// Stores the caller in the request's extensions for the extractors. Returns the changes to make to the response.
-fn store_caller(request: &ServiceRequest, admission: Admission) -> Finish {
-    // An outer middleware may already have stored it.
+fn store_caller(request: &ServiceRequest, admission: Admission) -> ResponseChanges {
+    // `scope` is the request's verification result. An outer middleware may already have stored it.
     if admission.is_new {
         request.extensions_mut().insert(admission.scope);
     }
@@ -129,7 +129,7 @@ fn store_caller(request: &ServiceRequest, admission: Admission) -> Finish {
 }
 
 fn reject<B>(guard: &Guard, request: ServiceRequest, rejection: &Rejection) -> ServiceResponse<EitherBody<B>> {
-    // Convert all headers, because a custom `MapRejection` may read any of them.
+    // `None` converts all headers, not only those that a guard reads: a custom `MapRejection` may read any of them.
     let response = match Head::convert(request.request(), None) {
         Ok(head) => guard.respond(rejection, &head.as_ref()),
         Err(rejection) => rejection.into_response().map(bytes::Bytes::from),
@@ -155,13 +155,13 @@ pin_project! {
     enum State<F, B> {
         /// Verifies the token, then calls the inner service.
         Verifying { response: ResponseFuture<B> },
-        Admitted { #[pin] future: F, changes: Option<Finish> },
+        Admitted { #[pin] future: F, changes: Option<ResponseChanges> },
         Rejected { response: Option<ServiceResponse<EitherBody<B>>> },
     }
 }
 
 impl<F, B> ProtectionFuture<F, B> {
-    const fn admitted(future: F, changes: Finish) -> Self {
+    const fn admitted(future: F, changes: ResponseChanges) -> Self {
         Self {
             state: State::Admitted {
                 future,

@@ -106,6 +106,7 @@ impl SwimGossip {
             Some(advertise) if advertise.port() != 0 => advertise,
             Some(advertise) => SocketAddr::new(advertise.ip(), local.port()),
             None => {
+                // If the socket listens on all interfaces, advertise the one that has a route to a seed.
                 let seed_address = match local.ip().is_unspecified() {
                     true => {
                         let lookups = look_up(&self.config.seeds).await;
@@ -119,6 +120,7 @@ impl SwimGossip {
         let identity = Identity {
             origin: me.origin,
             address,
+            // Of two identities at one address, the higher rank wins, so a restarted node replaces its old process.
             rank: me.started,
             renewals: 0,
             name: me.name,
@@ -135,6 +137,7 @@ impl SwimGossip {
             SystemClock.boot(),
         );
         let (seed_sender, seed_receiver) = watch::channel(GossipSeeds {
+            // Without seeds, there are no DNS lookups to wait for.
             resolved: self.config.seeds.is_empty(),
             ..GossipSeeds::default()
         });
@@ -192,14 +195,11 @@ impl SwimGossip {
             None => return Err(unavailable("gossip is not running".into())),
         };
         let timed_out = || PortError::Unknown(format!("gossip: {}: no response arrived in time", to.address));
-        // Until there is a connection, the request was not sent.
+        // Before connecting, errors are `Unavailable` (not sent). Later ones are `Unknown` (possibly processed).
         let started_at = tokio::time::Instant::now();
         let connecting = async {
-            let permit = self
-                .pull_permits
-                .acquire()
-                .await
-                .map_err(|error| unavailable(error.to_string()))?;
+            let permit = self.pull_permits.acquire().await;
+            let permit = permit.map_err(|error| unavailable(error.to_string()))?;
             if !self.packet_filter.stream(to.address) {
                 return Err(unavailable("blocked by the packet filter".into()));
             }
@@ -273,11 +273,7 @@ impl Gossip for SwimGossip {
 
     fn seeds(&self) -> Option<GossipSeeds> {
         let handle = self.handle.lock();
-        // Until gossip is open, nothing is known about the seeds.
-        Some(
-            handle
-                .as_ref()
-                .map_or_else(GossipSeeds::default, |handle| handle.seed_status.borrow().clone()),
-        )
+        let status = handle.as_ref().map(|handle| handle.seed_status.borrow().clone());
+        Some(status.unwrap_or_default())
     }
 }

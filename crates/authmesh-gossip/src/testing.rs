@@ -64,25 +64,26 @@ pub(crate) fn address(n: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, (n / 250) as u8, (n % 250) as u8 + 1], 7946))
 }
 
+/// The ID of the process of node `n`. In this file, `n` is always the index of a node.
 pub(crate) fn origin(n: usize) -> Origin {
     let mut bytes = [7; 16];
     bytes[8..].copy_from_slice(&(n as u64 + 1).to_be_bytes());
     Origin(bytes)
 }
 
-pub(crate) fn identity(n: usize, start: u64) -> Identity {
+/// The SWIM identity of node `n`. A restart gives a node a new ID, and a higher rank that replaces its old identity.
+pub(crate) fn identity(n: usize, restarts: u64) -> Identity {
     let mut origin = origin(n);
-    origin.0[0] = start as u8;
+    origin.0[0] = restarts as u8;
     Identity {
         origin,
         address: address(n),
-        rank: 1_700_000_000 + start,
+        rank: 1_700_000_000 + restarts,
         renewals: 0,
         name: format!("node-{n}"),
     }
 }
 
-/// A datagram in transit.
 #[derive(Debug, Clone)]
 pub(crate) struct Packet {
     pub(crate) from: SocketAddr,
@@ -142,9 +143,9 @@ impl Mesh {
         mesh
     }
 
-    pub(crate) fn start(&mut self, n: usize, start: u64) {
-        let seal = TestSeal::new("test", 9, self.seed * 10_007 + n as u64 * 31 + start);
-        self.start_with(identity(n, start), seal);
+    pub(crate) fn start(&mut self, n: usize, restarts: u64) {
+        let seal = TestSeal::new("test", 9, self.seed * 10_007 + n as u64 * 31 + restarts);
+        self.start_with(identity(n, restarts), seal);
     }
 
     pub(crate) fn start_with(&mut self, me: Identity, seal: Arc<dyn DatagramSeal>) {
@@ -165,6 +166,7 @@ impl Mesh {
         self.nodes[&address(n)].member_count()
     }
 
+    /// Counts the matching events of node `n`.
     pub(crate) fn heard(&self, n: usize, matches: impl Fn(&Event) -> bool) -> usize {
         self.events[&address(n)]
             .iter()
@@ -176,10 +178,11 @@ impl Mesh {
         self.events.values_mut().for_each(Vec::clear);
     }
 
+    /// Runs `act` on the engine of node `n`.
     pub(crate) fn at<T>(&mut self, n: usize, act: impl FnOnce(&mut Engine, Moment) -> T) -> T {
         let now = self.now;
         let result = act(self.nodes.get_mut(&address(n)).unwrap(), now);
-        self.collect(address(n));
+        self.drain_outputs(address(n));
         result
     }
 
@@ -187,11 +190,11 @@ impl Mesh {
     pub(crate) fn deliver(&mut self, packet: &Packet) {
         if let Some(node) = self.nodes.get_mut(&packet.to) {
             node.handle_datagram(packet.from, &packet.bytes, self.now);
-            self.collect(packet.to);
+            self.drain_outputs(packet.to);
         }
     }
 
-    fn collect(&mut self, at: SocketAddr) {
+    fn drain_outputs(&mut self, at: SocketAddr) {
         let Some(node) = self.nodes.get_mut(&at) else { return };
         while let Some(event) = node.poll_event() {
             self.events.entry(at).or_default().push((self.now, event));
@@ -233,7 +236,7 @@ impl Mesh {
                     node.run_timers(now);
                     self.wakeups += 1;
                 }
-                self.collect(at);
+                self.drain_outputs(at);
             }
         }
         self.now = deadline;

@@ -26,12 +26,12 @@
 //!
 //! | key | type | content |
 //! | --- | --- | --- |
-//! | `log` | stream | the log; each entry has one field `e`, the bytes of a notification. The last entry is the head |
-//! | `marks:0` to `marks:31` | hash | the revocations; field: hour (8), field (33); value: rank (8), digest (16), envelope |
-//! | `e:NAME` | string | a cache entry or fill lease, with a time to live |
+//! | `log` | stream | the log; each entry has one field `e`, with the same bytes as its pub/sub message. The last entry is called the *head* |
+//! | `marks:0` to `marks:31` | hash | the revocations (sizes in bytes). Field: hour of expiry (8), what is revoked (33). Value: cutoff time (8), digest (16), encrypted revocation |
+//! | `e:NAME` | string | a cache entry or its *fill lease* (single-flight lock), with a time to live |
 //! | `c:NAME` | string | a counter, with a time to live |
 //! | `tracking` | string | written and deleted at once, to test `CLIENT TRACKING` |
-//! | `bell` | channel | sharded pub/sub: each log entry when it is appended |
+//! | `bell` | pub/sub channel | sharded pub/sub: each log entry when it is appended |
 //! | `key:ISSUER:KID`, under the tag `members` | string | a signing key as a JWK for other programs ([`KeyStore`](authmesh::ports::KeyStore)), with a time to live; characters of `KID` other than letters, digits, `.`, `_` and `-` are percent-encoded |
 //! | `m`, under the tag `members` | hash | the members: ID and encrypted record |
 //!
@@ -47,7 +47,7 @@
 //! - on a Redis Cluster, one for cached values, which `CLIENT LIST` names `authmesh-values`;
 //! - if it has replicas, up to 8 for commits, each of which waits for one replica to confirm it (`WAIT`), at most
 //!   [`replica_wait`](RedisConfig::replica_wait);
-//! - one for each subscription to the bus, with a heartbeat every 250 ms, or every second while no messages arrive.
+//! - one for each pub/sub (*bus*) subscription, with a heartbeat every 250 ms, or every second while it is idle.
 //!
 //! Each new connection rereads the password and certificate files. Connections to a single server are replaced every 30
 //! s, immediately after a demotion, and up to twice a second while the server rejects writes, so that the node follows
@@ -71,7 +71,7 @@
 //! | no reply within 1 s, or the connection broke | `Unknown`: the request may have been executed |
 //! | no permission, wrong password, loading, a key of another application, a replica at the first connection | `Refused`, with advice |
 //! | Redis responds but accepts no commits: it was demoted, lacks replicas, or cannot save | `Unavailable`, also for reads of logs and revocations, which would not prove that the node is current |
-//! | above `maxmemory` | `Full`; commits and new epochs still work |
+//! | above `maxmemory` | `Full`; commits still work, and so does the reset of a log that has lost writes |
 //! | one primary of a cluster is unavailable | as above for its channels; reading the heads fails as a whole, within the timeout |
 //! | a node is cut off from its cluster, or no node serves a slot | `Unavailable` |
 //! | a subscriber connection is silent for 0.3 to 1 s (eight times its slowest recent reply), ends, or one of its slots moves | [`BusEvent::Broken`](authmesh::ports::BusEvent::Broken), and again once all channels are resubscribed |

@@ -11,7 +11,6 @@ use authmesh_proto::time::Unix;
 use crate::names::{self, ISSUER, namer};
 use crate::rules::{Control, Rules};
 
-/// The default token lifetime.
 pub(crate) const LIFETIME_HOURS: u16 = 24;
 
 /// The JSON pointer of the organization claim, which every token has.
@@ -73,9 +72,11 @@ impl Bearer {
     }
 }
 
-/// Builds a revocation of a subject (`target` 0), of a subject except one session (1), or of one session (2).
-/// If `variant % 8` is 1 or 5, a revocation without an exception is narrowed to one client (1) or organization (5). If
-/// it is 3, a whole organization is revoked instead. `wall` is both the time of creation and `not_before`.
+/// Builds a revocation of the tokens that were issued up to the wall-clock time `wall`.
+///
+/// `target` 0 revokes the subject, 1 the subject except the session, and 2 only the session. `variant` is a running
+/// number that mixes in rarer forms. If `variant % 8` is 3, a whole organization is revoked instead. If it is 1 or 5,
+/// targets 0 and 2 are narrowed to one client (1) or organization (5). `variant / 8` selects which one.
 pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u64, wall: Unix, expires: Unix) -> Mark {
     let (scope, condition, kind) = match (variant % 8, target) {
         (3, _) => (org(variant / 8), Condition::None, ScopeKind::Claim),
@@ -95,6 +96,7 @@ pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u
         (5, Condition::None) => (Condition::Only(org(variant / 8)), Some(ScopeKind::Claim)),
         _ => (condition, None),
     };
+    // A revocation that involves a claim must tell nodes where to find that claim in a token.
     let place = ClaimPlace {
         issuer: namer().scope(ScopeKind::Issuer, ISSUER, b""),
         pointer: ORG_POINTER.into(),
@@ -111,7 +113,7 @@ pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u
     }
 }
 
-/// Builds a revocation without a condition.
+/// Builds a revocation of the scope's tokens that were issued up to `not_before`. `wall` is the time of its creation.
 pub(crate) fn mark(scope: ScopeId, kind: ScopeKind, not_before: Unix, wall: Unix, expires: Unix) -> Mark {
     Mark {
         key: MarkKey::from(scope),

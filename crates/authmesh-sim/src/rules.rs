@@ -2,7 +2,8 @@
 //!
 //! A *statement* is the message that carries a revocation or an invalidation. A node knows its *position* once it has
 //! read it from the log in Redis. The *head* is the last entry of a log, and an *epoch* is an unbroken stretch of a
-//! log. A *view* is the members that a node knows. docs/protocol/glossary.md defines the other terms.
+//! log. A *view* is the members that a node knows. Nodes *register* in Redis to show that they are alive. A *Redis
+//! proof* is a read of all heads that shows that a node has missed nothing.
 
 use authmesh_proto::node::{self, Rule};
 
@@ -50,7 +51,7 @@ pub enum Control {
     MajorityConfirms,
     /// A new node uses its Redis proofs before the other nodes know it.
     JoinerAtOnce,
-    /// Statements that the log lacks are not kept until it has them, so only their senders commit them.
+    /// A node forgets statements from gossip that are not in the log yet, so only their senders commit them.
     UnpositionedForgotten,
     /// Being up to date with a member counts towards a lease, even if that member has a different view.
     ViewsNotCompared,
@@ -60,7 +61,7 @@ pub enum Control {
     DroppedEarly,
     /// What a member relays about other members counts as fresh, however old it is.
     AgesLost,
-    /// Gossip learns that the logs were read to their ends before it gets the statements that were read.
+    /// A node passes on its Redis proof by gossip before it can pass on the statements that the proof covers.
     ProvenBeforeApplied,
     /// Every server that responds is treated as a primary.
     Unprobed,
@@ -85,7 +86,7 @@ pub enum Control {
     RegistryTrusted,
     /// Redis proofs count even for a node without a registration.
     ProofsOfStrangers,
-    /// After the log lost statements, cached entries stay valid although no member was polled.
+    /// After the log lost statements, a node keeps its cached entries without asking the members for those statements.
     LossesForgiven,
     /// A revocation with a condition covers its whole scope.
     ConditionsIgnored,
@@ -97,21 +98,19 @@ pub enum Control {
     OwnLifetimes,
     /// A raised lifetime limit also applies to tokens that were issued earlier.
     FormerLimitsForgotten,
-    /// A revocation under a missing encryption key makes its table unreadable, even if expired. Nothing is
-    /// re-encrypted.
+    /// Nothing is re-encrypted after a key rotation, and a table is unreadable if even an expired entry lacks its key.
     KeysNeeded,
     /// Two views count as equal only if they also list the same departed members.
     EndedCompared,
     /// A node that has loaded its snapshot does not supply those revocations to members.
     SnapshotsUnshared,
-    /// A node ignores `cluster.existing`, and serves without the revocations during an outage.
+    /// A node ignores the setting `cluster.existing`, which forbids it to serve before it has loaded the revocations.
     ExistingIgnored,
     /// The cutoff of a revocation is the node's own clock, even if other clocks show that it is behind.
     ClockUncorrected,
 }
 
 impl Control {
-    /// Controls for gossip and outages.
     pub const FOR_GOSSIP: [Self; 14] = [
         Self::NoAntiEntropy,
         Self::DedupAcrossTransports,
@@ -221,6 +220,7 @@ impl Rules {
     }
 }
 
+// The state machines ask whether a rule is on. Each rule is on unless this run injects the defect beside it.
 impl node::Rules for Rules {
     fn on(&self, rule: Rule) -> bool {
         self.defect

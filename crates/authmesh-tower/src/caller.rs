@@ -98,15 +98,14 @@ where
     /// # Errors
     /// If the request is rejected. Without a guard, returns [`Rejection::not_protected`] and logs an error.
     pub async fn find(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Option<Self>, Rejection> {
+        // The verification state that a guard has stored in the request. It is unrelated to OAuth scopes.
         let scope = RequestScope::demanded(head)?;
-        match scope.authenticate(head, max_age).await? {
-            None => Ok(None),
-            Some(answer) => Self::from_answer(&scope, answer).map(Some),
-        }
+        let answer = scope.authenticate(head, max_age).await?;
+        answer.map(|answer| Self::from_answer(&scope, answer)).transpose()
     }
 
-    /// Returns the caller from the request's earlier verification, checked again now. Reads no headers. On `None`, call
-    /// [`Auth::find`].
+    /// Returns the caller from the request's earlier verification, which `scope` holds, and checks that it is still
+    /// valid. Reads no headers. On `None`, call [`Auth::find`].
     pub fn known(scope: &RequestScope) -> Option<Result<Self, Rejection>> {
         let answer = scope.answer()?;
         Some(answer.and_then(|answer| Self::from_answer(scope, answer)))

@@ -1,7 +1,8 @@
 //! The guard admits or rejects requests, independently of any framework. Each middleware uses it in three steps:
 //!
 //! 1. [`Guard::try_admit`] decides from the L1 cache. On a miss, [`Guard::admit`] waits for the verification.
-//! 2. The middleware puts the [`RequestScope`] of the [`Admission`] into the request's extensions.
+//! 2. The middleware puts the [`RequestScope`] of the [`Admission`] into the request's extensions. It holds the
+//!    request's verification results for inner guards and extractors, and is unrelated to OAuth scopes.
 //! 3. It applies the [`ResponseChanges`] in [`Admission::finish`] to the response. [`Guard::respond`] turns a
 //!    [`Rejection`] into a response.
 //!
@@ -52,6 +53,7 @@ struct Settings {
     adds_explain_headers: bool,
     /// `None` if all requests use the cache.
     rollout: Option<Arc<Rollout>>,
+    /// For proof of possession: DPoP and mutual TLS.
     possession: PossessionSettings,
     map_rejection: Arc<dyn MapRejection>,
 }
@@ -103,6 +105,7 @@ impl Guard {
     /// If the policy contradicts itself, or has requirements although the token is [optional](Self::optional).
     pub fn policy(self, policy: RoutePolicy) -> Result<Self, PolicyError> {
         let demands = policy.build()?;
+        // `of_the_token`: the policy requires more than a valid token, such as a scope.
         if self.0.is_token_optional && demands.of_the_token() {
             return Err(PolicyError::OptionalWithDemands);
         }
@@ -201,10 +204,8 @@ impl Guard {
 
     /// The share, and whether shadow mode is on.
     fn rollout_settings(&self) -> (Share, bool) {
-        self.0
-            .rollout
-            .as_ref()
-            .map_or((Share::ALL, false), |rollout| rollout.settings())
+        let rollout = self.0.rollout.as_ref();
+        rollout.map_or((Share::ALL, false), |rollout| rollout.settings())
     }
 
     /// Counts of cached and direct verifications; `None` without [`share`](Self::share) and [`shadow`](Self::shadow).
@@ -261,6 +262,7 @@ impl Guard {
     /// see the request's scope yet, so the scope is created with the result already in it, and no lock is taken.
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
         let used_proof = RequestProof::new();
+        // A `Kept` is an answer that can be checked again later in the request.
         let kept = match self.try_keep(self.policy_verifier(), credentials, &used_proof)? {
             Ok(kept) => kept,
             Err(error) => return Some(Err(self.reject(error))),
@@ -288,6 +290,7 @@ impl Guard {
         let credentials = match self.find_credentials(head) {
             Ok(credentials) => credentials,
             Err(conflict) => {
+                // The request may have several tokens. `choose` verifies them to select one, or rejects the request.
                 let scope = RequestScope::of(head).cloned().unwrap_or_else(RequestScope::new);
                 let choice = RequestCredentials::choose(head, self, &scope, self.policy_verifier(), conflict);
                 Some(choice.await?)
@@ -335,12 +338,8 @@ impl Guard {
     /// The request headers that this guard reads. A framework with its own header types needs to convert only these.
     pub fn looks_at(&self) -> impl Iterator<Item = HeaderName> + '_ {
         let trace = ["traceparent", "tracestate"].map(HeaderName::from_static);
-        self.0
-            .credential_headers
-            .iter()
-            .cloned()
-            .chain([HOST, CONTENT_TYPE, USER_AGENT])
-            .chain(trace)
+        let credentials = self.0.credential_headers.iter().cloned();
+        credentials.chain([HOST, CONTENT_TYPE, USER_AGENT]).chain(trace)
     }
 
     fn find_credentials<'a>(&self, head: &RequestHead<'a>) -> Result<Option<RequestCredentials<'a>>, CredentialError> {

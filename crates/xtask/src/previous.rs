@@ -16,14 +16,14 @@ const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 
 /// The git revision of the last release: the newest tag `v...` that is reachable from `HEAD`.
-fn commit(workspace: &Workspace, tools: &Tools) -> Result<String> {
+fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {
     let mut git = tools.program(workspace, "git");
     let tag = capture(git.args(["describe", "--tags", "--match", "v*", "--abbrev=0", "HEAD"]))?;
     Ok(if tag.ok { tag.stdout.trim() } else { FALLBACK_COMMIT }.to_owned())
 }
 
 /// Checks out a commit into `previous/sources` in the target directory, replacing what is there. Returns that folder.
-fn sources(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
+fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
     let sources = workspace.target().join("previous/sources");
     let _ = std::fs::remove_dir_all(&sources);
     let git = || tools.program(workspace, "git");
@@ -34,7 +34,7 @@ fn sources(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf
 
 /// Builds the server of the last release, and returns its path.
 pub(crate) fn program(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    build_server(workspace, tools, &commit(workspace, tools)?, Profile::Debug)
+    build_server(workspace, tools, &last_release(workspace, tools)?, Profile::Debug)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,7 @@ pub(crate) fn build_server(workspace: &Workspace, tools: &Tools, commit: &str, p
         return Ok(program);
     }
     make_dir(&folder)?;
-    let sources = sources(workspace, tools, commit)?;
+    let sources = check_out(workspace, tools, commit)?;
     let build = ["build", "--locked", "--package", "authmesh-server"];
     let target = sources.join("target");
     run(shell::cargo()
@@ -91,7 +91,7 @@ pub(crate) fn check_api(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let tool = install_tool(workspace, tools)?;
     let folder = workspace.target().join("previous");
     make_dir(&folder)?;
-    let old_sources = sources(workspace, tools, &commit(workspace, tools)?)?;
+    let old_sources = check_out(workspace, tools, &last_release(workspace, tools)?)?;
     let (old_api, new_api) = (folder.join("api"), folder.join("api-now"));
     write_rustdoc_json(workspace, &old_sources, &old_api)?;
     write_rustdoc_json(workspace, workspace.root(), &new_api)?;
@@ -131,16 +131,8 @@ fn install_tool(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     let root = workspace.tools().join(format!("{TOOL}-{TOOL_VERSION}"));
     let tool = root.join("bin").join(TOOL);
     if !tool.is_file() {
-        let install = [
-            "install",
-            "--quiet",
-            "--locked",
-            "--version",
-            TOOL_VERSION,
-            TOOL,
-            "--root",
-        ];
-        run(tools.cargo(workspace).args(install).arg(&root))?;
+        let install = ["install", "--quiet", "--locked", "--version", TOOL_VERSION, TOOL];
+        run(tools.cargo(workspace).args(install).arg("--root").arg(&root))?;
     }
     Ok(tool)
 }

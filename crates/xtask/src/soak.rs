@@ -1,20 +1,13 @@
 //! `cargo xtask soak`: checks that take hours or need an idle machine.
 
 use crate::artifacts::BuildArtifacts;
-use crate::bench;
-use crate::chaos;
-use crate::dist;
-use crate::kubernetes;
-use crate::previous;
-use crate::providers;
-use crate::shell::run as call;
+use crate::shell::run as run_command;
 use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
-use crate::test;
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result};
+use crate::{Error, Exit, Result, bench, chaos, dist, kubernetes, previous, providers, test};
 
 /// Runs everything; a failed step does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
@@ -23,7 +16,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         return Ok(Exit::Unusable);
     }
     let mut steps = Steps::default();
-    let cargo = |arguments: &[&str]| Outcome::from(call(tools.cargo(workspace).args(arguments)));
+    let cargo = |arguments: &[&str]| Outcome::from(run_command(tools.cargo(workspace).args(arguments)));
     // In a build of the whole workspace, crates get features that only other members enable. An installed server is
     // built alone and lacks them.
     steps.run(
@@ -58,8 +51,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run("searches", "every interleaving of small clusters", || {
         let search = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
         let mut search_all = tools.cargo(workspace);
-        call(search_all.args(search).env("AUTHMESH_EXPLORE", "full")).into()
+        run_command(search_all.args(search).env("AUTHMESH_EXPLORE", "full")).into()
     });
+    // The simulation's *controls* inject defects on purpose, to show that its checks notice them.
     steps.run(
         "optimized",
         "tests that only optimized builds run, such as the simulation's controls",
@@ -138,7 +132,7 @@ fn build_packages(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // Cargo caches unpacked packages by version and source directory. Each run needs a new directory, or else it would
     // build the sources that an earlier run has cached.
     let target = workspace.target().join(format!("packages-{}", std::process::id()));
-    let result = call(
+    let result = run_command(
         tools
             .cargo(workspace)
             .env("CARGO_PROFILE_DEV_DEBUG", "false")
@@ -180,13 +174,12 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
         Ok(counts) => counts,
         Err(error) => return Outcome::Failed(error.to_string()),
     };
-    match suite::conclude("nodes", &counts, false) {
+    let may_skip = false;
+    match suite::conclude("nodes", &counts, may_skip) {
         Exit::Passed => Outcome::Passed,
-        _ => Error(format!(
-            "{} failed, {} skipped",
-            counts.failed.len(),
-            counts.skipped.len()
-        ))
-        .into(),
+        _ => {
+            let (failed, skipped) = (counts.failed.len(), counts.skipped.len());
+            Error(format!("{failed} failed, {skipped} skipped")).into()
+        }
     }
 }

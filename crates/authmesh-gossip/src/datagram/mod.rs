@@ -1,7 +1,7 @@
 //! Datagrams: layout, proof of the sender's address, and rate limits before decryption.
 //!
 //! ```text
-//! 1 | origin (16) | session (16) | sequence (8) | kind (1) | length (2) | body | zeros
+//! tag (1) | origin (16) | session (16) | sequence (8) | kind (1) | length (2) | body | zeros
 //! ```
 //!
 //! Sizes are in bytes, and all of it is encrypted. A node answers an unknown sender with a *challenge*. The zeros pad
@@ -27,7 +27,7 @@ pub(crate) const MAX_DATAGRAM_BYTES: usize = 1400;
 /// 1,400, the default for pods under OVN-Kubernetes (1,500 minus 100 for the tunnel).
 pub(crate) const TARGET_DATAGRAM_BYTES: usize = 1300;
 
-/// The first plaintext byte of a datagram. Stream frames use a different tag, so neither can pass as the other.
+/// The first plaintext byte of a datagram. TCP frames use a different tag, so neither can pass as the other.
 const TAG: u8 = 1;
 
 const HEADER_BYTES: usize = 1 + 16 + 16 + 8 + 1 + 2;
@@ -50,6 +50,7 @@ const NO_SESSION: Session = [0; 16];
 /// A random ID that a receiver assigns to a sender. Using it proves that the sender receives traffic at its address.
 pub(crate) type Session = [u8; 16];
 
+/// Fills a buffer with random bytes.
 pub(crate) type Random<'a> = &'a mut dyn FnMut(&mut [u8]);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub(crate) enum Kind {
     Hello = 2,
     /// A membership message in foca's format.
     Swim = 3,
-    /// Broadcast items, each with a 2-byte length prefix.
+    /// Broadcast messages, each with a 2-byte length prefix.
     Items = 4,
     /// A request: its number (8), then its bytes.
     Ask = 5,

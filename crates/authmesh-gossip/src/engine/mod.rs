@@ -1,7 +1,8 @@
 //! One node's gossip as a state machine: datagrams, timers and commands go in, datagrams and events come out.
 //!
 //! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`], which also
-//! encrypts and decrypts. An *item* is a broadcast message. `links` holds the sessions that authenticate senders.
+//! encrypts and decrypts. An *item* is a broadcast message. `links` holds the sessions with other nodes. A sender
+//! is *proven* once it has answered a challenge, which shows that its source address is not forged.
 
 mod join;
 
@@ -34,8 +35,8 @@ const USUAL_LAG: Duration = Duration::from_millis(200);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// SWIM reaches a member, or with `Down`, no longer reaches it. An *origin* identifies one run of a node.
     Up(GossipPeer),
+    /// SWIM no longer reaches the member. An *origin* identifies one run of a node.
     Down(Origin),
     /// The member has left. It comes back only after a restart, with a new origin.
     Left(Origin),
@@ -65,7 +66,7 @@ pub(crate) struct Engine {
     /// If timers run later than this, the node counts as slow.
     lag_threshold: Duration,
     links: Links,
-    limits: RateLimiter,
+    rate_limiter: RateLimiter,
     swim: Swim,
     broadcaster: Broadcaster,
     address_book: AddressBook,
@@ -96,7 +97,7 @@ impl Engine {
         Self {
             lag_threshold: USUAL_LAG.max(timings.probe_rtt / 2),
             links: Links::new(me.origin),
-            limits: RateLimiter::default(),
+            rate_limiter: RateLimiter::default(),
             address_book: AddressBook::new(me.address, now),
             swim: Swim::new(me, timings, random()),
             broadcaster: Broadcaster::new(random()),
@@ -114,7 +115,7 @@ impl Engine {
     pub(crate) fn handle_datagram(&mut self, from: SocketAddr, sealed: &[u8], now: Moment) {
         self.counters.bytes_received.add(sealed.len());
         if !(MIN_DATAGRAM_BYTES..=MAX_DATAGRAM_BYTES).contains(&sealed.len())
-            || !self.limits.admit(from, self.links.is_proven(&from), now)
+            || !self.rate_limiter.admit(from, self.links.is_proven(&from), now)
         {
             return self.counters.limited.increment();
         }
@@ -139,7 +140,9 @@ impl Engine {
             Action::Replayed => self.counters.replayed.increment(),
             Action::Malformed => self.counters.malformed.increment(),
             Action::Limited => self.counters.limited.increment(),
+            // This node sent the datagram itself, because one of the seeds is its own address.
             Action::Own => self.address_book.mark_own(from),
+            // A challenge that matches no sent datagram.
             Action::Stale => {}
         }
     }
@@ -149,7 +152,7 @@ impl Engine {
         match kind {
             // `Links` handles challenges.
             Kind::Challenge | Kind::Hello => true,
-            // After leaving, the node hears that it is down, and must not rejoin because of that.
+            // After this node has left, members report it as down. SWIM would refute that and rejoin, so it is skipped.
             Kind::Swim => self.has_left || self.swim.handle_message(origin, body, now),
             Kind::Items => {
                 let Some(items) = parse_items(body) else { return false };
@@ -226,7 +229,6 @@ impl Engine {
         self.flush(now);
     }
 
-    /// When [`Self::run_timers`] must run next.
     pub(crate) fn next_timer(&self) -> Moment {
         let announce = (!self.has_left).then(|| self.address_book.next_round());
         let timeout = self.requests.first_key_value().map(|(_, request)| request.deadline);
@@ -268,9 +270,8 @@ impl Engine {
         self.send_numbered(to, Kind::Answer, number, answer, now);
     }
 
-    /// Replaces the addresses of the seed with this index.
-    pub(crate) fn update_seed(&mut self, seed: usize, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
-        self.address_book.update_seed(seed, addresses, now);
+    pub(crate) fn update_seed(&mut self, index: usize, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
+        self.address_book.update_seed(index, addresses, now);
     }
 
     /// For each seed address, the node that responds there, if known. Returns `None` if nothing has changed since the
@@ -282,6 +283,7 @@ impl Engine {
             .then(|| self.address_book.seed_origins(me))
     }
 
+    /// Adds addresses of possible members, such as those that are registered in Redis.
     pub(crate) fn suggest(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
         self.address_book.suggest(addresses, now);
     }
@@ -320,7 +322,6 @@ impl Engine {
         self.swim.members().len()
     }
 
-    /// Queues an event for the node. Only items and requests are dropped if the queue is full.
     fn emit(&mut self, event: Event) {
         let may_be_lost = matches!(event, Event::Item(_) | Event::Request { .. });
         if may_be_lost && self.events.len() >= MAX_EVENTS {
@@ -371,10 +372,8 @@ impl Engine {
 
     fn send(&mut self, to: SocketAddr, kind: Kind, body: &[u8], now: Moment) {
         let seal = Arc::clone(&self.seal);
-        match self
-            .links
-            .outgoing(to, kind, body, now, &mut |bytes| seal.random(bytes))
-        {
+        let mut random = |bytes: &mut [u8]| seal.random(bytes);
+        match self.links.outgoing(to, kind, body, now, &mut random) {
             Some(plain) => self.transmit(to, &plain),
             None => self.counters.dropped.increment(),
         }

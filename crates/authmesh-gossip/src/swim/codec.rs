@@ -7,6 +7,9 @@
 //! message   kind (1) | for 0, 1: number (1) | for 2 to 5: identity, number (1)
 //! member    identity | incarnation (2) | state (1): 0 alive, 1 suspect, 2 down
 //! ```
+//!
+//! An identity's `origin` is the random ID of a node's process. Of two identities at one address, the one with the
+//! higher `rank` wins, and `renewals` counts how often the node has raised its rank.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -25,7 +28,8 @@ pub(crate) enum CodecError {
     Full,
 }
 
-/// The codec for foca. A message for a placeholder identity, as sent to a seed, counts as addressed to this node.
+/// The codec for foca. A joining node knows only a seed's address, so it writes a placeholder (*unknown*) identity as
+/// the receiver. Such a message counts as addressed to this node.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
     /// Where others reach this node.

@@ -94,13 +94,13 @@ impl SignedAnswers {
         self
     }
 
-    /// The suffix that signed responses add to `TokenSource::identity`.
+    /// A suffix for `TokenSource::identity`, so that sources share responses in L2 only if they verify them alike.
     pub(super) fn identity(&self) -> String {
         let audience = self.audience.as_deref().unwrap_or_default();
         format!(" signed by {} for {audience:?}", self.issuer)
     }
 
-    /// Verifies a response, and returns the members of `token_introspection`.
+    /// Verifies a response, and returns the JSON object in its claim `token_introspection`.
     pub(super) async fn verify(
         &self,
         body: &[u8],
@@ -112,6 +112,7 @@ impl SignedAnswers {
             Failure::from(response_error(message))
         };
         let text = body.trim_ascii();
+        // `now.boot` is the monotonic clock.
         let mut keys = self.keys.get(now.boot, None).await?;
         let mut verified = verify_jws(text, &keys, self.algorithms);
         if matches!(verified, Err(JwsError::UnknownKey)) {
@@ -119,12 +120,12 @@ impl SignedAnswers {
             verified = verify_jws(text, &keys, self.algorithms);
         }
         let verified = verified.map_err(|error| {
-            let parts = text.split(|byte| *byte == b'.').count();
-            rejection(&match parts {
-                5 => "it is encrypted, which is not supported. Disable encrypted responses for this client at the \
+            let is_jwe = text.split(|byte| *byte == b'.').count() == 5;
+            rejection(&match is_jwe {
+                true => "it is encrypted, which is not supported. Disable encrypted responses for this client at the \
                      provider"
                     .to_owned(),
-                _ => error.to_string(),
+                false => error.to_string(),
             })
         })?;
         self.check_claims(&verified, now).map_err(rejection)
@@ -194,7 +195,7 @@ impl JwksCache {
             etag,
         };
         let fetched = self.fetch(request, now).await;
-        // Set only after the fetch, because the caller may cancel it.
+        // Set only after the fetch, so that a fetch that its caller has cancelled does not block the next one.
         self.state.lock().last_fetch = Some(now);
         match fetched {
             Ok(set) => Ok(set),

@@ -15,18 +15,17 @@ use crate::failure::response_error;
 
 /// The largest page that WorkOS allows.
 const PAGE_SIZE: usize = 100;
-/// The maximum number of requests for one listing of a user's sessions.
 pub(super) const MAX_LIST_REQUESTS: usize = 50;
 /// Keycloak sends all sessions in one response, with about 400 bytes for each.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 /// The values of `status` with which Clerk and WorkOS list sessions that are over. Any other session counts as live.
 const FINAL_STATUSES: [&str; 6] = ["abandoned", "ended", "expired", "removed", "replaced", "revoked"];
 
-/// A list of a user's sessions, as a preset describes it.
+/// How to list a user's sessions at a provider. Part of a *preset*, the built-in settings for that provider.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListSettings {
-    /// A GET request to this URL returns an array of objects that have an `id`, either bare or in the member `data`.
+    /// A GET request to this URL returns an array of objects with an `id`, as the whole body or in its field `data`.
     pub(crate) url: String,
     #[serde(default)]
     pub(crate) paging: Paging,
@@ -58,12 +57,11 @@ pub(super) struct SessionList {
 impl SessionList {
     pub(super) fn parse(settings: &ListSettings, policy: UrlPolicy) -> Result<Self, String> {
         let consents = settings.consents_url.as_deref();
+        let consents = consents.map(|url| Request::get(url, &["subject"], policy));
         Ok(Self {
             sessions: Request::get(&settings.url, &["subject", "client"], policy)?,
             paging: settings.paging,
-            consents: consents
-                .map(|url| Request::get(url, &["subject"], policy))
-                .transpose()?,
+            consents: consents.transpose()?,
         })
     }
 }
@@ -72,7 +70,6 @@ impl SessionList {
 #[derive(Default)]
 pub(super) struct Listing {
     pub(super) sessions: BTreeSet<String>,
-    /// The provider does not know the user.
     pub(super) is_unknown_user: bool,
     /// More pages remained after [`MAX_LIST_REQUESTS`].
     pub(super) is_truncated: bool,
@@ -110,15 +107,14 @@ impl Listing {
         client: Option<&str>,
     ) -> Result<(), UpstreamError> {
         let request = &list.sessions;
-        // The query parameter that selects the next page.
-        let mut position: Option<(&str, String)> = None;
+        let mut next_page_parameter: Option<(&str, String)> = None;
         let mut offset = 0;
         loop {
             let mut call = build_call(api, request, subject, client)?;
             if list.paging != Paging::None {
                 let mut query = call.url.query_pairs_mut();
                 query.append_pair("limit", &PAGE_SIZE.to_string());
-                query.extend_pairs(position.take());
+                query.extend_pairs(next_page_parameter.take());
             }
             let Some(page) = self.get(api, &call).await? else {
                 return Ok(());
@@ -132,7 +128,7 @@ impl Listing {
                 }
             }
             offset += sessions.len();
-            position = match (list.paging, page["list_metadata"]["after"].as_str()) {
+            next_page_parameter = match (list.paging, page["list_metadata"]["after"].as_str()) {
                 (Paging::Offset, _) if sessions.len() >= PAGE_SIZE => Some(("offset", offset.to_string())),
                 (Paging::Cursor, Some(cursor)) if !cursor.is_empty() => Some(("after", cursor.to_owned())),
                 _ => return Ok(()),

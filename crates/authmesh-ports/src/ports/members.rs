@@ -8,7 +8,7 @@ use super::{BoxFuture, PortError};
 /// The maximum size of a member's encrypted statistics, in bytes.
 pub const MAX_FIGURES: usize = 1024;
 
-/// Stores one encrypted registration record per member.
+/// Stores one encrypted registration record per member, on a *server* such as Redis.
 ///
 /// Cancel safety: dropping a future may leave the change made or not made; every call can be repeated.
 pub trait Members: fmt::Debug + Send + Sync {
@@ -28,10 +28,10 @@ pub trait Members: fmt::Debug + Send + Sync {
         Box::pin(async move { Ok((self.announce(id, sealed).await?, true)) })
     }
 
-    /// Whether a member has a record. The server must *accept commits*: be a writable primary. Default: `true`.
+    /// Whether a member has a record. The server must be a writable primary. Default: `true`.
     ///
     /// # Errors
-    /// When the server could not be queried, or rejects commits.
+    /// When the server could not be queried, or rejects writes.
     fn is_registered(&self, _id: Vec<u8>) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async { Ok(true) })
     }
@@ -65,11 +65,10 @@ pub trait Members: fmt::Debug + Send + Sync {
     /// When the records could not be read completely.
     fn list(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>>;
 
-    /// Like [`Members::list`], but reads from a server that accepts commits. The default leaves [`Registry::server`]
-    /// empty.
+    /// Like [`Members::list`], but reads from a writable primary. The default leaves [`Registry::server`] empty.
     ///
     /// # Errors
-    /// As [`Members::list`], and when the server rejects commits.
+    /// As [`Members::list`], and when the server rejects writes.
     fn list_current(&self) -> BoxFuture<'_, Result<Registry, PortError>> {
         Box::pin(async {
             Ok(Registry {

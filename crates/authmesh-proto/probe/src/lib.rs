@@ -10,7 +10,7 @@ use core::alloc::{GlobalAlloc, Layout};
 
 extern crate authmesh_proto as _;
 
-// The control build, which must fail. See the feature in Cargo.toml.
+// A negative control: with this feature the build must fail, or else the check proves nothing.
 #[cfg(feature = "control")]
 extern crate std;
 

@@ -1,7 +1,7 @@
 //! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
 //! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
 //! log of its *channel* (shard). The *follower* applies the logs, and its *watermark* is the last applied entry. It
-//! *adopts* a new *epoch* of a log after Redis has lost writes.
+//! *adopts* a new *epoch* (a new ID of a log) after Redis has lost writes. A *tag* names a group of cache entries.
 //!
 //! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's follower has *passed*
 //! (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone does not
@@ -85,7 +85,7 @@ impl Default for CommitConfig {
 /// How an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
-    /// The statement is in the log, and has taken effect in the table or L2.
+    /// The whole commit succeeded: the statement is in the log, and has taken effect in the revocation table or L2.
     Whole {
         /// How many replicas confirmed the write.
         replicas: u32,
@@ -113,7 +113,7 @@ pub enum Input {
         /// node started less than [`CommitConfig::past`] ago.
         behind: bool,
     },
-    /// This node has dropped a statement of another node; the whole channel is invalidated instead.
+    /// This node no longer keeps a statement of another node, and invalidates the whole channel instead of committing.
     Forgotten(StatementName),
     /// An attempt to commit a statement ended.
     Answered(StatementName, Attempt),
@@ -182,7 +182,7 @@ struct PendingCommit {
     replicas: Option<u32>,
     /// The follower has read the statement in the log.
     passed: bool,
-    /// The follower has read the statement in a log entry that also updated the table or L2.
+    /// The follower has read the statement in a log entry whose commit also updated the table or L2.
     is_stored: bool,
     /// An attempt ended with [`Attempt::Announced`].
     announced: bool,
@@ -336,7 +336,7 @@ impl Commits {
         }
     }
 
-    /// The position at which to begin a search of a channel's log that this node has applied up to `watermark`.
+    /// Where a search of a channel's log begins: [`CommitConfig::past`] before the `watermark`.
     #[must_use]
     pub fn past(&self, watermark: &Head) -> Position {
         let lookback_ms = u64::try_from(self.config.past.as_millis()).unwrap_or(u64::MAX);
@@ -353,8 +353,8 @@ impl Commits {
     /// the position at which the search continues, unless it has ended.
     ///
     /// Entries after the watermark are ignored. So are entries from before the newest epoch, because the new epoch has
-    /// invalidated the whole channel. Give the statements the watermark as their position, since a later entry may
-    /// repeat one.
+    /// invalidated the whole channel. The caller must treat the watermark as the position of each statement, because
+    /// the statement may have been committed again between the entry that was found and the watermark.
     #[must_use]
     pub fn found(&self, entries: Vec<OpenedEntry>, watermark: &Head) -> (Vec<(Statement, bool)>, Option<Position>) {
         let end = watermark.position.id;
@@ -445,7 +445,7 @@ impl Commits {
         }
     }
 
-    /// Frees the slot of an attempt, and starts the next queued statement.
+    /// Counts an attempt as no longer in flight, and starts queued statements in its place.
     fn end_attempt(&mut self, foreign: bool) {
         if foreign {
             self.foreign_in_flight -= 1;
@@ -503,15 +503,15 @@ impl Commits {
         }
         commit.passed = true;
         commit.is_stored |= is_stored;
-        let is_unanswered = commit.due.is_some() || (!commit.in_flight && commit.replicas.is_none());
-        if commit.is_stored && is_unanswered {
+        let awaits_attempt = commit.due.is_some() || (!commit.in_flight && commit.replicas.is_none());
+        if commit.is_stored && awaits_attempt {
             // Either the attempt succeeded although it was reported as failed, or another node was faster.
             commit.replicas = Some(0);
         }
         self.finish_if_done(now, name);
     }
 
-    /// A settled channel has no more entries, so these statements were lost, or a load skipped them.
+    /// The follower has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
     fn on_settled(&mut self, channel: ChannelId) {
         for name in self.unpassed.remove(&channel).unwrap_or_default() {
             if let Some(commit) = self.pending.get_mut(&name) {
@@ -564,7 +564,8 @@ impl Commits {
             return;
         };
         self.actions.push_back(Action::Done(name, replicas));
-        // Remember it: the table does not distinguish repeated invalidations of a tag, so it would not show a loss.
+        // Remember this node's invalidations, because the revocation table would not show their loss: it has no keys,
+        // and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
             foreign: false,
@@ -594,7 +595,7 @@ impl Commits {
     }
 }
 
-/// What a statement invalidates in L2.
+/// What a statement invalidates (*voids*) in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Voids {
     /// One entry.

@@ -13,7 +13,7 @@ pub const SECRET_BYTES: usize = 32;
 
 const MAX_SEALING_KEYS: usize = 16;
 
-/// The ID of a sealing key, as the header of an encrypted value has it: eight bytes derived from the key.
+/// The ID of a sealing key, which every encrypted value has in its header: eight bytes derived from the key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SealKeyId(pub [u8; 8]);
 

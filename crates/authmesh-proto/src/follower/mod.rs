@@ -4,7 +4,8 @@
 //! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
 //! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
 //! new epoch raises the *generation*, which invalidates the L2 values of the channel. To *load* is to merge the table
-//! into this node's revocations.
+//! into this node's revocations. To *recommit* is to write those that the table lacks. A *slice* is a read of a log
+//! from the watermark on, and a *notification* is a log entry that arrives by pub/sub.
 //!
 //! This is a pure state machine. The driver decrypts the entries, gives them to [`Follower::handle`], executes the
 //! actions of [`Follower::poll`], and calls [`Follower::tick`] at [`Follower::poll_timeout`].
@@ -17,7 +18,7 @@
 //! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were *lost*: then only the cached values that they may have invalidated are dropped |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
 //! | the same epoch without the watermark | the log lost writes. The follower loads, commits the missing revocations, **starts an epoch**, and adopts it |
-//! | an epoch that this node followed earlier, or a lower generation of a log that is not new | the log lost the start of an epoch. The follower handles this as lost writes |
+//! | an epoch that this node followed earlier, or a lower generation although the log was not recreated | the log lost the start of an epoch. The follower handles this as lost writes |
 //! | another epoch, older than the watermark by more than a minute | an old log was restored. The follower handles this as lost writes |
 //! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The follower needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
@@ -50,9 +51,9 @@ pub struct Follower {
     config: FollowerConfig,
     channels: Vec<ChannelState>,
     actions: VecDeque<Action>,
+    /// When to read the heads of all logs next.
     next_heads: Moment,
     heads_in_flight: bool,
-    /// Whether a channel that was never loaded and has no log waits for another node to create the log.
     awaits_logs: bool,
 }
 
@@ -150,7 +151,7 @@ impl Follower {
         self.channels[channel.index()].proves(head, sent_at)
     }
 
-    /// Whether `position` is the watermark of a channel or was recently.
+    /// Whether `position` is the channel's watermark, or was its watermark recently.
     #[must_use]
     pub fn knows(&self, channel: ChannelId, position: &Position) -> bool {
         self.channels[channel.index()].knows(position)
@@ -178,17 +179,12 @@ impl Follower {
     /// When to call [`Follower::tick`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Moment {
-        let due = self
-            .channels
-            .iter()
-            .filter_map(|channel| channel.due(&self.config))
-            .min();
-        let heads = if self.heads_in_flight {
-            Moment::NEVER
-        } else {
-            self.next_heads
+        let heads_due = match self.heads_in_flight {
+            true => Moment::NEVER,
+            false => self.next_heads,
         };
-        due.map_or(heads, |due| due.min(heads))
+        let repairs_due = self.channels.iter().filter_map(|channel| channel.due(&self.config));
+        repairs_due.fold(heads_due, Ord::min)
     }
 
     /// Whether every channel's revocation table was read at least once, even if the channel had no log. In that case,
@@ -241,7 +237,7 @@ impl Follower {
             Input::Recommitted(id, has_succeeded) => self.on_recommitted(now, id, has_succeeded),
             Input::EpochStarted(id, is_started) => {
                 let channel = &mut self.channels[id.index()];
-                // Another node may have started its epoch before the channel became dirty here.
+                // If another node was first, its epoch may predate the outdated value, so the channel is dirty again.
                 channel.dirty |= channel.dirty_before_new_epoch && !is_started;
                 if channel.phase == Phase::StartingEpoch {
                     channel.phase = Phase::Suspect { due: now };
@@ -303,6 +299,8 @@ impl Follower {
             self.on_lost_writes(now, id, None);
             return;
         };
+        let is_watermark = |entry: &OpenedEntry| entry.head.position == watermark.position;
+        let watermark_index = slice.entries.iter().position(is_watermark);
         if head.incarnation != watermark.incarnation {
             // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
             // epoch increments the generation, so a lower generation also shows a loss, unless the log was recreated
@@ -312,13 +310,10 @@ impl Follower {
             if is_rolled_back || channel.has_followed(head.incarnation) {
                 self.on_lost_writes(now, id, Some(head.incarnation));
             } else {
-                // If the first entry has a predecessor, the log was trimmed, and this node missed statements.
-                let is_new = slice.entries.first().is_none_or(|entry| entry.head.previous.is_none());
-                let has_watermark = slice
-                    .entries
-                    .iter()
-                    .any(|entry| entry.head.position == watermark.position);
-                let has_loss = !has_watermark && (is_new || starts_earlier);
+                // A missing watermark shows a loss, unless the log was merely trimmed past it. A trimmed log begins
+                // after the watermark, with an entry that has a predecessor.
+                let is_new_log = slice.entries.first().is_none_or(|entry| entry.head.previous.is_none());
+                let has_loss = watermark_index.is_none() && (is_new_log || starts_earlier);
                 if has_loss && slice.is_from_restored_log(&watermark.position) {
                     // An older log is back, for example from a backup. L2 has values that the later log invalidated.
                     self.on_lost_writes(now, id, Some(head.incarnation));
@@ -328,10 +323,6 @@ impl Follower {
             }
             return;
         }
-        let watermark_index = slice
-            .entries
-            .iter()
-            .position(|entry| entry.head.position == watermark.position);
         match watermark_index {
             Some(index) => {
                 for entry in slice.entries.into_iter().skip(index + 1) {
@@ -369,7 +360,7 @@ impl Follower {
                 self.load(id, LoadPurpose::Reload);
             }
         } else {
-            // The log holds more than one read returns.
+            // The slice ended before the head, because one read is limited in size. Read the rest at once.
             channel.phase = Phase::Suspect { due: now };
         }
     }
@@ -381,11 +372,10 @@ impl Follower {
             return;
         };
         let Some(head) = head else {
-            // Waits longer after a rejected entry: the condition may last, and a table can be large.
-            let wait = if channel.has_rejected {
-                self.config.watermark_period
-            } else {
-                self.config.retry_period
+            // Waits longer after an unreadable entry: the condition may last, and a table can be large.
+            let wait = match channel.has_rejected {
+                true => self.config.watermark_period,
+                false => self.config.retry_period,
             };
             return channel.retry_after(now, wait);
         };
@@ -470,8 +460,8 @@ impl Follower {
                 self.actions.push_back(Action::StartEpoch(id, expected));
             }
             Phase::Recommitting { .. } => channel.retry_after(now, self.config.retry_period),
-            // After an adoption, the next load finds what the table still lacks. That load is rate-limited like new
-            // epochs: each load invalidates the channel, and the log may reject writes for a long time.
+            // After an adoption, the next load finds what the table still lacks. That load waits for `mint_period`,
+            // the minimum time between epochs: each load invalidates the channel, and Redis may reject writes for long.
             _ if !has_succeeded => channel.schedule_reload(now.plus(self.config.mint_period)),
             _ => {}
         }
@@ -523,8 +513,8 @@ impl Follower {
             }
             OpenedPayload::LogOnly(statement) => {
                 if matches!(statement.body, Body::Mark(_)) {
-                    // If the origin dies first, another node must add the revocation to the table. The reload finds
-                    // what is missing.
+                    // The revocation is in the log, but not in the table (*unmerged*), because its slot was migrating.
+                    // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));
                     self.actions.push_back(Action::Unmerged(statement.name));
                 }

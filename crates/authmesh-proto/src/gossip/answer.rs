@@ -1,6 +1,7 @@
 //! Responds to the requests of other members. `limit` is always the maximum size of the response, in bytes. A
 //! *statement* carries one revocation (*mark*) or invalidation, and its *origin* is the run of the node that made it. A
-//! *change* is anything that this node has applied. A *bucket* is a part of the revocation table with its own digest.
+//! *change* is anything that this node has applied, and a *version* is the sequence number of a change. A *bucket* is a
+//! part of the revocation table with its own digest. `Ask` is the periodic poll for changes, and `Tell` its response.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -65,13 +66,14 @@ impl Gossip {
 
     /// What this node reports about itself. `with_evidence`: add how long ago it last caught up with each member.
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
-        let speaks = self.announcement(now.wall);
+        let supported_versions_and_kinds = self.announcement(now.wall);
         let now = now.boot;
         State {
             origin: self.me.origin,
             version: self.recent.version(),
             said: self.made_count,
             yours: self.recent.applied_count(&requester),
+            // A node that knows that revocations exist, but lacks them, must not help to bootstrap an empty cluster.
             knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
             coherent: self.view.is_coherent(now, self.follower_until, &self.config),
             joined: self.view.joined,
@@ -84,15 +86,17 @@ impl Gossip {
                 true => self.view.ages(now),
                 false => Vec::new(),
             },
-            speaks,
+            speaks: supported_versions_and_kinds,
         }
     }
 
     fn answer_poll(&mut self, now: Now, from: Origin, ask: &Ask, limit: usize) -> Tell {
         self.receive_all(now, Some(from), &ask.push);
+        // The requester relies on gossip for its lease, so this node polls more often to have fresh evidence for it.
         if ask.evidence {
             self.speed_up(now.boot);
         }
+        // Bit n says that this node has applied the nth statement in `ask.confirm`.
         let mut confirmed = 0;
         for (bit, (channel, counter)) in ask.confirm.iter().enumerate().take(MAX_CONFIRM) {
             let name = ChannelId::new(*channel).map(|channel| StatementName {
@@ -201,6 +205,7 @@ impl Gossip {
                     }
                 }
             }
+            // Upper estimates of the encoded sizes.
             let counter_bytes: usize = my_counters.iter().map(|entry| 20 + 20 * entry.channels.len()).sum();
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
         }
@@ -222,6 +227,7 @@ impl Gossip {
             statements,
             next,
             differing,
+            // Channels that this node has invalidated as a whole, which Redis does not show yet.
             dirty: self.dirty.iter().map(|channel| channel.number()).collect(),
         }
     }
@@ -261,8 +267,8 @@ fn is_made_by(change: &Change, requester: Origin) -> bool {
     }
 }
 
-/// The statements that a requester has applied. For each origin and channel: the counter up to which it has all, and
-/// the later counters that it has.
+/// The statements that a requester has applied. A statement's *counter* is its sequence number within its origin and
+/// channel. Each value has the counter up to which the requester has all statements, and the later ones that it has.
 struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 
 impl<'a> RequesterCounters<'a> {

@@ -32,12 +32,13 @@ impl TokenScopes {
         scopes.push((ScopeKind::Issuer, namer.scope(ScopeKind::Issuer, issuer, b"")));
         Self {
             issued_at: issued_at.unwrap_or(Unix::MAX),
-            // Copies, because many allocators do not shrink an allocation in place.
+            // Copies to an exact allocation: `into_boxed_slice` shrinks in place, which many allocators ignore.
             scopes: Box::from(scopes.as_slice()),
         }
     }
 
-    /// Adds `other`, the same token's scopes under another spelling of its issuer. Revocations may use either spelling.
+    /// Adds `other`, the same token's scopes for the other spelling of its issuer's URL: with or without a trailing
+    /// slash. Revocations may use either spelling.
     #[must_use]
     pub fn also_of(mut self, other: Self) -> Self {
         // `issuer()` returns the last scope, so the scopes of `self` must stay at the end.
@@ -52,7 +53,7 @@ impl TokenScopes {
         self
     }
 
-    /// The scopes of the whole issuer, one for each of its names.
+    /// The scopes of the whole issuer, one for each spelling of its URL.
     pub fn issuers(&self) -> impl Iterator<Item = ScopeId> + '_ {
         let issuers = self.iter().filter(|(kind, _)| *kind == ScopeKind::Issuer);
         issuers.map(|(_, scope)| scope)
@@ -67,7 +68,7 @@ impl TokenScopes {
         }
     }
 
-    /// The scope of the whole issuer, under the name that was given to [`TokenScopes::new`].
+    /// The scope of the whole issuer, for the spelling that was given to [`TokenScopes::new`].
     #[must_use]
     pub fn issuer(&self) -> ScopeId {
         // The constructor puts it last.

@@ -1,5 +1,7 @@
 //! Decides how long revocations (*marks*) live and when they have expired. Expired ones are removed, and never applied
-//! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time.
+//! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time. It is
+//! stored in the revocation table. `now.boot` is the monotonic clock, and *civil* time is wall-clock time. `GRACE` is
+//! one hour. Every `Rule` is on in production, and only the simulation turns one off.
 
 use core::time::Duration;
 
@@ -16,8 +18,9 @@ use crate::time::{Moment, Now, Unix};
 const GUARANTEE_CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// How long members take to write their revocations into an empty Redis.
 const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// If a log has been idle for this long and no guarantee exists, a version without guarantees wrote that log.
-const MAX_FOUNDING_SECS: u64 = 600;
+/// A new cluster publishes its first guarantee within this time. So if a log has been idle for longer and no guarantee
+/// exists, a release without guarantees wrote that log.
+const FIRST_GUARANTEE_WITHIN_SECS: u64 = 600;
 /// Redis Stream IDs below this Unix time are not wall-clock times, but counters that begin at 0.
 const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
 /// The most seconds that a fast Redis clock may add to an expiry. Members reject revocations that live over 8 days.
@@ -34,7 +37,7 @@ pub(super) const COLLECT_PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct ConfirmedTime {
     readings: Option<Readings>,
     /// How many channels may still have revocations that were applied without a second clock, as in a Redis outage.
-    backlog: usize,
+    unchecked_channels: usize,
 }
 
 /// What the two clocks have said since the first reading at `since`.
@@ -108,7 +111,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// The time that two clocks confirm: a revocation with an earlier expiry has certainly expired. 0: not known.
+    /// The confirmed time: a revocation with an earlier expiry has certainly expired. 0: not known.
     pub(super) fn expired_by(&self, now: Now) -> Unix {
         self.confirmed_time.at(now.boot)
     }
@@ -122,7 +125,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Call before applying revocations. Without a second clock some may have expired, so they are checked later.
     pub(super) const fn note_unchecked_marks(&mut self) {
         if self.confirmed_time.readings.is_none() {
-            self.confirmed_time.backlog = CHANNELS;
+            self.confirmed_time.unchecked_channels = CHANNELS;
         }
     }
 
@@ -143,13 +146,13 @@ impl<S: Rules> NodeMachine<S> {
         let stable_cutoff = self.confirmed_time.stable_at(now.boot).saturating_sub(GRACE.as_secs());
         let is_confirmed = self.confirmed_time.readings.is_some();
         for _ in 0..=missed_periods {
-            let cutoff = match self.confirmed_time.backlog.checked_sub(1).filter(|_| is_confirmed) {
+            let cutoff = match is_confirmed && self.confirmed_time.unchecked_channels > 0 {
                 // Removes revocations that would not have been applied if the second clock had been known.
-                Some(remaining) => {
-                    self.confirmed_time.backlog = remaining;
+                true => {
+                    self.confirmed_time.unchecked_channels -= 1;
                     self.past_before(now)
                 }
-                None => stable_cutoff,
+                false => stable_cutoff,
             };
             if let Some(channel) = ChannelId::all().nth(self.collect_cursor % CHANNELS) {
                 self.collect_cursor = self.collect_cursor.wrapping_add(1);
@@ -161,7 +164,8 @@ impl<S: Rules> NodeMachine<S> {
 
 // The lifetime of revocations, and the guarantees about it.
 impl<S: Rules> NodeMachine<S> {
-    /// The longest token lifetime that this node accepts, encoded by [`announced::lifetime`].
+    /// The longest token lifetime that this node accepts, encoded by [`announced::lifetime`] as a message kind. Nodes
+    /// announce it to each other in the list of the message kinds that they support.
     #[must_use]
     pub fn announced_lifetime(&self) -> Option<u16> {
         let lifetime = self.config.max_token_lifetime.map(lifetimes::to_hours);
@@ -183,10 +187,8 @@ impl<S: Rules> NodeMachine<S> {
     pub fn revocation_expires(&self, now: Now, from: Unix, shared: &impl SharedState) -> Unix {
         let scope = lifetimes::scope(shared.namer());
         let guarantees = shared.read(|revocations| lifetimes::known(revocations, scope));
-        let own_hours = self
-            .config
-            .max_token_lifetime
-            .map_or(LONGEST_HOURS, lifetimes::to_hours);
+        let own_lifetime = self.config.max_token_lifetime;
+        let own_hours = own_lifetime.map_or(LONGEST_HOURS, lifetimes::to_hours);
         // Until it has loaded the revocations, as during an outage, this node does not know the others' limits.
         let fallback = (!self.is_alone() && !self.has_loaded()).then_some(LONGEST_HOURS);
         let limits = guarantees.iter().map(|guarantee| guarantee.hours);
@@ -243,27 +245,29 @@ impl<S: Rules> NodeMachine<S> {
         let guarantees = shared.read(|table| lifetimes::known(table, scope));
         let has_old_data = guarantees.is_empty() && self.has_old_version_data(now, shared);
         let covers_own = |entry: &Guarantee| entry.hours >= own_hours && entry.until > now.wall;
-        let is_new = !guarantees.is_empty() && !guarantees.iter().any(covers_own);
+        let lacks_own = !guarantees.is_empty() && !guarantees.iter().any(covers_own);
         let wait_start = self.unguaranteed_since;
-        if self.wait_for_guarantee(now, has_old_data || is_new && self.is_being_written(now, scope, shared)) {
+        let is_missing = has_old_data || lacks_own && self.is_being_written(now, scope, shared);
+        if self.wait_for_guarantee(now, is_missing) {
             return;
         }
-        // The guarantee can be backdated by the wait, because any shorter revocation made since then has arrived.
+        // The guarantee may begin at the start of the wait. A revocation from the wait that lives too briefly has
+        // arrived by now, and `lifetimes::due` then lets the guarantee begin after it.
         let wait_time = wait_start.map_or(Duration::ZERO, |since| {
             now.boot.since(since).min(2 * WRITE_BACK_TIMEOUT)
         });
         let is_upgrade = self.has_older_member(now) || has_old_data;
+        let other_time = self.other_wall_time(now, shared);
         let clocks = Civil {
-            earliest: self
-                .other_wall_time(now, shared)
-                .map_or(now.wall, |other_time| other_time.min(now.wall)),
+            earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
             latest: self.latest_civil(now, shared).saturating_sub(wait_time.as_secs()),
         };
         let upgrade_limit = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
         for (hours, validity) in upgrade_limit.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {
             let guarantee = shared.read(|table| {
                 let guarantees = lifetimes::known(table, scope);
-                lifetimes::due(&guarantees, hours, clocks, table.revoked_for_less(hours), validity)
+                let last_shorter_revocation_at = table.revoked_for_less(hours);
+                lifetimes::due(&guarantees, hours, clocks, last_shorter_revocation_at, validity)
             });
             // While the clocks disagree, the guarantee could begin in the future, which would reject valid tokens.
             let has_safe_start = |guarantee: &Guarantee| {
@@ -279,8 +283,8 @@ impl<S: Rules> NodeMachine<S> {
     /// one. A node that did not wait for them would publish a new guarantee with too late a start.
     fn is_being_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
-        let watermark = self.follower.watermark(scope.slot().channel);
-        watermark.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
+        let last_entry = self.follower.watermark(scope.slot().channel);
+        last_entry.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }
 
     /// Starts or ends the wait for a missing guarantee, which other members may still write back into an emptied Redis.
@@ -304,15 +308,14 @@ impl<S: Rules> NodeMachine<S> {
         by_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
-    /// Whether a node of an older version has written the loaded revocations.
+    /// Whether the cluster has revoked tokens or has an idle log. Without a guarantee, an older release wrote these.
     fn has_old_version_data(&self, now: Now, shared: &impl SharedState) -> bool {
-        let cutoff = now.wall.saturating_sub(MAX_FOUNDING_SECS);
-        let mut heads = self
-            .follower
-            .ids()
-            .filter_map(|channel| self.follower.watermark(channel));
-        shared.read(|revocations| revocations.revoked_for_less(u16::MAX) > 0)
-            || heads.any(|head| (MIN_PLAUSIBLE_TIME..cutoff).contains(&(head.position.id.millis / 1000)))
+        let cutoff = now.wall.saturating_sub(FIRST_GUARANTEE_WITHIN_SECS);
+        let follower = &self.follower;
+        let mut last_entries = follower.ids().filter_map(|channel| follower.watermark(channel));
+        let has_token_revocations = shared.read(|revocations| revocations.revoked_for_less(u16::MAX) > 0);
+        has_token_revocations
+            || last_entries.any(|entry| (MIN_PLAUSIBLE_TIME..cutoff).contains(&(entry.position.id.millis / 1000)))
     }
 }
 

@@ -1,7 +1,7 @@
-//! The inputs and actions of a node's machine. A *statement* carries one revocation or invalidation. In Redis, each
-//! channel has a *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a
-//! log invalidates the whole channel. An *origin* identifies one run of a node, and a *member* is a node of the
-//! cluster.
+//! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes. A *statement*
+//! carries one revocation (*mark*) or invalidation. In Redis, each channel has a *log* of statements, whose last entry
+//! is its *head*, and a *table* of revocations. A new *epoch* of a log invalidates the whole channel. An *origin*
+//! identifies one run of a node, and a *member* is a node of the cluster. *Opened* means decrypted.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -26,7 +26,7 @@ pub struct CallId(pub u64);
 /// An event for the machine.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// A log notification arrived.
+    /// A new log entry arrived by pub/sub.
     Notification(OpenedEntry),
     /// The subscriber connection was lost or renewed, so notifications may be missing.
     Disconnected,
@@ -34,7 +34,7 @@ pub enum Input {
     Answer(CallId, Option<Answer>),
     /// An event of gossip.
     Gossip(gossip::Input),
-    /// A notice from a member, through Redis.
+    /// A *notice*: a direct message from a member through Redis, such as the confirmation of a revocation.
     Notice(Origin, Notice),
     /// The caller that submitted this statement has stopped waiting for it.
     Unawaited(StatementName),
@@ -60,8 +60,7 @@ pub enum Action {
 /// A call to Redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// Read the heads of all channels, and whether this node is registered, from primaries. Response:
-    /// [`Answer::Heads`].
+    /// Read, from primaries, all heads and whether this node is in the member registry. Response: [`Answer::Heads`].
     Heads,
     /// Read a log from a position on. Response: [`Answer::Log`].
     Log(ChannelId, Position),
@@ -75,7 +74,7 @@ pub enum Call {
         /// The log already has the statement. While the Redis Cluster slot migrates, it is then not appended again.
         announced: bool,
     },
-    /// Remove table elements that were not written by a node with the key ring. Response: [`Answer::Done`].
+    /// Remove forged table entries, which no node with the key ring has written. Response: [`Answer::Done`].
     Purge(ChannelId, Vec<StoredMark>),
     /// Start a new epoch if the log is still in this one (`None`: if there is no log). Response:
     /// [`Answer::EpochStarted`].
@@ -135,8 +134,8 @@ pub struct Heads {
 pub struct Members {
     /// The registration records that this node could decrypt.
     pub records: Vec<(Origin, MemberRecord)>,
-    /// Members whose records this node cannot decrypt, for instance because it lacks the key. Each with the last bytes
-    /// of its envelope, which change whenever the record is written again.
+    /// Members whose records this node cannot decrypt, for instance because it lacks the key. Each has the last bytes
+    /// of its ciphertext, which change whenever the member renews its record, and so show that it is alive.
     pub sealed: Vec<(Origin, [u8; 8])>,
     /// Identifies the Redis server since it last became a primary. Empty: the adapter has no such ID, and never loses
     /// registrations.
@@ -162,16 +161,17 @@ pub struct Table {
     pub same: Buckets,
     /// Revocations that may only be in the log, with their positions.
     pub log_only: Vec<(Mark, Epoch, Position)>,
-    /// Elements that were not written by a node with the key ring.
+    /// Forged entries, which no node with the key ring has written.
     pub garbage: Vec<StoredMark>,
     /// Whether the table matches the digest in the head. If not, revocations are missing.
     pub whole: bool,
-    /// Whether the Redis server accepts commits. If not, the revocations are valid, but the newest may be missing.
+    /// Whether the read proves that the table is current, because the server is a writable primary. If not, the
+    /// revocations are valid, but the newest may be missing.
     pub proves: bool,
 }
 
 impl Table {
-    /// Whether the log has this revocation, even if the table does not.
+    /// Whether this revocation, or a later one for the same target, is among those that may only be in the log.
     #[must_use]
     pub fn announces(&self, mark: &Mark) -> bool {
         let mut log_only = self.log_only.iter();

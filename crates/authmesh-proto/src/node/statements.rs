@@ -1,5 +1,6 @@
 //! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations. A
-//! statement's *origin* is the run of the node that made it. *Notices* are direct messages between nodes through Redis.
+//! statement's *name* is its ID, and its *origin* is the run (process) of the node that made it. A `Mark` is a
+//! revocation, and a `Drop` invalidates a cache key. *Notices* are direct messages between nodes through Redis.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -17,7 +18,7 @@ use crate::notice::{MAX_APPLIED, Notice};
 use crate::statement::{Body, FIRST_KINDS, Statement};
 use crate::time::{Moment, Now};
 
-/// Redis needs about 25 µs per notice. This interval limits the notices of all members to a tenth of its time.
+/// Redis needs about 25 µs per notice, so at this rate the notices of all members take a tenth of its time.
 const INTERVAL_PER_NOTICE: Duration = Duration::from_micros(250);
 
 /// Why statements were rejected. None of them was applied.
@@ -34,13 +35,13 @@ pub enum Rejected {
 /// The progress of a statement of this node, kept until it is in the log and no caller needs it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Receipt {
+    /// Its flag `whole` means that every coherent node has applied the statement.
     pub(super) progress: Progress,
-    is_awaited: bool,
+    has_waiting_caller: bool,
     revokes_tokens: bool,
-    /// The statement is in the log, so it does not count towards the outbox limit.
+    /// The statement is in the log, so it no longer counts as `waiting`.
     logged: bool,
-    /// The progress when it was last reported.
-    reported: Progress,
+    last_reported: Progress,
     /// The members that have confirmed it through Redis.
     pub(super) applied_by: BTreeSet<Origin>,
     /// The members that have to confirm it. `None`: not known yet, or not needed.
@@ -54,7 +55,8 @@ pub(super) struct Statements {
     receipts: BTreeMap<StatementName, Receipt>,
     /// How many statements are not in the log yet.
     waiting: usize,
-    /// Logged statements that do not count as committed yet, because a member may consider this node gone.
+    /// Statements in the log that count as committed only once this node is *vouched*: registered in Redis, and known
+    /// to every member.
     unvouched: BTreeSet<StatementName>,
     /// For each committed statement, the time by which every coherent node has it.
     deadlines: VecDeque<(Moment, StatementName)>,
@@ -87,10 +89,6 @@ impl Statements {
 
     pub(super) fn get_mut(&mut self, name: &StatementName) -> Option<&mut Receipt> {
         self.receipts.get_mut(name)
-    }
-
-    pub(super) fn add_deadline(&mut self, due: Moment, name: StatementName) {
-        self.deadlines.push_back((due, name));
     }
 
     pub(super) fn pop_expired(&mut self, now: Moment) -> Option<StatementName> {
@@ -141,13 +139,15 @@ impl<S: Rules> NodeMachine<S> {
         let name = self.statements.allocate_name(self.origin, body.slot().channel);
         let statement = Statement { name, body };
         if let Some(target) = Voids::of(&statement.body) {
+            // L2 reads of the invalidated key or tag are misses until the statement is in the log.
             self.unpositioned.add(target);
         }
         shared.applies(&statement, Source::Here);
-        let _ = shared::apply(now, &statement.body, None, false, shared);
+        let (log_position, is_restated) = (None, false);
+        let _ = shared::apply(now, &statement.body, log_position, is_restated, shared);
         self.statements.waiting += 1;
         let receipt = Receipt {
-            is_awaited: true,
+            has_waiting_caller: true,
             revokes_tokens: matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens()),
             ..Receipt::default()
         };
@@ -162,8 +162,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Whether a statement of this kind may be sent. A member that does not understand it would become blind.
     ///
-    /// A kind in [`FIRST_KINDS`] is rejected only if a member announces that it lacks support. Any other kind must be
-    /// announced by every member.
+    /// A kind of the first release ([`FIRST_KINDS`]) is rejected only if a member announces that it lacks support. Any
+    /// other kind must be announced by every member.
     #[must_use]
     pub fn may_send(&self, now: Now, kind: u16) -> bool {
         let (gossip, registration) = (self.gossip.as_ref(), &self.registration);
@@ -200,7 +200,7 @@ impl<S: Rules> NodeMachine<S> {
     pub fn unconfirmed(&self) -> usize {
         let receipts = self.statements.receipts.values();
         receipts
-            .filter(|receipt| receipt.is_awaited && !receipt.progress.committed)
+            .filter(|receipt| receipt.has_waiting_caller && !receipt.progress.committed)
             .count()
     }
 
@@ -216,13 +216,13 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Records that this node has read a committed statement in the log.
     pub(super) fn on_logged(&mut self, now: Now, name: StatementName, replicas: u32) {
-        let log_covers_all = self.log_covers_all();
+        let log_reaches_all_nodes = self.log_covers_all();
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
             // A statement of another node, which this one has committed.
             return self.actions.push_back(Action::Ended(name));
         };
         self.statements.waiting -= usize::from(!core::mem::replace(&mut receipt.logged, true));
-        if log_covers_all {
+        if log_reaches_all_nodes {
             receipt.progress.logged = Some(replicas);
         }
         self.settle(now, name);
@@ -242,8 +242,8 @@ impl<S: Rules> NodeMachine<S> {
     /// Decides whether a statement is committed, and reports its progress.
     ///
     /// A log entry is enough only if no member can consider this node gone. Otherwise this node may have written to a
-    /// log that no other node follows. Without a log entry, every known member must confirm the statement, because a
-    /// member that lacks it may have a Redis lease.
+    /// log that no other node follows. Without a log entry, every known member must confirm the statement, because
+    /// Redis could otherwise keep a member coherent that lacks it.
     fn settle(&mut self, now: Now, name: StatementName) {
         let is_vouched = self.is_vouched(now);
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
@@ -252,16 +252,15 @@ impl<S: Rules> NodeMachine<S> {
         let progress = &mut receipt.progress;
         let was_committed = progress.committed;
         progress.committed |= progress.whole || (progress.logged.is_some() && is_vouched);
-        // Reports progress only when it changes, not for every member's confirmation.
-        let has_changed = core::mem::replace(&mut receipt.reported, receipt.progress) != receipt.progress;
+        let has_changed = core::mem::replace(&mut receipt.last_reported, receipt.progress) != receipt.progress;
         let Receipt {
             progress,
-            is_awaited,
+            has_waiting_caller,
             revokes_tokens,
             logged,
             ..
         } = *receipt;
-        if is_awaited && has_changed {
+        if has_waiting_caller && has_changed {
             self.actions.push_back(Action::Progress(name, progress));
         }
         if progress.committed && !was_committed {
@@ -272,26 +271,24 @@ impl<S: Rules> NodeMachine<S> {
             false => self.statements.unvouched.insert(name),
         };
         // Its caller may still ask for the confirmations.
-        let is_needed = is_awaited && (revokes_tokens || self.gossip.is_some());
+        let is_needed = has_waiting_caller && (revokes_tokens || self.gossip.is_some());
         if logged && !is_needed {
             self.remove_receipt(name, progress.committed);
-        } else if progress.committed && !was_committed && revokes_tokens && is_awaited && !progress.whole {
+        } else if progress.committed && !was_committed && revokes_tokens && has_waiting_caller && !progress.whole {
             self.await_members(now, name);
         }
     }
 
-    /// Removes the receipt of a statement that is done, or that no caller waits for. `has_ended`: [`Action::Ended`] was
-    /// already reported.
-    fn remove_receipt(&mut self, name: StatementName, has_ended: bool) {
+    /// Also reports that the statement needs no more commits ([`Action::Ended`]), unless that was reported before.
+    fn remove_receipt(&mut self, name: StatementName, is_end_reported: bool) {
         self.statements.receipts.remove(&name);
         self.statements.unvouched.remove(&name);
-        if !has_ended {
+        if !is_end_reported {
             self.actions.push_back(Action::Ended(name));
         }
     }
 
-    /// Decides again about the statements that were logged too early to count as committed, once all members know this
-    /// node.
+    /// Lets the `unvouched` statements count as committed, once all members know this node.
     pub(super) fn settle_unvouched(&mut self, now: Now) {
         if !self.statements.unvouched.is_empty() && self.is_vouched(now) {
             for name in core::mem::take(&mut self.statements.unvouched) {
@@ -300,11 +297,12 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
+    /// Handles a caller that has stopped waiting for its statement.
     pub(super) fn on_unawaited(&mut self, name: StatementName) {
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
             return;
         };
-        receipt.is_awaited = false;
+        receipt.has_waiting_caller = false;
         let Receipt { progress, logged, .. } = *receipt;
         if self.gossip.is_some() {
             self.work.push_back(Work::Gossip(gossip::Input::Unawait(name)));
@@ -314,7 +312,6 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Whether this node is registered and known to every member. Always true without gossip.
     fn is_vouched(&self, now: Now) -> bool {
         self.gossip.as_ref().is_none_or(|gossip| gossip.vouched(now.boot))
     }
@@ -330,15 +327,14 @@ impl<S: Rules> NodeMachine<S> {
 pub(super) struct PendingNotices {
     /// For each member, its revocations (channel, counter) that this node has to confirm.
     queued: BTreeMap<Origin, Vec<(u8, u64)>>,
-    next: Moment,
+    next_send_at: Moment,
 }
 
 impl PendingNotices {
     pub(super) fn poll_timeout(&self) -> Moment {
-        if self.queued.is_empty() {
-            Moment::NEVER
-        } else {
-            self.next
+        match self.queued.is_empty() {
+            true => Moment::NEVER,
+            false => self.next_send_at,
         }
     }
 }
@@ -348,6 +344,7 @@ impl<S: Rules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
     pub(super) fn queue_confirmation(&mut self, name: &StatementName) {
         let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&name.origin));
+        // Counter 0 marks the repetition of an earlier revocation, which no caller waits for.
         if self.config.shares_log && name.origin != self.origin && name.counter > 0 && !by_gossip {
             let applied = self.notices.queued.entry(name.origin).or_default();
             applied.push((name.channel.number(), name.counter));
@@ -361,7 +358,7 @@ impl<S: Rules> NodeMachine<S> {
         }
         let batches = core::mem::take(&mut self.notices.queued);
         let notices = u32::try_from(batches.len() * self.registration.members().count()).unwrap_or(u32::MAX);
-        self.notices.next = at.plus(INTERVAL_PER_NOTICE.saturating_mul(notices));
+        self.notices.next_send_at = at.plus(INTERVAL_PER_NOTICE.saturating_mul(notices));
         for (origin, applied) in batches {
             let notices = applied.chunks(MAX_APPLIED).map(|part| Notice::Applied(part.to_vec()));
             self.actions
@@ -390,7 +387,8 @@ impl<S: Rules> NodeMachine<S> {
     /// A revocation is committed, and its caller waits until it is on every node.
     pub(super) fn await_members(&mut self, now: Now, name: StatementName) {
         let due = now.boot.after_lease(self.config.follower.lease);
-        self.statements.add_deadline(due, name);
+        self.statements.deadlines.push_back((due, name));
+        // Both rules are always on in production. Only the simulation turns one off, to test its own checks.
         if !self.rules.on(Rule::AwaitMembers) {
             self.set_confirmers(now, &[name], Arc::default());
         } else if self.has_gossip_members() {
@@ -402,8 +400,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Sets the members that must confirm these statements. No node outside `members` can be coherent without the
-    /// statements.
+    /// Sets the members that must confirm these statements: all nodes that could be coherent without having them.
     pub(super) fn set_confirmers(&mut self, now: Now, names: &[StatementName], members: Arc<[Origin]>) {
         for name in names {
             if let Some(receipt) = self.statements.get_mut(name) {

@@ -47,7 +47,8 @@ impl Body {
         }
     }
 
-    /// Its slot, which selects its channel, and the counter whose increment invalidates the affected L1 entries.
+    /// The hash slot of its key or scope. The slot selects a channel, and a version counter within that channel, whose
+    /// increment invalidates the affected L1 entries. It is unrelated to the slots of Redis Cluster.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {
@@ -57,7 +58,6 @@ impl Body {
     }
 }
 
-/// A statement as it is encoded.
 #[derive(Encode, Decode)]
 struct WireStatement {
     origin: Origin,
@@ -70,9 +70,9 @@ struct WireStatement {
 
 const KIND_DROP: u16 = 1;
 const KIND_MARK: u16 = 2;
-/// Announces a new JWKS ([`ScopeKind::KeySet`]). It has its own kind, because nodes without support must not get it.
+/// Announces a new JWKS ([`ScopeKind::KeySet`]). A separate kind lets a sender check that all nodes support it.
 pub const KIND_KEY_SET: u16 = 3;
-/// A revocation that wire version 1 cannot express: with [`Condition::Only`], or about a claim.
+/// A revocation that wire version 1 cannot express: one by a claim, or limited as in "only this client".
 pub const KIND_EXTENDED: u16 = 4;
 
 /// The statement kinds that this release knows. Each node announces this list to the other nodes.
@@ -143,6 +143,7 @@ impl Statement {
             kind @ (KIND_MARK | KIND_KEY_SET | KIND_EXTENDED) => {
                 let version = if kind == KIND_EXTENDED { EXTENDED } else { VERSION };
                 let mark = Mark::unpack(version, &encoded.body).map_err(StatementError::Wire)?;
+                // The note has the author and the reason. Expiry times are always rounded up to a full hour.
                 if mark.note.by.len() > MAX_NOTE_BYTES
                     || mark.note.why.len() > MAX_NOTE_BYTES
                     || !mark.expires.is_multiple_of(3600)

@@ -29,14 +29,12 @@ pub(super) struct CommitPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Idle connections, each with the sequence number that the server's *shared connection* (for all other commands)
-    /// had when it was opened.
+    /// Idle connections. The *shared connection* (for all other commands) gets a new number when it reconnects,
+    /// possibly to a new primary. Each idle connection has the number from its opening, and is dropped once it changes.
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
-    /// When `replicas` was read.
-    checked_at: Option<Instant>,
-    /// The warning that `WAIT` is rejected has been logged.
-    has_warned: bool,
+    replicas_counted_at: Option<Instant>,
+    has_warned_about_wait: bool,
 }
 
 impl Default for CommitPool {
@@ -52,39 +50,40 @@ impl CommitPool {
     pub(super) fn set_replicas(&self, replicas: u32) {
         let mut state = self.state.lock();
         state.replicas = replicas;
-        state.checked_at = Some(Instant::now());
+        state.replicas_counted_at = Some(Instant::now());
     }
 
     pub(super) fn clear(&self) {
         self.state.lock().idle.clear();
     }
 
-    /// Takes an idle connection that is open and not older than the shared connection. Drops those that it skips.
-    fn take_idle(&self, number: u64) -> Option<CommandConnection> {
+    fn take_idle(&self, shared_number: u64) -> Option<CommandConnection> {
         let mut state = self.state.lock();
         while let Some((opened_with, connection)) = state.idle.pop() {
-            if opened_with == number && !connection.is_closed() {
+            if opened_with == shared_number && !connection.is_closed() {
                 return Some(connection);
             }
         }
         None
     }
 
-    fn put_idle(&self, number: u64, connection: CommandConnection) {
-        self.state.lock().idle.push((number, connection));
+    fn put_idle(&self, shared_number: u64, connection: CommandConnection) {
+        self.state.lock().idle.push((shared_number, connection));
     }
 
     /// The number of replicas, and whether that number needs a refresh.
     fn replicas(&self) -> (u32, bool) {
         let state = self.state.lock();
-        let is_fresh = state.checked_at.is_some_and(|at| at.elapsed() < REPLICA_COUNT_TTL);
+        let is_fresh = state
+            .replicas_counted_at
+            .is_some_and(|at| at.elapsed() < REPLICA_COUNT_TTL);
         (state.replicas, !is_fresh)
     }
 }
 
 impl RedisServer {
     /// Runs a script that commits, then waits until one replica has the commit, at most `replica_wait`. Returns the
-    /// script's reply and how many replicas confirmed.
+    /// script's reply and how many replicas confirmed. `is_importing`: the slot is migrating to this server.
     pub(super) async fn commit(&self, call: &Call<'_>, is_importing: bool) -> Result<(Value, u32), CallError> {
         match self.send_commit(call.by_hash(), is_importing).await {
             Err(CallError::NoScript) => self.send_commit(call.by_code(), is_importing).await,
@@ -142,7 +141,7 @@ impl RedisServer {
             match replies.next() {
                 Some(Ok(count)) => number(&count).and_then(|count| u32::try_from(count).ok()).unwrap_or(0),
                 Some(Err(CallError::Failed(failure))) => {
-                    if !std::mem::replace(&mut self.commits().state.lock().has_warned, true) {
+                    if !std::mem::replace(&mut self.commits().state.lock().has_warned_about_wait, true) {
                         tracing::warn!(
                             error = %failure.error,
                             "Redis rejects WAIT. Revocations work, but receipts report `single_copy`, because no replica \

@@ -24,7 +24,7 @@ use crate::error::Failure;
 use crate::keys::Keys;
 
 const CLIENT_NAME: &str = "authmesh-heads";
-/// Modifies a key and leaves nothing behind.
+/// Sets and deletes a key, to trigger an invalidation without storing anything.
 const TOUCH_SCRIPT: &str = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], 1) return redis.call('DEL', KEYS[1])";
 
 /// Whether the heads of one server are being tracked.
@@ -82,7 +82,7 @@ impl Tracker {
     }
 
     /// Parses the reply to a tracked read of a head, and caches the head. `version` is the entry's version from before
-    /// the read. `None`: the reply is malformed.
+    /// the read. `None`: the reply is malformed. `Some(None)`: the log does not exist.
     ///
     /// A missing log is not cached: while its slot migrates, it is created on another server.
     fn store(&self, channel: ChannelId, version: u64, reply: Value) -> Option<Option<Head>> {
@@ -127,8 +127,8 @@ impl RedisServer {
 
     /// Opens a connection, and tests that invalidations arrive on it in order. The error says why they do not.
     async fn open_tracker(&self, keys: &Keys, channel: ChannelId) -> Result<Tracker, String> {
-        let facts = self.facts().await.map_err(|error| error.to_string())?;
-        let run_id = facts.run_id.ok_or("the server reports no run_id")?;
+        let server_info = self.facts().await.map_err(|error| error.to_string())?;
+        let run_id = server_info.run_id.ok_or("the server reports no run_id")?;
         let cache = Arc::new(Mutex::new(HeadCache {
             entries: [CacheEntry::default(); CHANNELS],
             invalidations: 0,
@@ -219,6 +219,7 @@ impl RedisServer {
         let groups = entries.chunks(if shared.facts.is_cluster { 1 } else { CHANNELS });
 
         let mut pipeline = redis::pipe();
+        // The *probe* is a script that fails unless the server accepts writes.
         pipeline.add_command(probe::script(&keys.log(*first)));
         pipeline.cmd("INFO").arg("replication").arg("keyspace");
         for group in groups.clone() {
@@ -254,6 +255,7 @@ impl RedisServer {
             let uncached = group.iter().filter(is_uncached).count();
             let is_tracked = uncached == 0 || next_value(&mut replies).is_some();
             let existing = next_value(&mut replies).and_then(|count| usize::try_from(number(&count)?).ok());
+            // Every log with a cached head must still exist on this server.
             let is_served = is_tracked && existing >= Some(group.len() - uncached);
             for (channel, before) in group {
                 let head = match before.head {

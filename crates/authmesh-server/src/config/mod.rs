@@ -9,7 +9,7 @@
 //! Rules for the whole module:
 //! - All problems are reported at once, at most [`Problems::MAX`] of them.
 //! - Environment variables override the file, and the file overrides defaults.
-//! - A section may have a second name, which `alias` translates.
+//! - A section may have an alternative name, which the module `alias` translates.
 //! - Messages do not repeat values, which may be misplaced secrets. They name the location instead.
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.

@@ -73,14 +73,14 @@ impl KeyWorld {
             }
             PlanEvent::RedisEmptied => {
                 self.l2.iter_mut().for_each(|state| state.empty(now + NEW_EPOCH_DELAY));
-                self.lose_statements();
+                self.lose_announcements();
             }
             PlanEvent::Backup => self.backup.clone_from(&self.l2),
             PlanEvent::Restored => {
                 for (state, backup) in self.l2.iter_mut().zip(&self.backup) {
                     state.restore(backup);
                 }
-                self.lose_statements();
+                self.lose_announcements();
             }
             PlanEvent::Clock(node, seconds) => {
                 self.nodes[node].clock.jump(seconds);
@@ -102,11 +102,13 @@ impl KeyWorld {
     }
 
     /// Handles a data loss in Redis. Running nodes write back the newest JWKS version (*generation*) that they know.
-    fn lose_statements(&mut self) {
+    fn lose_announcements(&mut self) {
         self.checker.on_disruption(self.now + NEW_EPOCH_DELAY);
         for issuer in 0..self.issuers.len() {
+            // Clears the generation and its expiry in Redis first, because `newest_announced` reads them too.
             self.announced[issuer] = (0, 0);
-            self.announced[issuer] = self.newest_announced(issuer, true);
+            let asks_nodes = true;
+            self.announced[issuer] = self.newest_announced(issuer, asks_nodes);
         }
     }
 
@@ -123,7 +125,7 @@ impl KeyWorld {
         }
     }
 
-    /// Starts a node without any JWKS. The node learns the newest JWKS versions before it serves.
+    /// Starts a node without any JWKS. Before it serves, it learns the newest generations from Redis or by gossip.
     pub(super) fn start(&mut self, node: usize) {
         let now = self.local_time(node).boot;
         let state = &mut self.nodes[node];
@@ -141,6 +143,7 @@ impl KeyWorld {
 
     /// Sends a token to a random node. Most tokens use the current signing key, and some use an old or unused key.
     pub(super) fn send_token(&mut self) {
+        // Traffic is dense after a planned event, and sparse otherwise, so that 30 days are quick to simulate.
         let wait = match self.now < self.busy_until {
             true => self.rng.between(50 * MS, 500 * MS),
             false => self.rng.between(30 * SECOND, 600 * SECOND),

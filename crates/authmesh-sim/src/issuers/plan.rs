@@ -33,7 +33,6 @@ pub enum PlanEvent {
     CutOff(usize, u64),
     /// Redis is unavailable for this long.
     RedisDown(u64),
-    /// Redis loses everything.
     RedisEmptied,
     Backup,
     /// Redis is restored from the backup.
@@ -57,7 +56,6 @@ pub struct KeyPlan {
 }
 
 impl KeyPlan {
-    /// Generates the plan for a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x0015_50e5);
@@ -66,10 +64,12 @@ impl KeyPlan {
             6..=7 => (true, false),
             _ => (false, true),
         };
-        let ages = [None, None, Some(300), Some(3600), Some(DAY)];
+        let max_ages = [None, None, Some(300), Some(3600), Some(DAY)];
         let mut plan = Self {
             nodes: rng.between(2, 6) as usize,
-            issuers: (0..rng.between(1, 2)).map(|_| ages[rng.index(ages.len())]).collect(),
+            issuers: (0..rng.between(1, 2))
+                .map(|_| max_ages[rng.index(max_ages.len())])
+                .collect(),
             has_redis,
             has_gossip,
             events: Vec::new(),
@@ -81,10 +81,9 @@ impl KeyPlan {
         plan
     }
 
-    /// Plans the day that begins at second `day`.
-    fn plan_day(&mut self, day: u64, rng: &mut Rng) {
+    fn plan_day(&mut self, day_start: u64, rng: &mut Rng) {
         for issuer in 0..self.issuers.len() {
-            let at = day + rng.between(HOUR, 20 * HOUR);
+            let at = day_start + rng.between(HOUR, 20 * HOUR);
             match rng.below(10) {
                 0 | 1 => self.plan_rotation(at, issuer, rng),
                 2 => self.plan_emergency_rotation(at, issuer, rng),
@@ -97,25 +96,25 @@ impl KeyPlan {
                     5..=8 => rng.between(10 * MINUTE, 8 * HOUR),
                     _ => rng.between(20 * HOUR, 60 * HOUR),
                 };
-                self.add(day + rng.below(DAY), PlanEvent::Fault(issuer, behavior, duration));
+                self.add(day_start + rng.below(DAY), PlanEvent::Fault(issuer, behavior, duration));
             }
             if rng.per_mille(200) {
-                self.add(day + rng.below(DAY), PlanEvent::Lag(issuer));
+                self.add(day_start + rng.below(DAY), PlanEvent::Lag(issuer));
             }
             if rng.per_mille(100) {
-                self.add(day + rng.below(DAY), PlanEvent::Flood(issuer));
+                self.add(day_start + rng.below(DAY), PlanEvent::Flood(issuer));
             }
         }
         if rng.per_mille(500) {
-            self.add(day + 11 * HOUR, PlanEvent::Deployment);
+            self.add(day_start + 11 * HOUR, PlanEvent::Deployment);
         }
         for _ in 0..rng.below(3) {
-            let at = day + rng.below(DAY);
+            let at = day_start + rng.below(DAY);
             let node_fault = self.random_node_fault(at, rng);
             self.add(at, node_fault);
         }
         if self.has_redis {
-            self.add(day + 3 * HOUR, PlanEvent::Backup);
+            self.add(day_start + 3 * HOUR, PlanEvent::Backup);
             let redis_fault = match rng.below(10) {
                 0 | 1 => PlanEvent::RedisDown(rng.between(1, 40)),
                 2 => PlanEvent::RedisDown(rng.between(MINUTE, 3 * HOUR)),
@@ -123,7 +122,7 @@ impl KeyPlan {
                 5 => PlanEvent::Restored,
                 _ => return,
             };
-            self.add(day + rng.below(DAY), redis_fault);
+            self.add(day_start + rng.below(DAY), redis_fault);
         }
     }
 

@@ -1,6 +1,8 @@
 //! Executes the calls of a node's state machine against the model of Redis.
 //!
-//! A *head* is the last entry of a channel's log. A *control* is a defect that a test injects on purpose.
+//! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
+//! *epoch* (`Incarnation`) is the ID of a log, which changes when it has lost writes. A *statement* is a revocation or
+//! an invalidation, and an *origin* is a node's ID. A *control* is a defect that a test injects on purpose.
 
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Incarnation, Nonce, StatementName};
@@ -50,6 +52,7 @@ impl Node {
                 Op::Register(self.machine.origin(), self.member_record(sequence, &view))
             }
             Call::Forget(origin) => Op::Forget(origin),
+            // `Purge` never gets here: `local_response` handles it.
             Call::Members | Call::Purge(..) => Op::List,
         };
         drop(rng);
@@ -80,10 +83,10 @@ impl Node {
                 })))
             }
             Call::Commit { statement, .. } => {
-                let is_restatement = statement.name.counter == StatementName::RESTATED;
-                (is_restatement && self.rules.has_defect(Control::NoRecommit)).then_some(Answer::Done)
+                let is_recommit = statement.name.counter == StatementName::RESTATED;
+                (is_recommit && self.rules.has_defect(Control::NoRecommit)).then_some(Answer::Done)
             }
-            // Nothing tampers with the tables in the simulation.
+            // `Purge` removes forged revocations, and nothing forges any in the simulation.
             Call::Purge(..) => Some(Answer::Done),
             _ => None,
         }
@@ -154,9 +157,9 @@ impl Node {
                 _ => Answer::LogOnly,
             },
             redis::Answer::EpochStarted(has_started) => Answer::EpochStarted(has_started),
-            redis::Answer::Members(records, history) => Answer::Members(Members {
+            redis::Answer::Members(records, replication_id) => Answer::Members(Members {
                 records,
-                server: history.to_be_bytes().to_vec(),
+                server: replication_id.to_be_bytes().to_vec(),
                 ..Members::default()
             }),
             redis::Answer::Registered(was_listed, redis_time) => {
@@ -171,6 +174,7 @@ impl Node {
                 Answer::Registered(was_listed)
             }
             redis::Answer::Done => Answer::Done,
+            // `on_call_result` handles the first two. The last two belong to L2, which the state machine never calls.
             redis::Answer::Heads(_)
             | redis::Answer::Listed(_)
             | redis::Answer::Looked(..)

@@ -1,7 +1,7 @@
-//! Encryption keys: which *elements* (revocations stored in Redis) a node can decrypt, and which it re-encrypts.
+//! Encryption keys: which revocations (*marks*) in Redis a node can decrypt, and which it re-encrypts (*reseals*).
 //!
-//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. To *seal* is to encrypt. A simulated element only
-//! records its key's number.
+//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. An *element* is an encrypted revocation. The
+//! simulation encrypts nothing, and only records the number of each element's key.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,17 +30,17 @@ pub(super) struct KeyRingState {
     outdated: BTreeSet<ChannelId>,
     next_reseal_at: Moment,
     /// For an injected defect or an older version: any missing key makes a table unreadable, and nothing is resealed.
-    needs_keys: bool,
+    requires_all_keys: bool,
 }
 
 impl KeyRingState {
-    pub(super) const fn new(ring: Vec<SealingKey>, needs_keys: bool) -> Self {
+    pub(super) const fn new(ring: Vec<SealingKey>, requires_all_keys: bool) -> Self {
         Self {
             ring,
             retired_keys: BTreeSet::new(),
             outdated: BTreeSet::new(),
             next_reseal_at: Moment::ORIGIN,
-            needs_keys,
+            requires_all_keys,
         }
     }
 
@@ -50,15 +50,14 @@ impl KeyRingState {
     }
 
     pub(super) fn poll_timeout(&self) -> Moment {
-        if self.outdated.is_empty() {
-            Moment::NEVER
-        } else {
-            self.next_reseal_at
+        match self.outdated.is_empty() {
+            true => Moment::NEVER,
+            false => self.next_reseal_at,
         }
     }
 
     fn mark_outdated(&mut self, now: Now, channels: impl IntoIterator<Item = ChannelId>) {
-        if self.needs_keys {
+        if self.requires_all_keys {
             return;
         }
         if self.outdated.is_empty() {
@@ -69,7 +68,6 @@ impl KeyRingState {
 }
 
 impl Node {
-    /// Handles a reload of the key ring.
     pub fn set_ring(&mut self, now: Now, ring: &[SealingKey]) {
         let old_ring = std::mem::replace(&mut self.sealing.ring, ring.to_vec());
         let replaced = old_ring.first().filter(|key| ring.first() != Some(key));
@@ -86,7 +84,7 @@ impl Node {
     /// Whether this node has the element's key, or already has a revocation that covers the element.
     fn can_read(&self, element: &Element) -> bool {
         let is_covered = || self.revocations().covers(&element.mark);
-        self.sealing.ring.contains(&element.key) || !self.sealing.needs_keys && is_covered()
+        self.sealing.ring.contains(&element.key) || !self.sealing.requires_all_keys && is_covered()
     }
 
     /// Decrypts a table for the state machine. Returns `None` if this node lacks a necessary key.
@@ -100,7 +98,7 @@ impl Node {
             if self.can_read(&element) {
                 other_keys.extend((element.key != first_key).then_some(element.key));
                 marks.push(((*element.mark).clone(), element.digest));
-            } else if self.sealing.needs_keys {
+            } else if self.sealing.requires_all_keys {
                 return None;
             } else if element.mark.key.scope == names::lifetimes_scope() {
                 // This element only says how long revocations live. It revokes no token, so the table stays usable.
@@ -109,13 +107,15 @@ impl Node {
                 return None;
             }
         }
-        // Another node may be one step ahead in a rotation. Elements under its key are left alone.
+        // Another node may already encrypt with a newer key of the ring. Once this node has been coherent, it
+        // therefore reseals a table only for a key that it knows to be retired, or that is not in its ring.
         let sealing = &mut self.sealing;
         let is_old =
             |key: &SealingKey| !self.was_coherent || sealing.retired_keys.contains(key) || !sealing.ring.contains(key);
         if other_keys.iter().any(is_old) {
             sealing.mark_outdated(now, [table.channel]);
         }
+        // Revocations that are only in the log, because the table could not be written while its slot migrated.
         let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {
             Payload::Statement { statement, .. } => match &statement.body {
                 Body::Mark(mark) => Some((mark.clone(), entry.head.incarnation, entry.head.position)),
@@ -126,9 +126,12 @@ impl Node {
         Some(node::Table {
             head: table.head,
             marks,
+            // No part of the table was skipped as unchanged.
             same: Buckets::NONE,
             log_only: log_only.collect(),
+            // The table is complete if it matches the digest (*root*) in the log's last entry (*head*).
             whole: table.root_matches,
+            // The server is a writable primary, so the read proves that the table is current.
             proves: true,
             ..node::Table::default()
         })

@@ -28,9 +28,9 @@ pub enum Trap {
     Unregistered,
     /// A node registers late, and the others lose Redis.
     LateRegistration,
-    /// Two nodes that reach only each other keep relaying old news of a third one, which must not renew their leases.
+    /// Two isolated nodes keep telling each other of their last contact with a third. That must not renew their leases.
     EndlessRelay,
-    /// A node with Redis has applied statements that a node without it lacks.
+    /// A node without Redis must not rely on another node's proof from Redis before it has that node's statements.
     ProofBeforeStatement,
     /// Four nodes in a row, each of which knows only its neighbours, and the row breaks in the middle.
     Chain,
@@ -46,7 +46,7 @@ pub enum Trap {
     CrashedInOutage,
     /// All nodes restart while Redis is unavailable. Redis then returns with the registrations of their earlier runs.
     RestartInOutage,
-    /// A node with a longer token lifetime than the others starts. It loses Redis just when it publishes that all
+    /// A node that accepts tokens of 168 hours, longer than the others, starts. It loses Redis as it publishes that all
     /// revocations must now live longer (its *lifetime guarantee*).
     LostGuarantee,
 }
@@ -88,6 +88,7 @@ impl Scenario {
         scenario.faults_end = FAULTS_END;
         scenario.end = RUN_END;
         let at = ATTACK_AT + rng.below(SECOND);
+        // Cuts gossip between these nodes and all others. `sides` is a bit mask of node indexes.
         let split = |nodes: &[usize]| Fault::Split {
             sides: nodes.iter().fold(0, |sides, node| sides | 1 << node),
             direction: Direction::Both,
@@ -95,7 +96,7 @@ impl Scenario {
             duration: TO_THE_END,
         };
         match trap {
-            Trap::RedisAlone => {
+            Trap::RedisAlone | Trap::EndlessRelay => {
                 scenario.cut_from_redis(at, &[0, 1]);
                 scenario.faults.push((at, split(&[2])));
             }
@@ -120,10 +121,6 @@ impl Scenario {
                 scenario.faults.push((at, Fault::NoRegistration(2, 6 * SECOND)));
                 scenario.cut_from_redis(at + 6 * SECOND, &[0, 1]);
             }
-            Trap::EndlessRelay => {
-                scenario.cut_from_redis(at, &[0, 1]);
-                scenario.faults.push((at, split(&[2])));
-            }
             Trap::ProofBeforeStatement => {
                 scenario.cut_from_redis(at, &[1]);
                 scenario.faults.push((at, split(&[2])));
@@ -137,6 +134,7 @@ impl Scenario {
                     duration: 6 * SECOND,
                 };
                 scenario.faults.push((at, partition));
+                // A `Burst` makes a node submit an invalidation and a revocation.
                 for burst in 1..5 {
                     scenario.faults.push((at + burst * SECOND, Fault::Burst(2)));
                 }
@@ -145,6 +143,7 @@ impl Scenario {
                 scenario.faults.push((at + 7 * SECOND, Fault::Forget(2)));
             }
             Trap::CutOffStart => {
+                // No Redis. The nodes find each other by seeds, and `expect` of them may form a new cluster.
                 gossip.has_log = false;
                 gossip.seeds = true;
                 let is_alone = rng.per_mille(500);
@@ -173,9 +172,8 @@ impl Scenario {
                 let outage_at = deploy_at + 6 * SECOND;
                 scenario.faults.push((outage_at, Fault::RedisDown(25 * SECOND)));
                 scenario.faults.push((outage_at + SECOND, Fault::Burst(1)));
-                scenario
-                    .faults
-                    .push((outage_at + 2 * SECOND, Fault::Crash(0, rng.below(SECOND))));
+                let restart = Fault::Crash(0, rng.below(SECOND));
+                scenario.faults.push((outage_at + 2 * SECOND, restart));
             }
             Trap::CrashedInOutage => {
                 gossip.redis_limit = Duration::from_secs(3600);
@@ -196,9 +194,8 @@ impl Scenario {
             }
             Trap::LostGuarantee => {
                 let join_at = rng.below(14 * SECOND);
-                scenario
-                    .faults
-                    .extend([(0, Fault::Limit(2, 168)), (join_at, Fault::Join(2))]);
+                scenario.faults.push((0, Fault::Limit(2, 168)));
+                scenario.faults.push((join_at, Fault::Join(2)));
                 scenario.cut_from_redis(join_at + rng.between(MS, SECOND), &[2]);
             }
             Trap::Chain => {
@@ -212,11 +209,9 @@ impl Scenario {
             }
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
-        // These two traps run without gossip.
-        if matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {
-            return scenario;
+        if !matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {
+            scenario.mesh = Some(gossip);
         }
-        scenario.mesh = Some(gossip);
         scenario
     }
 

@@ -1,5 +1,7 @@
 //! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations (`Mark`).
-//! A *run* lasts from a node's start to its stop. An `Excuse` is a documented limitation that explains a failed check.
+//! A *run* lasts from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse`
+//! is a documented limitation that explains a failed check. `source` has the version of each cache key in the database,
+//! `month` is the state of a 30-day scenario, and a scenario's `mesh` is its gossip configuration.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -24,14 +26,14 @@ const MIN_OUTAGE: Nanos = 5 * SECOND;
 pub(super) struct Reachability {
     /// Since when the node has been able to reach all shards. `None` while it cannot.
     connected_since: Option<Nanos>,
-    /// Since when it has reached neither all shards nor a coherent member.
+    /// Since when the node has been *cut off*: some shard is unreachable, and so is every coherent member.
     cut_since: Option<Nanos>,
     /// Whether the node was ever cut off for at least `MIN_OUTAGE`.
     was_cut_off: bool,
 }
 
 impl Reachability {
-    /// A suspended node reaches nothing, so its time to heal begins again when it resumes.
+    /// A suspended node reaches nothing. After it resumes, it again gets `HEALED_WITHIN` to become coherent.
     pub(super) const fn interrupt(&mut self) {
         self.connected_since = None;
     }
@@ -125,7 +127,7 @@ impl World {
         if token_count == 0 {
             return;
         }
-        // After a fast-forward, older tokens matter too: their revocations may have expired too early.
+        // Once the clocks were fast-forwarded, older tokens matter too: their revocations may have expired too early.
         let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
         let in_use = if uses_all_tokens {
             token_count - self.month.first_token
@@ -183,11 +185,8 @@ impl World {
         let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
         self.scenario.mesh.is_some()
             && others.any(|(other, host)| {
-                let is_coherent = host
-                    .node
-                    .as_ref()
-                    .is_some_and(|member| member.is_coherent(self.local_time(other)));
-                is_coherent
+                let member = host.node.as_ref();
+                member.is_some_and(|member| member.is_coherent(self.local_time(other)))
                     && host.suspended_until <= self.now
                     && self.can_reach(node, other)
                     && self.can_reach(other, node)
@@ -199,17 +198,15 @@ impl World {
         let (token, bearer) = &self.tokens[index];
         let host = &self.hosts[node];
         let now = host.clock.at(self.now);
-        let Some(result) = host
-            .node
-            .as_ref()
-            .and_then(|node| node.verify_blind(now, token, bearer))
-        else {
+        let instance = host.node.as_ref();
+        let Some(result) = instance.and_then(|node| node.verify_blind(now, token, bearer)) else {
             return;
         };
         let reach = &host.reach;
         let has_healed = reach
             .connected_since
             .is_some_and(|since| self.now - since > HEALED_WITHIN);
+        // `loaded`: the node has loaded the revocations. `is_existing`: it is configured never to serve without them.
         let excuse = match result.loaded {
             // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
             true => (!has_healed || self.scenario.mesh.is_some()).then_some(Excuse::BlindNode),
@@ -224,8 +221,8 @@ impl World {
 
     /// Reports a blind node as a violation in a scenario in which only Redis fails.
     fn check_blindness_allowed(&mut self, node: usize) {
-        let steady_from = self.scenario.mesh.as_ref().and_then(|gossip| gossip.steady_from);
-        if steady_from.is_some_and(|at| self.now >= at) {
+        let must_be_coherent_from = self.scenario.mesh.as_ref().and_then(|gossip| gossip.steady_from);
+        if must_be_coherent_from.is_some_and(|at| self.now >= at) {
             let message = format!("node {node} is not coherent, although only Redis fails");
             let topics = vec![Topic::Node(node), Topic::Mesh];
             self.fail("availability: nodes stay coherent without Redis", topics, message);
@@ -276,13 +273,8 @@ impl World {
                 .iter()
                 .map(|key| format!("{key} before {}", source[*key]))
                 .collect();
-            format!(
-                "node {} drops key {} as {:?} {}",
-                run.0,
-                drops.join(", "),
-                name.channel,
-                name.counter
-            )
+            let (node, drops) = (run.0, drops.join(", "));
+            format!("node {node} drops key {drops} as {:?} {}", name.channel, name.counter)
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
         self.checker.on_invalidate(name, elapsed, keys);
@@ -294,7 +286,8 @@ impl World {
     fn revoke(&mut self, run: RunId) {
         let subject = self.rng.index(self.scenario.subjects);
         let session = self.rng.below(SESSIONS_PER_SUBJECT) as usize;
-        let choice = self.rng.below(3);
+        // 0 revokes the subject, 1 the subject except the session, and 2 only the session.
+        let target = self.rng.below(3);
         let now = self.local_time(run.0);
         let host = &self.hosts[run.0];
         let Some(node) = &host.node else { return };
@@ -308,12 +301,13 @@ impl World {
             clock_error,
             is_correctable: node.can_correct(clock_error.min(0).unsigned_abs(), knows_issuer_time),
         };
-        // Variant 0 is a plain revocation. 30-day runs prefer it, because those by claim would mask missing ones.
+        // Some variants revoke by a claim. These cover so many tokens that they would hide a lost revocation, so
+        // 30-day scenarios mostly use variant 0, a plain revocation.
         let variant = match self.month.is_active && self.rng.per_mille(900) {
             true => 0,
             false => self.tally.marks,
         };
-        let mut mark = bearer::revocation(variant, subject, session, choice, corrected_now.wall, expires);
+        let mut mark = bearer::revocation(variant, subject, session, target, corrected_now.wall, expires);
         mark.not_before = not_before;
         let (kind, scope) = (mark.kind, mark.key.scope);
         self.tally.marks += 1;

@@ -1,4 +1,5 @@
-//! The events in the world's queue, and what happens when each is due. A *run* lasts from a node's start to its stop.
+//! The events of the simulation, and what happens when each is due. A *run* lasts from a node's start to its stop. A
+//! `RunId` is the node's index and the run's number. The *source* is the database behind the cache.
 
 use std::rc::Rc;
 
@@ -13,7 +14,6 @@ use crate::clock::{MS, Nanos};
 use crate::redis::{Answer, Entry, Op, SealingKey};
 use crate::scenario::Fault;
 
-/// How long a node waits before it subscribes to a shard again.
 const RESUBSCRIBE_DELAY: Nanos = 250 * MS;
 
 /// Something that happens at a point in virtual time. `node` and `shard` are indexes.
@@ -91,7 +91,6 @@ pub(super) enum Delivery {
 
 impl World {
     pub(super) fn handle(&mut self, event: Event) {
-        // A suspended node gets its events when it resumes.
         if let Event::Deliver(run, _) | Event::Notification { run, .. } | Event::Wake(run) | Event::Gossip(run, _) =
             event
             && self.hosts[run.0].suspended_until > self.now
@@ -100,7 +99,7 @@ impl World {
         }
         match event {
             Event::CallArrives(call, op) => self.on_call(call, op),
-            // The server was a replica when it read the heads, so the probe succeeds only if the roles have swapped.
+            // The server was a replica when it read the heads. It passes the check if it has become the primary since.
             Event::ProbeArrives(call, heads) => self.send_back(call, self.roles_swapped(call).then_some(heads)),
             Event::Deliver(run, delivery) => self.deliver(run, delivery),
             Event::Notification {

@@ -1,5 +1,7 @@
 //! Injects faults, and ends them. A *shard* is a Redis primary with its replica. A *deposed* primary still responds
-//! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*.
+//! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*. A *run* lasts from a node's
+//! start to its stop. `lose` is the number of writes that the replica lacks, and `switch_at` is when a node's link
+//! moves from the former primary to the new one.
 
 use std::rc::Rc;
 
@@ -48,7 +50,7 @@ impl World {
             }
             Fault::ClockJump(node, seconds) => self.jump_clock(node, seconds),
             Fault::FastForward(seconds) => self.fast_forward(seconds),
-            Fault::Limit(node, hours) => self.hosts[node].limit = hours,
+            Fault::Limit(node, max_token_hours) => self.hosts[node].limit = max_token_hours,
             Fault::Link(node, shard, link_fault, duration) => {
                 let end = self.fault_end(duration);
                 let link = &mut self.hosts[node].links[shard];
@@ -115,7 +117,7 @@ impl World {
                     shard.down_until = shard.down_until.max(end);
                 }
             }
-            Fault::RedisRestart { backup } => self.load_redis(backup),
+            Fault::RedisRestart { backup } => self.restart_redis(backup),
             Fault::FlushAll => (0..self.shards.len()).for_each(|shard| self.inject(Fault::Flush(shard))),
             Fault::LoseWrites(lose) => {
                 for shard in 0..self.shards.len() {
@@ -155,11 +157,10 @@ impl World {
         self.hosts[node].run += 1;
     }
 
-    /// Restarts Redis with the last backup, or empty.
-    fn load_redis(&mut self, backup: bool) {
+    fn restart_redis(&mut self, from_backup: bool) {
         self.checker.on_wipe(|_| true);
         for shard in 0..self.shards.len() {
-            let data = self.backup.get(shard).filter(|_| backup).cloned();
+            let data = self.backup.get(shard).filter(|_| from_backup).cloned();
             let data = data.unwrap_or_else(|| vec![State::default(); CHANNELS]);
             for id in ChannelId::all().filter(|id| self.shard_of[id.index()] == shard) {
                 let marks = data[id.index()].marks();
@@ -172,9 +173,9 @@ impl World {
     }
 
     /// Promotes the replica, while nodes keep calling the former primary for up to `linger`.
-    fn take_over(&mut self, shard: usize, lose: usize, linger: Nanos, writes: bool) {
+    fn take_over(&mut self, shard: usize, lose: usize, linger: Nanos, accepts_writes: bool) {
         let until = self.fault_end(linger);
-        let lost = self.shards[shard].take_over(lose, until, writes && self.scenario.deposed_writes);
+        let lost = self.shards[shard].take_over(lose, until, accepts_writes && self.scenario.deposed_writes);
         self.checker.on_depose(until);
         if self.has_defect(Control::DeposedFollowed)
             && let Some(deposed) = &mut self.shards[shard].deposed
@@ -187,15 +188,14 @@ impl World {
             let alternates = self.rng.per_mille(200);
             let never_switches = self.has_defect(Control::DeposedFollowed) && node % 2 == 0;
             if alternates {
-                // The node may see the new epoch first and then the old one. It treats that as lost writes and starts
-                // an extra epoch, which is harmless.
+                // The node's calls alternate between the two primaries, so it may see the new epoch and then the old
+                // one. It treats that as lost writes and starts an extra epoch, which is harmless.
                 self.allow_new_epoch(shard);
             }
             let link = &mut self.hosts[node].links[shard];
-            link.switch_at = if never_switches {
-                self.scenario.end
-            } else {
-                switch_at.min(until)
+            link.switch_at = match never_switches {
+                true => self.scenario.end,
+                false => switch_at.min(until),
             };
             link.alternates = alternates;
             let delay = link.switch_at - self.now;
@@ -209,8 +209,9 @@ impl World {
         self.shards[shard].demote(self.now);
         for host in &mut self.hosts {
             let link = &mut host.links[shard];
-            let has_stayed = was_demoted && self.now < link.switch_at;
-            link.switch_at = if has_stayed { self.now } else { Nanos::MAX };
+            // A node that is still connected to the server that was demoted last time is at the primary again.
+            let is_at_primary = was_demoted && self.now < link.switch_at;
+            link.switch_at = if is_at_primary { self.now } else { Nanos::MAX };
             link.alternates = false;
         }
     }
@@ -236,7 +237,7 @@ impl World {
             );
         }
         self.checker.on_lost_entries(lost);
-        // The replica has its own clock.
+        // The replica's clock is up to 200 ms ahead or behind.
         self.shards[shard].ahead = self.rng.between(0, 400) as i64 - 200;
         self.allow_new_epoch(shard);
     }
@@ -273,6 +274,8 @@ impl World {
         host.run += 1;
         host.is_leaving = false;
         host.will_restart = false;
+        // *Older* nodes run the previous release. `is_existing` is the setting that forbids serving before the
+        // revocations are loaded, which that release lacks. `month` is the state of a 30-day scenario.
         let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded_at;
         let is_older = self.month.is_older || starts_older;
         host.is_older = is_older;
@@ -285,12 +288,8 @@ impl World {
         let keys = Rc::clone(&self.keys);
         let setup = Setup {
             // An older version treats expired revocations as missing.
-            rules: if is_older {
-                Rules {
-                    defect: Some(Control::ExpiredReturn),
-                }
-            } else {
-                self.rules
+            rules: Rules {
+                defect: is_older.then_some(Control::ExpiredReturn).or(self.rules.defect),
             },
             is_older,
             limit: self.hosts[node].limit,

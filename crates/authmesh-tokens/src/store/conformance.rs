@@ -1,4 +1,5 @@
-//! The contract of [`Store`], as checks for any implementation. A row "ends" when its token is revoked or consumed.
+//! The contract of [`Store`], as checks for any implementation. A row *ends* when its token is revoked or consumed. Its
+//! *owner* is the user to whom the token belongs. `swap` is a compare-and-swap on the row's version.
 //!
 //! ```no_run
 //! # async fn doc(table: std::sync::Arc<dyn authmesh_tokens::Store>) {
@@ -288,6 +289,7 @@ async fn old_rows_are_swept(store: &dyn Store) -> Result<(), Broken> {
         store.insert(row).await?;
     }
     let filter = Sweep::Old {
+        // Compared with the deletion time in a row's ID.
         life_before: 100,
         ended_before: 50,
     };

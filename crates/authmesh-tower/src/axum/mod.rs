@@ -81,7 +81,8 @@ impl AuthRejection {
     fn new(rejection: Rejection, parts: &Parts) -> Self {
         let head = RequestHead::from(parts);
         let response = match RequestScope::of(&head).and_then(RequestScope::innermost) {
-            Some(guard) => return Self::with_guard(&guard, rejection, parts),
+            // The guard of the innermost authmesh layer has the `MapRejection`.
+            Some(guard) => guard.respond(&rejection, &head),
             None => respond::respond(&Standard, &rejection, &head),
         };
         Self {

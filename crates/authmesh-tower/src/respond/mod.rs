@@ -88,14 +88,12 @@ impl MapRejection for Grpc {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         headers.insert(GRPC_STATUS, HeaderValue::from(rejection.grpc_code()));
         headers.insert(PROBLEM, HeaderValue::from_static(rejection.problem()));
-        if let Some(nonce) = rejection
-            .dpop_nonce()
-            .and_then(|nonce| HeaderValue::try_from(nonce).ok())
-        {
+        if let Some(Ok(nonce)) = rejection.dpop_nonce().map(HeaderValue::try_from) {
             headers.insert(DPOP_NONCE, nonce);
         }
         // `Status-Message` of the gRPC protocol is percent-encoded, so it is always a valid header value.
-        if let Ok(message) = HeaderValue::try_from(percent_encode(rejection.detail(), |_| true)) {
+        let keeps_space = |_| true;
+        if let Ok(message) = HeaderValue::try_from(percent_encode(rejection.detail(), keeps_space)) {
             headers.insert(GRPC_MESSAGE, message);
         }
         if let Some(seconds) = rejection.retry_after() {

@@ -60,7 +60,7 @@ pub struct Rollout {
     shadow: bool,
     /// Numbers the requests for [`Share::includes`].
     next_request: AtomicU64,
-    // The counters of `RolloutStats`.
+    // The counters, as described in `RolloutStats`.
     drawn: AtomicU64,
     direct: AtomicU64,
     compared: AtomicU64,
@@ -108,8 +108,8 @@ impl Rollout {
         }
     }
 
-    /// Verifies a token. Shadow mode checks a DPoP proof twice, so build the presentation with
-    /// [`Presentation::within`]; otherwise the second check counts as a replay.
+    /// Verifies a *presentation*: a token with its proof of possession, if any. Shadow mode checks a DPoP proof twice,
+    /// so build the presentation with [`Presentation::within`]; otherwise the second check counts as a replay.
     ///
     /// # Errors
     /// If the token is rejected or cannot be verified.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use authmesh_proto::time::Moment;
 
-/// The operations that a node needs to be coherent. The first one that fails is probably the cause of the others.
+/// The operations that a node needs to be coherent. The failure of one probably causes those of the later ones.
 /// `heads` reads the newest entry of each log, `load` reads a whole revocation table, `read` reads log entries, and
-/// `mint` appends an entry that gives a log a new ID (epoch).
+/// `mint` gives a log a new ID, so that all nodes reload its table.
 const ESSENTIAL_CALLS: [&str; 6] = ["heads", "load", "read", "mint", "register", "subscribe"];
 /// A node repeats a failed call within 10 s. If it has not done so after this time, it no longer needs the call.
 pub(super) const MAX_ERROR_AGE: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! What all namespaces of a node share.
+//! The state that all *namespaces* of a node share. A namespace is one named cache, with its own type of values.
 
 use std::any::TypeId;
 use std::collections::HashMap;
@@ -20,7 +20,7 @@ use crate::ports::{Asked, Entropy};
 #[derive(Debug)]
 pub(crate) struct Caches {
     pub(crate) entries: Store<Entry>,
-    /// Hashes L1 keys with a random per-process secret. Each policy and namespace derives its own hasher from it.
+    /// Hashes L1 keys with a random per-process secret. Each verification policy and namespace derives its own.
     pub(crate) digester: Digester,
     /// Hashes cached values, so that nodes can compare them.
     pub(super) values: ValueDigester,
@@ -45,8 +45,9 @@ impl Caches {
     }
 }
 
-/// Serves other nodes' requests for the names of the most used entries, and learns of invalidated keys.
+/// Serves other nodes' requests (`HotQuestion`) for the *names* (hashed keys) of this node's most used entries.
 impl Extension for Caches {
+    /// Whether this extension handles the request.
     fn answers(&self, request: &[u8]) -> bool {
         HotQuestion::is_one(request)
     }

@@ -62,7 +62,7 @@ pub struct Member {
 }
 
 impl Node {
-    /// Records the time that Redis reported for a request from `sent_at`. Logs changes of the clock skew.
+    /// Records the time that Redis reported for a request sent at `sent_at`. Logs changes of the clock skew.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
         // Skip without Redis, where both clocks are this host's, or if the host was suspended and the response is old.
         if !self.ports.has_log || self.boot().since(sent_at) > 2 * CALL_TIMEOUT {
@@ -81,7 +81,8 @@ impl Node {
         }
     }
 
-    /// Decrypts the records of members, and gives their addresses to gossip.
+    /// Decrypts (*opens*) the records of members, and gives their addresses to gossip. Records that cannot be decrypted
+    /// are returned as `sealed`.
     pub(super) fn open_members(&self, entries: &[MemberEntry]) -> Members {
         let mut members = Members::default();
         for entry in entries {
@@ -121,6 +122,7 @@ impl Node {
             (Ok(entries), _) => {
                 let registrations = self.open_members(&entries);
                 let mut machine = self.machine();
+                // For each readable record, in order: how long it has been unchanged (`still_for`).
                 let activity = machine.see_members(self.now(), sent_at, registrations.clone());
                 let unreadable: Vec<(Origin, Duration)> = machine.sealed_members(self.now()).collect();
                 drop(machine);
@@ -186,6 +188,7 @@ impl Node {
             address: port.address().map(|at| at.to_string()).unwrap_or_default(),
             name: self.name.clone(),
         };
+        // *Evidence* is when this node last caught up with a member. A removed (*forgotten*) node has none of itself.
         let own_evidence = (!gossip.forgotten()).then_some(now);
         for (peer, is_up, evidence) in gossip.members().chain([(this_peer, true, own_evidence)]) {
             let is_self = peer.origin == self.origin;
@@ -226,10 +229,8 @@ impl Node {
             ));
         }
         let members = self.list_members().await?;
-        let Some(member) = members
-            .iter()
-            .find(|member| member.incarnation.eq_ignore_ascii_case(incarnation))
-        else {
+        let is_target = |member: &&Member| member.incarnation.eq_ignore_ascii_case(incarnation);
+        let Some(member) = members.iter().find(is_target) else {
             return Ok(false);
         };
         tracing::warn!(target: "authmesh::audit", member = member.node, incarnation, "a member was forgotten: it is removed from the cluster");
@@ -237,7 +238,7 @@ impl Node {
             self.ports.members.forget(id.to_vec()).await?;
             return Ok(true);
         }
-        // Remove the registration first: a running member counts itself as up to date until it notices that.
+        // Remove the registration before telling the others: while it exists, a running member stays coherent.
         if let Err(error) = self.ports.members.forget(id.to_vec()).await {
             tracing::warn!(
                 target: "authmesh::node::members",

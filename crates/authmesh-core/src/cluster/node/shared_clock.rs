@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// The smallest difference between the clocks that is logged, in seconds. Rounding causes smaller ones.
 const MIN_REPORTED_OFFSET: u64 = 5;
 
-/// The last reading of the shared clock, extrapolated with the monotonic clock.
+/// The last reading of that *shared clock*, extrapolated with the monotonic clock (`now.boot`).
 #[derive(Debug, Default)]
 pub(crate) struct SharedClock(Mutex<ClockState>);
 
@@ -78,16 +78,15 @@ impl SharedClock {
     /// The latest possible wall-clock (*civil*) time: our clock, or the shared clock if it proves that ours is behind.
     /// A reading after `max_time` is implausible, and is ignored.
     pub(crate) fn latest_civil(&self, now: Now, max_time: Unix) -> Unix {
-        let proof = self.0.lock().reading.filter(|reading| {
+        let later_reading = self.0.lock().reading.filter(|reading| {
             let lower_bound = reading.earliest(now.boot);
             now.wall < lower_bound && lower_bound <= max_time
         });
         // Err on the late side, by the round-trip time of the reading.
-        proof.map_or(now.wall, |reading| reading.latest(now.boot).min(max_time))
+        later_reading.map_or(now.wall, |reading| reading.latest(now.boot).min(max_time))
     }
 }
 
-/// Whether clocks differ so much that an operator should set them.
 pub(super) const fn is_large_offset(offset: i64) -> bool {
     offset.unsigned_abs() >= MIN_REPORTED_OFFSET
 }

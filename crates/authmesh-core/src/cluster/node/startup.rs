@@ -27,7 +27,7 @@ impl SnapshotState {
     }
 }
 
-/// Why a starting node does not serve until it has the revocations. Unset if it has no such reason.
+/// The reason, if any, why a starting node is *held*: it does not serve until it has the revocations.
 #[derive(Debug, Default)]
 pub(super) struct Startup(OnceLock<StartupHold>);
 
@@ -47,7 +47,7 @@ impl Startup {
 
 impl Node {
     /// Decides what the node needs before it serves. `evidence` is a reason, apart from the snapshot, to believe that
-    /// the cluster has revocations. Call this once, before the driver runs.
+    /// the cluster has revocations. `is_alone`: it has neither Redis nor gossip. Call this before the event loop runs.
     pub(crate) fn decide_start(&self, snapshot: SnapshotState, evidence: Option<String>, is_alone: bool) {
         let is_permanent = matches!(snapshot, SnapshotState::Foreign(_));
         let (cause, may_bootstrap) = match (snapshot, evidence) {
@@ -55,7 +55,8 @@ impl Node {
             (_, None) => return,
             // No other node can have revoked anything.
             (SnapshotState::Complete { .. }, Some(_)) if is_alone => return,
-            // If Redis is empty, the node may start from its snapshot. If Redis is unreachable, it may hold newer data.
+            // The node may bootstrap an empty Redis from its snapshot. It waits for an unreachable Redis, which may
+            // have newer revocations.
             (SnapshotState::Complete { is_empty }, Some(cause)) => (cause, !is_empty),
             (SnapshotState::Absent, Some(cause)) => (cause, false),
         };
@@ -63,7 +64,7 @@ impl Node {
         let mut machine = self.machine();
         machine.expect_revocations();
         machine.await_cluster(!may_bootstrap);
-        // Stop serving for now: a node without a cluster is created as coherent.
+        // Publishes "neither loaded nor coherent". Otherwise a node without a cluster would count as coherent at once.
         self.publish(Standing::default());
     }
 
@@ -75,12 +76,11 @@ impl Node {
     /// Why this node cannot load or follow the revocations, and what to do. `log_error` is the current Redis error.
     pub(crate) fn trouble(&self, log_error: Option<String>) -> Option<String> {
         let empty_redis_error = || {
-            self.machine()
-                .follower()
-                .lacks_logs()
-                .then(|| EMPTY_REDIS_MESSAGE.to_owned())
+            let is_empty = self.machine().follower().lacks_logs();
+            is_empty.then(|| EMPTY_REDIS_MESSAGE.to_owned())
         };
-        let log_error = log_error.or_else(|| self.unreadable()).or_else(empty_redis_error);
+        let decryption_error = || self.unreadable();
+        let log_error = log_error.or_else(decryption_error).or_else(empty_redis_error);
         let hold = self.startup.0.get().filter(|_| !self.has_revocations());
         match (log_error, hold) {
             (Some(log_error), Some(hold)) => Some(format!("{log_error}; {}", hold.cause)),

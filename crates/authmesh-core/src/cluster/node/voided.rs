@@ -29,6 +29,7 @@ impl Revocable<'_> {
     pub(crate) fn claim_scopes(&self, namer: &Namer, pointers: &[&str]) -> Vec<ScopeId> {
         // The claims are known to be valid JSON.
         let claims: Value = serde_json::from_slice(self.claims).unwrap_or_default();
+        // `scopes` has two issuers if it was built for both spellings of the URL.
         let other_issuer = (self.scopes.issuers().count() > 1).then(|| other_spelling(self.issuer));
         let issuers = || [self.issuer].into_iter().chain(other_issuer.as_deref());
         let mut scopes = Vec::new();

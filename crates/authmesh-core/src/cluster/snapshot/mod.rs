@@ -94,12 +94,15 @@ impl Snapshot {
             node.apply_from_snapshot(marks);
         });
         if count > 0 {
+            // Makes the members fetch these revocations, even if the rest of the file was unreadable.
             node.machine().restored();
         }
+        // The flag says whether the file exists.
         let state = match result {
             Ok(false) => SnapshotState::Absent,
             Ok(true) => {
                 if count > 0 {
+                    // Lets the node serve before it is coherent.
                     node.joining.restored();
                 }
                 tracing::info!(target: "authmesh::snapshot", marks = count, "read the revocation snapshot");
@@ -123,6 +126,7 @@ impl Snapshot {
         let result = file::read(&self.0, &identity.sealer, |marks| {
             count += marks.iter().filter(|mark| mark.kind.is_about_tokens()).count();
         });
+        // A readable file without token revocations has nothing that matters, so it counts as absent.
         if count == 0 {
             return result.ok().map(|_| SnapshotState::Absent);
         }

@@ -1,6 +1,7 @@
 //! Compares this node with other nodes (members), for the consistency check. Revocations (*marks*) are compared by
 //! digests: first one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an
-//! *element*). Cached values are compared by digests too.
+//! *element*). Cached values are compared by digests too, for a `sample` of the L1 entries by their hashed keys
+//! (*names*). A difference may be a message in flight, so it is only a *suspect* until [`recheck`] finds it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -74,6 +75,7 @@ async fn compare_peer(
     checked: &mut Checked,
 ) -> Option<Vec<Difference>> {
     let node = &shared.node;
+    // Only entries that this node would return to a caller.
     let served = sample.iter().filter(|(_, entry)| is_served(node, entry));
     let served: Vec<_> = served.take(MAX_ENTRIES).collect();
     let question = Question {
@@ -88,6 +90,7 @@ async fn compare_peer(
     let mut diffs = Vec::new();
     for ((name, entry), peer_value) in served.into_iter().zip(&reply.entries) {
         let Some(peer_value) = peer_value else { continue };
+        // Counts the values that were compared with a member's.
         checked.at_peers += 1;
         if differs(shared, name, entry, peer_value) {
             diffs.push(Difference::Value(*name, Arc::clone(entry), *peer_value));
@@ -213,19 +216,17 @@ impl PeerMismatch {
         Self { peer, difference }
     }
 
+    /// Describes a mismatch that has lasted for `seconds_tracked`.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let wall = node.now().wall;
         let (kind, what, name, channel, age) = match &self.difference {
             Difference::Revocation(missing) => (
                 Inconsistency::PeerMarks,
                 match missing.lacks {
-                    Lacks::There => {
-                        "a member lacks a revocation that this node has, but claims to be coherent".to_owned()
-                    }
-                    Lacks::Here => {
-                        "this node lacks a revocation that a member has, but claims to be coherent".to_owned()
-                    }
-                },
+                    Lacks::There => "a member lacks a revocation that this node has, but claims to be coherent",
+                    Lacks::Here => "this node lacks a revocation that a member has, but claims to be coherent",
+                }
+                .to_owned(),
                 match missing.scope_and_time {
                     Some((scope, _)) => hex::encode(scope.as_bytes()),
                     None => hex::encode(missing.element.digest.as_bytes()),

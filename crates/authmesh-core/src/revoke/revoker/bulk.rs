@@ -59,9 +59,9 @@ impl Pace {
                 .clamp(self.size / 2, self.size * 2)
                 .clamp(MIN_PORTION, MAX_PORTION);
         }
-        let period = per_second.map(|limit| Duration::from_secs(count as u64) / limit);
+        let rate_limit_wait = per_second.map(|limit| Duration::from_secs(count as u64) / limit);
         let pause_end = Instant::now() + commit_time.min(MAX_PAUSE);
-        self.next_at = pause_end.max(start + period.unwrap_or_default());
+        self.next_at = pause_end.max(start + rate_limit_wait.unwrap_or_default());
     }
 }
 
@@ -83,7 +83,7 @@ pub struct BulkProgress {
 #[derive(Debug)]
 struct PendingOrder {
     receipt: PendingReceipt,
-    /// Reports the progress of the commit and of the other nodes' confirmations.
+    /// A handle on which to wait for the commit and for the other nodes' confirmations.
     ticket: Tickets,
     /// The deadline for the members' confirmations. `None` until the order is committed.
     confirm_by: Option<Instant>,
@@ -173,6 +173,7 @@ where
     /// next call retries. [`RevokeError::Busy`] means that the log has accepted no commit for 10 s.
     pub async fn next(&mut self) -> Result<Option<BulkProgress>, BatchError> {
         self.await_commits().await?;
+        // Checks for a remaining target before it waits for the pace.
         if !self.fill_portion(1) {
             return Ok(None);
         }
@@ -226,8 +227,8 @@ where
         !self.portion.is_empty()
     }
 
-    /// Submits the portion atomically, and returns the number of orders. An order makes one statement per spelling of
-    /// its ID. If there are too many statements, the last orders are left for the next portion.
+    /// Submits the portion atomically, and returns the number of orders. An order can make several statements
+    /// (`marks`), one for each spelling of its ID. If there are too many, the last orders wait for the next portion.
     async fn submit(&mut self) -> Result<usize, BatchError> {
         let (mut orders, mut statements) = (Vec::new(), 0);
         for (position, (index, order)) in self.portion.iter().enumerate() {
@@ -299,14 +300,14 @@ where
                 return;
             };
             let deadline = if should_wait { *confirm_by } else { Instant::now() };
-            let progress = ticket.wait(deadline, |progress| progress.whole).await;
             // `whole`: every coherent node has applied the revocation.
+            let progress = ticket.wait(deadline, |progress| progress.whole).await;
             if !progress.whole && Instant::now() < *confirm_by {
                 return;
             }
-            let missing = match progress.whole {
-                true => Vec::new(),
-                false => ticket.confirmers(self.revoker.node()).1,
+            let (_confirmed, missing) = match progress.whole {
+                true => (Vec::new(), Vec::new()),
+                false => ticket.confirmers(self.revoker.node()),
             };
             self.everywhere += u64::from(missing.is_empty());
             for member in &missing {

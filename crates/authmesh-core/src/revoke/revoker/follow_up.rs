@@ -1,4 +1,4 @@
-//! Follow-up revocations, which repeat a revocation at a later time.
+//! Follow-up revocations, which repeat a revocation later, to also cover the tokens that were issued in between.
 //!
 //! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a *reminder*:
 //! an entry of the revocation table (a `Mark`) that matches no token, because its scope (hashed ID) is made up. Nodes
@@ -53,14 +53,14 @@ impl Reminders {
         let due = revocation.not_before.saturating_add(delay.as_secs());
         let due = due.min(now.wall.saturating_add(MAX_DELAY.as_secs()));
         let id = MarkId::from_mark(revocation).to_string();
-        // The key includes the time, because a later reminder with the same key would postpone this one.
-        let name = format!("{id} {due}");
+        // The made-up `Except` condition only makes the table key unique. It includes the due time, because a later
+        // reminder with the same key would replace this one, and so postpone it.
         let namer = &node.codec.namer;
-        let name = namer.scope(ScopeKind::Session, REMINDER_NAME, name.as_bytes());
+        let hash = namer.scope(ScopeKind::Session, REMINDER_NAME, format!("{id} {due}").as_bytes());
         Mark {
             key: MarkKey {
-                scope: self.0[usize::from(name.0[0])],
-                condition: Condition::Except(name),
+                scope: self.0[usize::from(hash.0[0])],
+                condition: Condition::Except(hash),
             },
             kind: ScopeKind::Subject,
             not_before: due,

@@ -272,7 +272,7 @@ impl IdFormats {
         }
     }
 
-    /// Records the ID formats of an accepted token. The named claims are looked up in `payload`.
+    /// Records the ID formats of an accepted token. `names` lists the issuer's configured custom claims.
     pub(crate) fn record(&self, issuer: &str, token: &Claims, names: &ClaimNames, payload: &Map<String, Value>) {
         let values = [
             (ScopeKind::Subject, &token.subject),
@@ -336,19 +336,19 @@ impl IdFormats {
         };
         let claim_name = claim.trim_start_matches('/');
         let Some(seen) = claims.get(claim) else {
-            // Only standard and named claims are tracked, so nothing is known about other JSON pointers.
+            // Only standard and configured claims are tracked, so nothing is known about other JSON pointers.
             let message = format!("the tokens of this issuer have no `{claim_name}`. Probably no token matches");
             return pointer.is_none().then_some(Doubt::Unlike(message));
         };
         if seen.has_too_many {
             return None;
         }
-        let mut mismatch = None;
+        let mut case_mismatch = None;
         for format in seen.formats.iter().filter(|format| format.matches_value(value)) {
             // `?` returns without a warning if the letter case matches too.
-            mismatch = Some((format, format.unusual_case(value)?));
+            case_mismatch = Some((format, format.unusual_case(value)?));
         }
-        if let Some((format, case)) = mismatch {
+        if let Some((format, case)) = case_mismatch {
             let cases: Vec<_> = format.cases.iter().map(|case| case.as_str()).collect();
             return Some(Doubt::Unlike(format!(
                 "`{claim_name}` of this issuer is {format} in {} case; you gave one in {} case. Probably no token matches",

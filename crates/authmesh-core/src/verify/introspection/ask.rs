@@ -176,7 +176,7 @@ impl Upstream {
         }
     }
 
-    /// Sends one request to the provider, and reports the result to `permit`.
+    /// Sends one request to the provider, and reports the result to the circuit breaker through `permit`.
     async fn call_source(&self, node: &Node, token: &str, permit: CallPermit) -> Result<ProviderAnswer, ProviderError> {
         let sent_at = node.now();
         let timeout = self.rules.hard_timeout;
@@ -192,6 +192,7 @@ impl Upstream {
         });
         let answer = answer.and_then(|state| match state {
             TokenState::Active(token) => validate_claims(&token).map(|claims| {
+                // The compact (*packed*) L2 encoding may be used only if all nodes announce that they can read it.
                 let may_pack = node.machine().all_announce(sent_at, PACKED_ANSWERS);
                 Some(ProviderAnswer::new(*token, claims, sent_at, may_pack))
             }),
@@ -226,13 +227,12 @@ impl Upstream {
                         "the provider is responding to token checks again"
                     );
                 }
-                match answer {
-                    Some(_) => node.counters.upstream_active.add(),
-                    None => node.counters.upstream_inactive.add(),
-                }
-                match answer {
-                    Some(_) => self.record_active(node),
-                    None => self.record_inactive(node, token.as_bytes()),
+                if answer.is_some() {
+                    node.counters.upstream_active.add();
+                    self.record_active(node);
+                } else {
+                    node.counters.upstream_inactive.add();
+                    self.record_inactive(node, token.as_bytes());
                 }
                 answer.ok_or(ProviderError::Inactive)
             }
@@ -292,11 +292,13 @@ impl ProviderRequest {
         if was_active && !self.upstream.is_for_rechecks {
             self.upstream.invalidate_everywhere(&self.node, self.name);
         }
-        let stamp = self.node.validity.versions.capture(self.name.slot());
-        self.upstream.inactive.add(self.name, self.node.boot(), stamp);
+        // The negative cache stores the key's invalidation version, so that a later invalidation also ends this entry.
+        let version = self.node.validity.versions.capture(self.name.slot());
+        self.upstream.inactive.add(self.name, self.node.boot(), version);
     }
 }
 
+// The cache checks L2 values with `demand`. On a miss, `admit` waits for a permit (`Turn`) with which `load` may call.
 impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
     type Turn = CallPermit;
 

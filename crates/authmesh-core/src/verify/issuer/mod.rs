@@ -2,7 +2,8 @@
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
 //! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
-//! version number. Nodes announce a new generation by storing it in the revocation table, in the field `not_before`.
+//! version number. Nodes announce a new generation by storing it in an entry (*mark*) of the revocation table, in the
+//! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster.
 
 mod pattern;
 mod refresh;
@@ -43,6 +44,7 @@ const LOCK_GRACE: Duration = Duration::from_millis(1_500);
 /// The node's clock can differ from the runtime's, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
+const MAY_ASK_OWNERS: bool = true;
 
 /// An issuer that is configured, or *learned*: added when a token's `iss` matched an [`IssuerTemplate`].
 #[derive(Debug)]
@@ -51,7 +53,7 @@ pub(crate) struct Issuer {
     pub(crate) claims: ClaimNames,
     source: Arc<dyn KeySource>,
     limits: KeySetLimits,
-    /// Decides when to refresh the JWKS, and for how long to trust it.
+    /// The state machine that decides when to refresh the JWKS, and for how long to trust it.
     machine: Mutex<KeyMachine>,
     current: ArcSwapOption<Keys>,
     /// The *edition*: this node's count of changes to the JWKS. 0 if there is no JWKS.
@@ -73,6 +75,7 @@ pub(crate) struct Issuer {
     last_date: Mutex<Option<(Unix, Moment)>>,
     /// The last JWKS from another node that was rejected because the clocks differ, with its generation.
     skewed_jwks: Mutex<Option<(u64, Arc<KeySet>)>>,
+    /// The hashed IDs of this issuer's entries in L2 and in the revocation table.
     names: IssuerNames,
     /// Whether the current JWKS came from another node before this node knew the newest generation.
     is_provisional: AtomicBool,
@@ -82,7 +85,6 @@ pub(crate) struct Issuer {
     is_for_logout_only: bool,
     /// `None` for a configured issuer.
     learned: Option<LearnedState>,
-    /// Whether the issuer was removed, which invalidates its keys.
     is_retired: AtomicBool,
     /// Limits the concurrent JWKS requests from other nodes.
     request_slots: Arc<Semaphore>,
@@ -168,7 +170,6 @@ impl Issuer {
         self.completed.subscribe()
     }
 
-    /// The node, unless it has been dropped.
     pub(crate) fn node(&self) -> Option<Arc<Node>> {
         self.node.upgrade()
     }
@@ -190,15 +191,14 @@ impl Issuer {
         };
         let due_refresh = self.machine.lock().used(now);
         if let Some(refresh) = due_refresh {
-            self.spawn_refresh(node, refresh, true);
+            self.spawn_refresh(node, refresh, MAY_ASK_OWNERS);
         }
         Ok(keys)
     }
 
-    /// Waits for a trusted JWKS.
     pub(crate) async fn await_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
         let completed = self
-            .await_refresh(node, 0, true, |machine, now| machine.want_set(now))
+            .await_refresh(node, 0, MAY_ASK_OWNERS, |machine, now| machine.want_set(now))
             .await;
         match self.trusted_keys(node.boot()) {
             Some(keys) => Ok(keys),
@@ -221,6 +221,7 @@ impl Issuer {
     ) -> Result<Arc<Keys>, VerifyError> {
         let matching_keys = || self.trusted_keys(node.boot()).filter(|keys| has_key(&keys.set));
         let mut last_seen = 0;
+        // Two attempts suffice: if the first joins a refresh that began before this call, the second gets a later one.
         for _ in 0..2 {
             if let Some(keys) = matching_keys() {
                 return Ok(keys);
@@ -231,10 +232,10 @@ impl Issuer {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
                 (None, Ok(next)) if next.proves_absence => {
+                    // Despite its name, `is_absent` adds the `kid` to the negative cache.
                     self.machine.lock().is_absent(node.boot(), kid);
                     return Err(VerifyError::UnknownKey);
                 }
-                // The next refresh begins after this call.
                 (None, Ok(next)) => last_seen = next.number,
             }
         }
@@ -243,7 +244,9 @@ impl Issuer {
 
     /// Refreshes the JWKS at an operator's request.
     pub(crate) async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<(), VerifyError> {
-        self.await_new_refresh(node, true, true).await.map(|_| ())
+        let by_operator = true;
+        let completed = self.await_new_refresh(node, MAY_ASK_OWNERS, by_operator).await;
+        completed.map(drop)
     }
 
     /// Waits for a refresh that begins after this call. With `by_operator`, earlier failures cause no backoff.
@@ -279,7 +282,7 @@ impl Issuer {
             let mut machine = self.machine.lock();
             (want(&mut machine, node.boot()), machine.policy().deadline + LOCK_GRACE)
         };
-        let (number, proves) = match need {
+        let (number, begins_after_call) = match need {
             Need::Absent => return Err(VerifyError::UnknownKey),
             Need::NotNow { retry_after } => return Err(self.unavailable_error(node, retry_after)),
             Need::Fetch(refresh) => {
@@ -301,11 +304,12 @@ impl Issuer {
         }
         Ok(CompletedRefresh {
             number: completed.number,
-            proves_absence: completed.proves_absence && (proves || completed.number > number),
+            proves_absence: completed.proves_absence && (begins_after_call || completed.number > number),
         })
     }
 
-    /// Asks the machine for a JWKS with this `kid`, within the rate limit for issuers that have had no valid token.
+    /// Asks the machine for a JWKS with this `kid`. A learned issuer is *on trial* until it has had a valid token, and
+    /// its fetches are charged to a separate rate limit. The charge is settled with the number of the refresh, if any.
     fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> Need {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,
@@ -357,7 +361,6 @@ impl Issuer {
         node.tasks.spawn(refresh.run());
     }
 
-    /// Logs a failed fetch, subject to the rate limit.
     fn log_fetch_failure(&self, now: Moment, error: &UpstreamError) {
         let should_log = self.outage.lock().failed(now, &error.what);
         if let Some(suppressed) = should_log {
@@ -422,6 +425,7 @@ impl Issuer {
 
     /// Keeps the JWKS fresh until shutdown. The first fetch begins after `delay`, unless a caller needs it earlier.
     pub(crate) async fn keep_fresh(issuer: Weak<Self>, node: Arc<Node>, delay: Duration) {
+        // Selects the revocation table's entries that announce this issuer's generations.
         let scopes = match issuer.upgrade() {
             Some(this) => TokenScopes::new(&node.codec.namer, &this.url, None, [(ScopeKind::KeySet, [].as_slice())]),
             None => return,
@@ -445,7 +449,7 @@ impl Issuer {
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
-                this.spawn_refresh(&node, refresh, true);
+                this.spawn_refresh(&node, refresh, MAY_ASK_OWNERS);
             }
             let sleep = next_tick.since(now).min(MAX_SLEEP);
             tokio::select! {
@@ -480,7 +484,7 @@ impl Issuer {
 #[derive(Debug)]
 pub(crate) struct Keys {
     pub(crate) set: Arc<KeySet>,
-    /// Increments when the keys change. Cached verdicts store it to detect such changes.
+    /// This node's count of changes to the JWKS. Cached verdicts store it to detect such changes.
     pub(crate) edition: u64,
     /// The JWKS as nodes share it: the document, its generation, and when it was fetched.
     pub(crate) shared: Arc<keys::KeySet>,
@@ -489,7 +493,6 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// The cluster-wide generation of the JWKS.
     pub(crate) fn generation(&self) -> u64 {
         self.shared.generation
     }
@@ -511,6 +514,7 @@ impl Issuer {
             .current_keys()
             .filter(|_| self.machine.lock().policy().refuse_changed_keys);
         let (set, reused_kids) = match current {
+            // For each `kid` that now names another key, keeps the current key.
             Some(keys) => set.keeping(&keys.set),
             None => (set, Vec::new()),
         };
@@ -595,7 +599,7 @@ impl Issuer {
                 tracing::warn!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key),
                     "a signing key was removed; tokens signed by it are invalid");
                 if let Some(kid) = key.kid() {
-                    // Two fetches have confirmed the removal, so tokens with this `kid` are rejected without a third.
+                    // Adds the `kid` to the negative cache: its removal is known, so its tokens need no further fetch.
                     self.machine.lock().is_absent(node.boot(), kid);
                 }
             }
@@ -780,7 +784,6 @@ impl Issuer {
         }
     }
 
-    /// `copied_kids` holds the `kid`s that this node copied last time.
     async fn copy_keys_once(
         &self,
         node: &Node,

@@ -26,6 +26,7 @@ impl Advice {
         if misses < MIN_MISSES {
             return None;
         }
+        // `tally` sums up the client's misses: `short_lived` and `just_issued` count those with such a token.
         let lifetime = tally.lifetime_sum / misses;
         let is_rarely_reused = tally.hits < 2 * misses;
         // Many new tokens are normal if they belong to different users.
@@ -58,17 +59,17 @@ impl fmt::Display for Advice {
                 "Its tokens are valid for only {lifetime} s: raise their lifetime to {} min at the issuer.",
                 SUGGESTED_LIFETIME / 60
             ),
-            Self::NoReuse { lifetime } if *lifetime >= 120 => write!(
-                f,
-                "It fetches a new token for almost every call: make it reuse each token until the token expires, \
-                 after {} min.",
-                lifetime / 60
-            ),
-            Self::NoReuse { lifetime } => write!(
-                f,
-                "It fetches a new token for almost every call: make it reuse each token until the token expires, \
-                 after {lifetime} s."
-            ),
+            Self::NoReuse { lifetime } => {
+                let (amount, unit) = match *lifetime {
+                    120.. => (lifetime / 60, "min"),
+                    seconds => (seconds, "s"),
+                };
+                write!(
+                    f,
+                    "It fetches a new token for almost every call: make it reuse each token until the token expires, \
+                     after {amount} {unit}."
+                )
+            }
             Self::MoreMemory { bytes } => write!(
                 f,
                 "Its tokens are evicted from the cache before they are reused: raise the cache size to {} MiB.",
@@ -78,7 +79,7 @@ impl fmt::Display for Advice {
     }
 }
 
-/// The L1 size that this many tokens need, or `None` if they already fit.
+/// The L1 size that this many tokens need, or `None` if they already fit. `usage` describes L1 as it is now.
 pub(super) fn suggest_l1_bytes(tokens: u64, usage: Usage) -> Option<u64> {
     let is_full = usage.bytes >= usage.limit / 10 * 9;
     let verdict_size = usage.bytes / usage.verdicts.max(1);

@@ -16,6 +16,7 @@ impl Default for DistinctCounter {
 impl DistinctCounter {
     /// All bits of `hash` must be uniformly distributed.
     pub(super) fn add(&mut self, hash: u64) {
+        // The lowest byte selects the register, so it is excluded from the count of leading zeros.
         let rank = (hash | 0xff).leading_zeros() as u8 + 1;
         if let Some(register) = self.0.get_mut(hash as usize % REGISTERS) {
             *register = rank.max(*register);

@@ -3,19 +3,19 @@
 //!
 //! Evidence from polls renews a lease only when Redis does not. So while Redis proofs arrive on time and the membership
 //! is stable, a node is *calm*: it polls one member with each proof. Otherwise it polls at *full speed*, several
-//! members in every period. The pace never affects safety, because a lease rests only on the evidence that a node
-//! really has.
+//! members in every *round* (200 ms by default). The pace never affects safety: fewer polls only yield less evidence.
 
 use core::time::Duration;
 
 use crate::gossip::Gossip;
 use crate::time::Moment;
 
-/// A feature flag, announced among the wire versions: the member fetches missing evidence itself when it loses Redis. A
-/// member of an older release lacks the flag, and needs all others to collect evidence at full speed.
+/// A feature flag that a member adds to the list of protocol versions that it supports (`speaks`). It says that the
+/// member polls for missing evidence itself when it loses Redis. A member of an older release lacks the flag, and
+/// relies on evidence that the others relay, so they must keep polling at full speed.
 pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
-/// With fewer poll periods in a lease, a node is never calm: it could not collect evidence after a missed proof.
-const MIN_PERIODS_PER_LEASE: u32 = 10;
+/// With fewer rounds per lease, a node is never calm: after a missed proof, it could not collect evidence in time.
+const MIN_ROUNDS_PER_LEASE: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::gossip) enum Pace {
@@ -55,7 +55,9 @@ impl Gossip {
         self.view.own_proof.map_or(Moment::ORIGIN, |at| at.plus(max_age))
     }
 
-    /// Whether Redis renews this node's lease, and carries its invalidations to the members.
+    /// Whether Redis renews this node's lease, and carries its invalidations to the members. This needs a recent proof,
+    /// a registration that all members know (`vouched`), that this node was not removed from the cluster (`forgotten`),
+    /// and that Redis has all of its invalidations of whole channels (none is `dirty`).
     pub(in crate::gossip) fn relies_on_redis(&self, now: Moment) -> bool {
         now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.dirty.is_empty()
     }
@@ -72,23 +74,23 @@ impl Gossip {
         self.config.lease / 4
     }
 
-    /// Chooses the pace of a round.
     pub(super) fn update_pace(&mut self, now: Moment) {
-        if !self.is_settled(now) {
+        if !self.may_be_calm(now) {
             self.speed_up(now);
         } else if matches!(self.pace, Pace::FullSpeed { until, .. } if now >= until) {
             self.pace = Pace::Calm { next_poll: now };
         }
     }
 
-    /// Whether the node may be calm: neither it nor a member of an older release depends on its polls.
-    fn is_settled(&self, now: Moment) -> bool {
+    /// Whether every member has a current release, every reachable member has responded and knows the membership (is
+    /// not *unsettled*), and this node is not known to have missed a message (no *gaps* in the sequence numbers).
+    fn may_be_calm(&self, now: Moment) -> bool {
         let needs_polls = self.view.iter().any(|(origin, member)| {
             let versions = &member.speaks.versions;
             let is_older = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);
             is_older || member.is_up && self.is_unsettled(origin, member)
         });
-        let has_time = self.config.lease / MIN_PERIODS_PER_LEASE >= self.config.period;
-        has_time && !needs_polls && self.recent.gaps(now).is_empty()
+        let has_enough_rounds = self.config.lease / MIN_ROUNDS_PER_LEASE >= self.config.period;
+        has_enough_rounds && !needs_polls && self.recent.gaps(now).is_empty()
     }
 }

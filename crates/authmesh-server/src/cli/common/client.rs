@@ -32,7 +32,6 @@ const TOKEN_FILE_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN_FILE";
 
 /// Timeout for a whole request, including the response body.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Large enough for a list of 4,096 members.
 const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 
@@ -161,7 +160,7 @@ impl AdminClient {
         self.runtime.block_on(self.send(request))
     }
 
-    /// Sends several `GET`s concurrently.
+    /// Sends three `GET`s concurrently.
     pub(crate) fn get_all(&self, paths: [&str; 3]) -> Result<[AdminResponse; 3], Failure> {
         let [a, b, c] = paths.map(|path| self.request(Method::GET, path));
         let (a, b, c) = (self.send(a?), self.send(b?), self.send(c?));
@@ -170,10 +169,8 @@ impl AdminClient {
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request, Failure> {
-        let url = self
-            .base_url
-            .join(path)
-            .map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
+        let url = self.base_url.join(path);
+        let url = url.map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
         let mut request = Request::new(method, url);
         request.headers_mut().insert(AUTHORIZATION, self.bearer_header.clone());
         Ok(request)
@@ -344,7 +341,8 @@ fn config_endpoint(config: &Config) -> Result<Option<(Url, String)>, Failure> {
     Ok(credential.map(|credential| (url, credential)))
 }
 
-/// Reads the credential that the local node has generated. Fails unless `url` is loopback, to keep the secret local.
+/// Reads the admin credential that a node on this machine has generated for itself. Fails unless `url` is loopback, to
+/// keep the secret local.
 fn generated_credential(url: &Url) -> std::io::Result<String> {
     if !is_loopback(url) {
         return Err(ErrorKind::NotFound.into());
@@ -397,7 +395,8 @@ fn is_loopback(url: &Url) -> bool {
 /// credential itself.
 fn read_credential(path: &Path, option: &str) -> Result<String, Failure> {
     let limit = Secret::MAX_BYTES as u64;
-    // Allow for UTF-16, which takes twice as much space, and for surrounding text.
+    // Allow for UTF-16, which takes twice as much space, and for surrounding white space and quotation marks, which
+    // `text::bare` strips.
     let bytes = File::open(path)
         .and_then(|file| read_up_to(file, 2 * limit + 64))
         .map_err(|error| {

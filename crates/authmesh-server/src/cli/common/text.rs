@@ -20,7 +20,6 @@ pub(crate) fn sanitize(text: &str) -> String {
     sanitize_up_to(text, MAX_SHOWN_CHARS)
 }
 
-/// Like [`sanitize`], with another limit for the length.
 pub(crate) fn sanitize_up_to(text: &str, max_chars: usize) -> String {
     let to_printable = |c: char| if c.is_control() || is_invisible(c) { '?' } else { c };
     let mut out: String = text.chars().take(max_chars).map(to_printable).collect();
@@ -96,16 +95,11 @@ pub(crate) fn format_validity(issued_at: Option<Unix>, expires_at: Option<Unix>,
         |at| format!("issued {}", format_time(at, now)),
     );
     match expires_at {
-        Some(at) if at > now => format!(
-            "{issued}, valid until {} UTC ({})",
-            format_time(at, now),
-            format_relative(at, now)
-        ),
-        Some(at) => format!(
-            "{issued}, was valid until {} UTC ({})",
-            format_time(at, now),
-            format_relative(at, now)
-        ),
+        Some(at) => {
+            let valid = if at > now { "valid" } else { "was valid" };
+            let (time, relative) = (format_time(at, now), format_relative(at, now));
+            format!("{issued}, {valid} until {time} UTC ({relative})")
+        }
         None => format!("{issued} UTC, no expiry"),
     }
 }

@@ -51,12 +51,8 @@ impl ConfigFile {
         let line = self.line(offset);
         let start = self.line_starts.get(line as usize - 1).copied().unwrap_or(0);
         // The parser may point into a character or past the end.
-        let column = self
-            .text
-            .char_indices()
-            .skip_while(|(at, _)| *at < start)
-            .take_while(|(at, _)| *at < offset)
-            .count();
+        let from_line_start = self.text.char_indices().skip_while(|(at, _)| *at < start);
+        let column = from_line_start.take_while(|(at, _)| *at < offset).count();
         Location::File {
             path: Arc::clone(&self.name),
             line: Some(line),

@@ -23,13 +23,13 @@ pub(crate) fn run(
 ) -> Option<Secret> {
     let token = read_admin_token(settings, problems, warnings);
     warn_if_guessable(settings, token.as_ref(), warnings);
-    let file = "admin.operators_file";
+    let file_setting = "admin.operators_file";
     // The file is reloaded, so an empty one may get operators later.
-    let is_file_empty = !has_operators && settings.file(file).is_some();
+    let is_file_empty = !has_operators && settings.file(file_setting).is_some();
     if is_file_empty && token.is_none() {
         let message = "names a file without operators, so no one can use the admin API until it has one: write one per line, as \
                        NAME:ROLE:CREDENTIAL.";
-        warnings.report(settings, file, message);
+        warnings.report(settings, file_setting, message);
     }
     let has_admin_api = token.is_some() || has_operators || is_file_empty;
     check_admin_listener(settings, has_admin_api, problems, warnings);
@@ -109,10 +109,10 @@ fn check_admin_listener(
 }
 
 fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    let clients = (0..settings.count("issuers")).map(|index| format!("issuers[{index}].logout.client_ids"));
-    let clients: Vec<String> = clients.collect();
-    let is_invalid = clients.iter().any(|path| settings.is_invalid(path));
-    let first_with_clients = clients.iter().find(|path| !settings.list(path).is_empty());
+    let paths = (0..settings.count("issuers")).map(|index| format!("issuers[{index}].logout.client_ids"));
+    let paths: Vec<String> = paths.collect();
+    let is_invalid = paths.iter().any(|path| settings.is_invalid(path));
+    let first_with_clients = paths.iter().find(|path| !settings.list(path).is_empty());
     if settings.address("logout.listen").is_none() {
         if let Some(path) = first_with_clients.filter(|_| !settings.is_invalid("logout.listen")) {
             let message = "is set, but there is no listener for logout tokens: set logout.listen.";
@@ -130,7 +130,7 @@ fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnos
     check_port(settings, "logout.listen", &others, "logout tokens", problems);
 }
 
-/// Rejects two settings that name the same identity header.
+/// Rejects two settings that name the same header for passing a claim to the protected service.
 fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
     // Many servers treat `_`, `-` and `.` in header names alike.
     let normalize = |name: &str| name.to_ascii_lowercase().replace(['_', '.'], "-");
@@ -141,10 +141,9 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
         };
         if let Some(other) = header_owners.insert(normalize(name), setting.path) {
             // Report the setting that the user has set.
-            let (culprit, other) = if settings.is_set(setting.path) {
-                (setting.path, other)
-            } else {
-                (other, setting.path)
+            let (culprit, other) = match settings.is_set(setting.path) {
+                true => (setting.path, other),
+                false => (other, setting.path),
             };
             let message = format!(
                 "is the same header as {other}: header names must differ in more than upper and lower case and `-`, \
@@ -199,15 +198,9 @@ fn check_at_least(settings: &ValueMap, problems: &mut Diagnostics, greater: &str
         return;
     }
     // Report the setting that the user has set. If both are set, report the greater.
-    let culprit = if settings.is_set(greater) || !settings.is_set(lesser) {
-        greater
-    } else {
-        lesser
-    };
-    let (relation, other, value) = if culprit == greater {
-        ("at least", lesser, lesser_value)
-    } else {
-        ("at most", greater, greater_value)
+    let (culprit, relation, other, value) = match settings.is_set(greater) || !settings.is_set(lesser) {
+        true => (greater, "at least", lesser, lesser_value),
+        false => (lesser, "at most", greater, greater_value),
     };
     let message = format!("must be {relation} {other}, which is {}.", format_duration(value));
     problems.report(settings, culprit, message);

@@ -92,12 +92,9 @@ fn check_issuer(settings: &ValueMap, problems: &mut Diagnostics) {
 fn check_key_ring(settings: &ValueMap, problems: &mut Diagnostics) {
     let setting = "tokens.key_ring_file";
     let read = |setting: &str| source::read_text(settings.file(setting)?, MAX_KEY_RING_BYTES).ok();
-    let keys = read(setting).filter(|keys| !keys.trim().is_empty());
-    let cluster = read("cluster.key_ring_file");
-    if keys
-        .zip(cluster)
-        .is_some_and(|(keys, cluster)| keys.trim() == cluster.trim())
-    {
+    let ring = read(setting).filter(|ring| !ring.trim().is_empty());
+    let rings = ring.zip(read("cluster.key_ring_file"));
+    if rings.is_some_and(|(ring, cluster_ring)| ring.trim() == cluster_ring.trim()) {
         let message = "has the same keys as cluster.key_ring_file, so every service in the cluster could sign \
                        tokens: create a separate key ring.";
         problems.report(settings, setting, message);

@@ -14,27 +14,26 @@ pub(crate) struct ValueEntry {
     pub(crate) setting: &'static Setting,
     /// `None` if the setting is unset or invalid.
     pub(crate) value: Option<Value>,
-    /// Whether the value was rejected, or is required but missing.
+    /// Whether the value was rejected, or is required but missing. Checks that depend on it should be skipped.
     pub(crate) is_invalid: bool,
     /// Where the user set the value. For a default, the location of the section.
     pub(crate) location: Location,
     /// Whether the file or the environment contains the setting.
     pub(crate) is_set: bool,
-    /// The name of the provider preset that supplies the value, if one does.
+    /// The name of the *preset* (built-in settings for an identity provider) that supplies the value, if one does.
     pub(crate) preset: Option<&'static str>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ValueMap {
     pub(crate) entries: BTreeMap<String, ValueEntry>,
-    /// Number of instances of each repeated section.
+    /// Number of instances of each repeated section, such as `[[issuers]]`.
     pub(crate) counts: BTreeMap<&'static str, usize>,
 }
 
 impl ValueMap {
-    /// Number of instances of a repeated section.
-    pub(crate) fn count(&self, group: &str) -> usize {
-        self.counts.get(group).copied().unwrap_or(0)
+    pub(crate) fn count(&self, section: &str) -> usize {
+        self.counts.get(section).copied().unwrap_or(0)
     }
 
     pub(crate) fn value(&self, path: &str) -> Option<&Value> {
@@ -46,12 +45,10 @@ impl ValueMap {
         matches!(self.value(path), Some(Value::Bool(true)))
     }
 
-    /// Whether the value was rejected, or is required but missing. Checks that depend on it should be skipped.
     pub(crate) fn is_invalid(&self, path: &str) -> bool {
         self.entries.get(path).is_some_and(|entry| entry.is_invalid)
     }
 
-    /// Whether the file or the environment contains the setting.
     pub(crate) fn is_set(&self, path: &str) -> bool {
         self.entries.get(path).is_some_and(|entry| entry.is_set)
     }
@@ -124,14 +121,13 @@ impl ValueMap {
         }
     }
 
-    /// Where the user set the value. For a default, the location of the section.
     pub(crate) fn location(&self, path: &str) -> Location {
         self.entries
             .get(path)
             .map_or(Location::Missing, |entry| entry.location.clone())
     }
 
-    /// Converts a value to the type of its field. `path` has the form of [`Setting::path`], and `index` fills its `[]`.
+    /// Converts a value to the type of its field. `index` fills the `[]` in a `path` such as `issuers[].url`.
     pub(crate) fn typed<T: FromValue>(&self, path: &str, index: usize) -> Result<T, ConfigProblem> {
         let path = schema::numbered(path, index);
         let entry = self.entries.get(&path);

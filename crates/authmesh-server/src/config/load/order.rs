@@ -1,6 +1,6 @@
 //! Pairs of settings of which one must not exceed the other.
 //!
-//! Defaults adapt to what the user sets: `soft_lifetime = "2h"` also raises the default of `lifetime_ceiling`.
+//! Defaults adapt to what the user sets: raising `gossip.probe_period` also raises the default of `gossip.suspicion`.
 
 use std::collections::BTreeMap;
 
@@ -59,6 +59,7 @@ pub(crate) fn adjust_defaults(settings: &mut ValueMap, group: Option<&str>, inde
                 continue;
             }
             let is_adjustable = |path: &String| settings.is_default(path) && !new_defaults.contains_key(path);
+            // If the two must differ, the adjusted default becomes twice or half the other value.
             let (path, new_amount) = match (is_adjustable(greater), is_adjustable(lesser)) {
                 (true, _) if *may_be_equal => (greater, low),
                 (true, _) => (greater, low.saturating_mul(2)),

@@ -43,7 +43,7 @@ pub(super) fn read(fields: Vec<(String, String)>) -> Result<(DevClaims, DevAlg),
                 ));
             }
         }
-        // Only known names get here, so `seen_names` has at most eleven entries.
+        // Only known names get here, so the linear search of `seen_names` stays short.
         seen_names.push(name);
     }
     Ok((claims, alg))

@@ -18,14 +18,14 @@ const JWKS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Startup {
-    /// Cancelled when requests can stop waiting for the revocations. Here, cancelling only signals an event.
+    /// Both tokens are used as one-time signals. This one is cancelled when requests stop waiting for the revocations.
     serving: CancellationToken,
     /// Cancelled when the wait for the JWKS is over too.
     ended: CancellationToken,
 }
 
 impl Startup {
-    /// Starts tracking. If Redis or an issuer is unavailable, the start-up times out and the node recovers later.
+    /// Begins the phase. If Redis or an issuer is unavailable, the start-up times out and the node recovers later.
     pub(crate) fn begin(mesh: &AuthMesh, stop: &CancellationToken) -> Self {
         let startup = Self::default();
         let (task_startup, mesh, stop) = (startup.clone(), mesh.clone(), stop.clone());

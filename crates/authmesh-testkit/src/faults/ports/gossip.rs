@@ -1,5 +1,5 @@
 //! Injects faults into the `Gossip` port. `forward` passes a call to the wrapped adapter, and may run more than once.
-//! `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is an incoming event.
+//! `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is an incoming event, such as a broadcast.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
             let kind = MessageKind {
                 to_call: |event: &GossipEvent| Call::Hear(Heard::from_event(event)),
                 copy: Heard::copy,
+                // A fault that fails an event drops it, because the stream has no error event.
                 replacement: || None,
             };
             Ok(Box::pin(FaultyStream::new(events, self.faults.clone(), kind)) as GossipStream)

@@ -1,4 +1,5 @@
-//! Passes events between the gossip adapter (the *port*), the node's state machine, and the modules above the node.
+//! Passes events between the gossip adapter (the *port*), the node's state machine, and its *extensions*: modules such
+//! as the cache, which serve their own kinds of request. An *origin* is the ID of a node's process.
 
 mod rejections;
 mod report;
@@ -38,10 +39,8 @@ impl fmt::Debug for DatagramSealer {
 
 impl DatagramSeal for DatagramSealer {
     fn seal(&self, plain: &[u8]) -> Vec<u8> {
-        let codec = &self.0;
-        codec
-            .sealer()
-            .seal(Kind::Datagram, &Context::new(), codec.nonce(), plain)
+        let sealer = self.0.sealer();
+        sealer.seal(Kind::Datagram, &Context::new(), self.0.nonce(), plain)
     }
 
     fn open(&self, envelope: &[u8]) -> Result<Vec<u8>, OpenError> {
@@ -71,7 +70,6 @@ pub(crate) fn port_peer(peer: &Peer) -> Option<GossipPeer> {
     })
 }
 
-/// What the gossip adapter needs to know about this node.
 pub(crate) fn gossip_node(node: &Node) -> GossipNode {
     GossipNode {
         origin: node.origin,
@@ -81,7 +79,7 @@ pub(crate) fn gossip_node(node: &Node) -> GossipNode {
     }
 }
 
-/// Opens the gossip adapter. Logs a failure and returns `None`.
+/// Opens the gossip adapter. Returns `None` without gossip, or on a failure, after which the caller retries.
 pub(super) async fn open(node: &Node) -> Option<GossipStream> {
     match node.gossip()?.open(gossip_node(node)).await {
         Ok(stream) => Some(stream),
@@ -92,8 +90,8 @@ pub(super) async fn open(node: &Node) -> Option<GossipStream> {
     }
 }
 
-/// Converts a gossip event into an input for the machine, with a response channel if the event is a request. Requests
-/// that an [`Extension`](super::Extension) serves yield no input.
+/// Converts a gossip event into an input for the machine, with a response channel if the event is a request (`Asked`).
+/// Requests that an [`Extension`](super::Extension) serves yield no input.
 pub(super) fn from_gossip(
     node: &Arc<Node>,
     event: GossipEvent,
@@ -118,8 +116,9 @@ pub(super) fn from_gossip(
             };
             return (Some(input), Some(asked.answer));
         }
-        GossipEvent::Slow(late) => {
-            tracing::warn!(target: TARGET, late_ms = late.as_millis(), "this node is so slow that other members may consider it dead");
+        GossipEvent::Slow(timer_lag) => {
+            let late_ms = timer_lag.as_millis();
+            tracing::warn!(target: TARGET, late_ms, "this node is so slow that other members may consider it dead");
             return (None, None);
         }
     };
@@ -136,11 +135,8 @@ pub(super) async fn exchange(node: &Node, to: &Peer, request: Vec<u8>, by_stream
         false => port.ask(&to, request),
     };
     let timer = node.start_timer();
-    let (answer, error) = split_result(
-        tokio::time::timeout(EXCHANGE_TIMEOUT, call)
-            .instrument(span.clone())
-            .await,
-    );
+    let call = tokio::time::timeout(EXCHANGE_TIMEOUT, call).instrument(span.clone());
+    let (answer, error) = split_result(call.await);
     if let Some(error) = error {
         span.record("error.type", error);
     }

@@ -1,5 +1,6 @@
 //! Stores in L2 each issuer's JWKS with its *generation* (a cluster-wide version number), and its rate limit for
 //! fetches. A third entry holds the *lease* (single-flight lock) during a fetch, and then the *ticket* (its outcome).
+//! In names, a *set* is a JWKS, and `asked` is the time at which it was fetched from the issuer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +23,8 @@ const JWKS_NAMESPACE: &str = "authmesh/keys";
 const TICKET_NAMESPACE: &str = "authmesh/keys/ticket";
 const BUDGET_NAMESPACE: &str = "authmesh/keys/budget";
 const OVER_BUDGET_NAMESPACE: &str = "authmesh/keys/drip";
-/// By how much the announcement of a generation may outlive the trust in its JWKS. Announcements are stored as
-/// revocations, and nodes reject revocations that live longer than 8 days.
+/// By how much the announcement of a generation may outlive the trust in its JWKS. An announcement is stored as a
+/// revocation (*mark*) with the generation in `not_before`, and nodes reject revocations that live longer than 8 days.
 const MAX_ANNOUNCEMENT_MARGIN: Duration = Duration::from_secs(12 * 3_600);
 
 /// The keyed hashes that identify an issuer's data: `scope` in the revocation table, and the others in L2.
@@ -53,7 +54,7 @@ impl IssuerNames {
 
 #[derive(Debug)]
 pub(super) struct L2State {
-    /// The JWKS in L2, if it can be trusted: described for the refresh machine, and parsed.
+    /// The JWKS in L2, if it can be trusted: a summary for the state machine of the refresh, and the parsed keys.
     pub(super) set: Option<(SharedSet, ParsedJwks)>,
     pub(super) ticket: TicketState,
     pub(super) stored: StoredSet,
@@ -97,7 +98,7 @@ impl Issuer {
         L2State { set, ticket, stored }
     }
 
-    /// Validates a JWKS from another node, and describes it for the refresh machine. `None` if it cannot be trusted.
+    /// Validates a JWKS from another node, and summarizes it for the state machine. `None` if it cannot be trusted.
     /// `is_new_fetch` says that the issuer was called after this node asked for the JWKS.
     pub(super) fn accept_shared(
         &self,
@@ -114,6 +115,7 @@ impl Issuer {
         let age = set.age(node.now().wall, node.max_skew);
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let Some(age) = age.filter(|age| *age < max_trust_age) else {
+            // The JWKS seems too old, or fetched in the future. Remember it for `skewed_generation`.
             let jwks = self.parse(set).ok();
             *self.skewed_jwks.lock() = jwks.map(|jwks| (jwks.shared.generation, jwks.set));
             return None;
@@ -148,14 +150,14 @@ impl Issuer {
 
     fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::KeySet> {
         let Ok(Stored {
-            incarnation: epoch,
-            generation,
+            incarnation: log_id,
+            generation: l2_version,
             content: Content::Record { expires, sealed },
         }) = Stored::decode(bytes)
         else {
             return None;
         };
-        let place = (epoch, generation);
+        let place = (log_id, l2_version);
         match keys::KeySet::open(&node.codec.sealer(), &self.names.set, place, expires, &sealed) {
             Ok(set) => Some(set),
             Err(error) => {
@@ -191,6 +193,7 @@ impl Issuer {
                     }
                 }
             }
+            // A writer's block on a key. Only cached application data has these.
             Content::Hold(_) => TicketState::Unknown,
         }
     }
@@ -211,9 +214,10 @@ impl Issuer {
         ttl: Duration,
     ) -> (LeaseEnd, Option<Place>) {
         match node.take_lease(self.names.ticket, nonce, replaces, ttl).await {
-            Some(LeaseOutcome::Taken(epoch, generation)) => (LeaseEnd::Taken, Some((epoch, generation))),
+            Some(LeaseOutcome::Taken(log_id, l2_version)) => (LeaseEnd::Taken, Some((log_id, l2_version))),
             Some(LeaseOutcome::Held(holder)) => (LeaseEnd::Held(holder), None),
             Some(LeaseOutcome::Present) => (LeaseEnd::Present, None),
+            // L2 cannot store a value: the revocation log does not exist yet, or a writer has blocked the key.
             Some(LeaseOutcome::Unborn | LeaseOutcome::OnHold) | None => (LeaseEnd::Unknown, None),
         }
     }
@@ -290,7 +294,8 @@ impl Issuer {
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let lifetime = max_trust_age + (max_trust_age / 4).min(MAX_ANNOUNCEMENT_MARGIN);
         let body = scope_mark(node, ScopeKind::KeySet, self.names.scope, generation, lifetime);
-        // No JWKS is older than generation 1. An issuer without a valid token yet may be made up.
+        // Generation 1 has no older JWKS to exclude. An issuer is *on trial* if it only matched a URL pattern and has
+        // had no valid token yet, so an attacker may have invented it.
         if is_standalone || self.on_trial() || generation <= 1 || !node.may_send(body.kind()) {
             return;
         }

@@ -1,5 +1,6 @@
 //! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, a few nodes chosen by
-//! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version.
+//! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version, and `asked` is
+//! the time at which it was fetched. A `SharedSet` summarizes a received JWKS for the state machine of the refresh.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +68,7 @@ impl Issuer {
         let needed_kid = self.wanted_kid().filter(|_| why == Why::UnknownKid);
         let question = KeyQuestion {
             issuer: self.scope(),
+            // Zeros mean that this node has no trusted JWKS (`Cold`).
             have: current.map_or((0, 0), |keys| match why {
                 Why::Cold => (0, 0),
                 _ => (keys.generation(), keys.shared.asked),
@@ -76,6 +78,7 @@ impl Issuer {
                 _ => 0,
             },
             kid: needed_kid.as_deref().map(Into::into),
+            // Another node (`Asked`) or an operator wants a refresh, so the owner must call the issuer again.
             afresh: matches!(why, Why::Asked | Why::Operator),
         };
         let request = send_request(node, &**gossip, owner, question.encode());
@@ -100,11 +103,10 @@ impl Issuer {
         self: &Arc<Self>,
         node: &Arc<Node>,
     ) -> Result<(SharedSet, ParsedJwks), Option<Duration>> {
-        // Anyone can invent issuers, so an issuer without a valid token yet gets only one batch.
-        let max_members = if self.on_trial() {
-            SEARCH_BATCH_SIZE
-        } else {
-            MAX_SEARCHED_MEMBERS
+        // An issuer *on trial* only matched a URL pattern, and has had no valid token. An attacker may have made it up.
+        let max_members = match self.on_trial() {
+            true => SEARCH_BATCH_SIZE,
+            false => MAX_SEARCHED_MEMBERS,
         };
         let members = node.random_members(max_members);
         let search = async {
@@ -170,8 +172,10 @@ impl Issuer {
         }
         let kid = question.kid.as_deref();
         let is_sufficient = |keys: &Keys| {
-            let is_new = keys.shared.asked > question.have.1;
+            let (_, requester_fetched_at) = question.have;
+            let is_new = keys.shared.asked > requester_fetched_at;
             let has_kid = kid.is_none_or(|kid| keys.set.names(kid));
+            // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
             keys.generation() >= question.generation && has_kid && (is_new || kid.is_some() || question.generation > 0)
         };
         // The trusted JWKS as a response, and whether it satisfies the request.
@@ -186,15 +190,19 @@ impl Issuer {
             return answer;
         }
         // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
+        let may_ask_owners = false;
         let completed = match kid {
-            _ if !self.is_trusted(node.boot()) => self.await_keys_without_owners(node).await,
-            Some(kid) => match self.await_key(node, kid, false, |set| set.names(kid)).await {
+            _ if !self.is_trusted(node.boot()) => self
+                .await_refresh(node, 0, may_ask_owners, |machine, now| machine.want_set(now))
+                .await
+                .map(|completed| completed.proves_absence),
+            Some(kid) => match self.await_key(node, kid, may_ask_owners, |set| set.names(kid)).await {
                 Ok(_) => Ok(false),
                 Err(VerifyError::UnknownKey) => Ok(true),
                 Err(error) => Err(error),
             },
             None => self
-                .await_new_refresh(node, false, question.afresh)
+                .await_new_refresh(node, may_ask_owners, question.afresh)
                 .await
                 .map(|completed| completed.proves_absence),
         };
@@ -211,14 +219,6 @@ impl Issuer {
         };
         answer.unwrap_or(KeyAnswer::Nothing)
     }
-
-    /// Gets the first JWKS without waiting for other members. Returns whether the fetch began after this call.
-    async fn await_keys_without_owners(self: &Arc<Self>, node: &Arc<Node>) -> Result<bool, VerifyError> {
-        let completed = self
-            .await_refresh(node, 0, false, |machine, now| machine.want_set(now))
-            .await?;
-        Ok(completed.proves_absence)
-    }
 }
 
 /// Sends a request, and retries if the member hangs up. That happens after a key rotation, when all nodes send their
@@ -229,7 +229,6 @@ async fn send_request(node: &Node, port: &dyn Gossip, owner: &GossipPeer, questi
         match port.pull(owner, question.clone()).await {
             Ok(answer) => return Some(answer),
             Err(PortError::Unknown(_)) if sent_at.elapsed() < HANGUP_WINDOW => {}
-            // The member is unavailable.
             Err(_) => return None,
         }
         let [jitter] = node.random();

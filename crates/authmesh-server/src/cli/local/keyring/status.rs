@@ -68,11 +68,12 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
     if let Some(settings) = &config.tokens
         && has_same_naming_key(&settings.key_ring_file, &ring)
     {
+        // This is the key ring of token records, so count the rows of their database table instead.
         return table::show(&file, &ring, settings, io);
     }
-    let count = count_in_redis(&config, io.now)?;
+    let counts = count_in_redis(&config, io.now)?;
     let cluster_file = config.cluster.key_ring_file.as_deref();
-    if count.is_some()
+    if counts.is_some()
         && cluster_file.is_some_and(|path| path != file && path.exists() && !has_same_naming_key(path, &ring))
     {
         return Err(Failure::new(format!(
@@ -82,7 +83,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
             path_name(&file)
         )));
     }
-    show(&file, &ring, count.as_ref(), io)
+    show(&file, &ring, counts.as_ref(), io)
 }
 
 /// Whether `file` holds the same key ring as `ring`, possibly before or after a rotation. Only the encryption keys
@@ -106,12 +107,8 @@ fn count_in_redis(config: &Config, now: Unix) -> Result<Option<KeyCounts>, Failu
 }
 
 pub(super) fn print_title(file: &Path, ring: &KeyRing, io: &mut Io<'_>) -> Result<(), Failure> {
-    writeln!(
-        io.stdout,
-        "key ring {}   naming key {}",
-        path_name(file),
-        ring.naming_id()
-    )?;
+    let (path, naming_id) = (path_name(file), ring.naming_id());
+    writeln!(io.stdout, "key ring {path}   naming key {naming_id}")?;
     Ok(())
 }
 

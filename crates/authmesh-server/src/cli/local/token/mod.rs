@@ -46,11 +46,8 @@ fn key_name(kid: Option<&str>, algorithm: &str) -> String {
 fn describe_binding(jkt: Option<&str>, certificate: Option<&str>) -> String {
     let key = jkt.map(|jkt| format!("to key {} (every request needs a DPoP proof)", sanitize(jkt)));
     let certificate = certificate.map(|sha256| format!("to client certificate {} (mutual TLS)", sanitize(sha256)));
-    [key, certificate]
-        .into_iter()
-        .flatten()
-        .collect::<Vec<_>>()
-        .join(", and ")
+    let bindings: Vec<String> = key.into_iter().chain(certificate).collect();
+    bindings.join(", and ")
 }
 
 /// Prints the claims and the key of a token that passed the offline verification.

@@ -98,6 +98,7 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
             outcome.steady_from.map_or_else(|| "not seen".into(), format_millis),
         ]);
         outcomes.push(outcome);
+        // `steady_from` is when the unbroken series of rejections began. Stop without one, or if no further run fits.
         if outcome.steady_from.is_none() || (time_left < series::SETTLE_TIME * 2 && run < args.runs) {
             break;
         }
@@ -121,7 +122,6 @@ fn report(outcomes: &[RunOutcome], planned_runs: u32, io: &mut Io<'_>) -> Result
         writeln!(io.stdout, "\nA revoked token still worked after {last_accepted}.")?;
         return Ok(Exit::No);
     }
-    // `steady_from` is when the unbroken series of rejections began. The token may have worked until then.
     let max_delay = outcomes.iter().filter_map(|outcome| outcome.steady_from).max();
     writeln!(
         io.stdout,
@@ -162,16 +162,13 @@ impl Revoker<'_> {
 fn fetch_token(command: &str) -> Result<Token, Failure> {
     let mut shell = shell(command);
     let mut output = Ok(Vec::new());
-    let exit_status = shell
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .and_then(|mut child| {
-            if let Some(stdout) = child.stdout.take() {
-                output = read_up_to(stdout, MAX_TOKEN_BYTES);
-            }
-            child.wait()
-        });
+    shell.stdin(Stdio::null()).stdout(Stdio::piped());
+    let exit_status = shell.spawn().and_then(|mut child| {
+        if let Some(stdout) = child.stdout.take() {
+            output = read_up_to(stdout, MAX_TOKEN_BYTES);
+        }
+        child.wait()
+    });
     check_exit_status("--token", &exit_status)?;
     let output = output.map_err(|error| Failure::new(format!("--token: {}", sanitize(&error.to_string()))))?;
     extract_token(&output).map_err(|reason| Failure::new(format!("--token: the output of the command {reason}")))

@@ -124,8 +124,7 @@ impl Prober {
         Ok(())
     }
 
-    /// Sends the requests. After the warm-up, `start_sender` starts the revocation, and `result_receiver` gets its
-    /// result.
+    /// Sends the requests. After the warm-up, `start_sender` starts the revocation. `result_receiver` gets its result.
     async fn run(
         &self,
         time_limit: Duration,
@@ -133,6 +132,7 @@ impl Prober {
         mut result_receiver: oneshot::Receiver<Result<(), Failure>>,
     ) -> Result<Measurement, Failure> {
         let started = Instant::now();
+        // When the revocation began, and how long it took.
         let (mut revoked_at, mut revocation_time) = (None::<Instant>, None);
         let (mut series, mut in_flight) = (Series::default(), JoinSet::new());
         let mut ticks = tokio::time::interval(PROBE_INTERVAL);
@@ -151,8 +151,9 @@ impl Prober {
                 }
                 Some(Ok((sent_at, status))) = in_flight.join_next() => {
                     let result = status.map_or(ProbeResult::Inconclusive, ProbeResult::from_status);
-                    if let Some(sent_at) = revoked_at.and_then(|revoked_at| sent_at.checked_duration_since(revoked_at)) {
-                        series.add(sent_at, result);
+                    // Only requests that were sent after the start of the revocation count.
+                    if let Some(delay) = revoked_at.and_then(|revoked_at| sent_at.checked_duration_since(revoked_at)) {
+                        series.add(delay, result);
                     }
                 }
                 revoke_result = &mut result_receiver, if revoked_at.is_some() && revocation_time.is_none() => {
@@ -163,10 +164,8 @@ impl Prober {
             let elapsed = revoked_at.map(|revoked_at| revoked_at.elapsed()).unwrap_or_default();
             if let Some(revocation_time) = revocation_time.filter(|_| series.steady_from(elapsed).is_some()) {
                 let outcome = series.outcome(revocation_time, elapsed);
-                return Ok(Measurement {
-                    outcome,
-                    duration: started.elapsed(),
-                });
+                let duration = started.elapsed();
+                return Ok(Measurement { outcome, duration });
             }
         }
         let elapsed = revoked_at.map(|revoked_at| revoked_at.elapsed()).unwrap_or_default();
@@ -174,10 +173,8 @@ impl Prober {
             steady_from: None,
             ..series.outcome(revocation_time.unwrap_or(elapsed), elapsed)
         };
-        Ok(Measurement {
-            outcome,
-            duration: started.elapsed(),
-        })
+        let duration = started.elapsed();
+        Ok(Measurement { outcome, duration })
     }
 
     fn headers(&self) -> HeaderMap {

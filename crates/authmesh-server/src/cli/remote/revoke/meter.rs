@@ -12,7 +12,7 @@ pub(super) struct ProgressMeter {
     /// Follows the numbers, as in `5 of 9 revoked`.
     label: &'static str,
     total: u64,
-    /// Number of entries that were done before this run.
+    /// How many items an earlier, interrupted command has done. They do not count towards the rate.
     initial_count: u64,
     /// This time and `last_printed` are measured from the start of the command.
     start: Duration,

@@ -35,7 +35,6 @@ pub(crate) fn is_token(text: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
-/// Rejects an empty string, and one with more than `max` bytes.
 pub(crate) fn check_length(text: &str, max: usize) -> RuleResult {
     if text.is_empty() {
         return Err("is empty".into());
@@ -173,7 +172,7 @@ pub(crate) fn certificate_header(text: &str) -> RuleResult {
     }
 }
 
-/// Headers that authmesh reads for another purpose, apart from [`RESERVED_HEADERS`].
+/// Headers that authmesh reads for another purpose, so they cannot carry a token. Nor can [`RESERVED_HEADERS`].
 pub(crate) const REQUEST_HEADERS: [&str; 9] = [
     "dpop",
     "x-forwarded-for",
@@ -252,7 +251,7 @@ pub(crate) fn typ(text: &str) -> RuleResult {
     Err("is not a media type: write it as in \"at+jwt\" (RFC 7515 section 4.1.9)".into())
 }
 
-/// The name or a parameter of a provider preset. The preset does the remaining validation.
+/// The name or a parameter of a *preset* (built-in settings for a provider), which does the remaining validation.
 pub(crate) fn preset_value(text: &str) -> RuleResult {
     check_length(text, MAX_URL_BYTES)
 }
@@ -379,7 +378,7 @@ pub(crate) fn jwks_url(text: &str) -> RuleResult {
     Ok(())
 }
 
-/// A sign-out request: a method and a URL with placeholders. The sign-out client validates the URL.
+/// A request that signs a user out at the provider: a method, and a URL with placeholders that is fully checked later.
 pub(crate) fn request(text: &str) -> RuleResult {
     check_length(text, MAX_URL_BYTES)?;
     let is_url = |url: &str| {

@@ -101,7 +101,7 @@ pub(super) async fn refresh(
     for (issuer, result) in results.await {
         match result {
             None if is_single_issuer => return Err(Problem::from(RevokeError::UnknownIssuer)),
-            // The node has no JWKS for this issuer, because it sends the issuer's tokens to the provider.
+            // The node has no JWKS for this issuer, because it checks the issuer's tokens by introspection.
             None => {}
             Some(result) => issuers.push(IssuerRefreshResult {
                 issuer,
@@ -121,7 +121,7 @@ pub(super) async fn warm(
         let detail = format!("a request may contain at most {MAX_TOKENS} tokens: split the list into several requests");
         return Err(Problem::new(problem::BODY, detail));
     }
-    // A malformed string counts as a rejected token.
+    // Extracts each token from text that was pasted with it. If that fails, the verifier rejects the whole string.
     let tokens = body
         .tokens
         .into_iter()

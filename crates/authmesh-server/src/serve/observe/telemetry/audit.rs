@@ -32,7 +32,8 @@ pub(super) fn retry_policy() -> RetryPolicy {
         .with_max_delay(MAX_RETRY_DELAY)
 }
 
-/// This and the next two types count the `queued` events, because a full OpenTelemetry queue drops events silently.
+/// The provider, its logger and its exporter share a count of the `queued` events. OpenTelemetry's own queue would drop
+/// events silently when it is full.
 #[derive(Debug, Clone)]
 pub(crate) struct TrailLoggerProvider {
     pub(crate) sdk: SdkLoggerProvider,

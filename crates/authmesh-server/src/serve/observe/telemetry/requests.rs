@@ -23,6 +23,7 @@ pub(crate) fn span(method: &Method, route: &'static str, headers: &HeaderMap) ->
         }
         _ => "_OTHER",
     };
+    // Makes the new span a child of the trace context in the headers.
     continued(headers, || {
         tracing::debug_span!(
             target: SPAN_TARGET,
@@ -40,7 +41,7 @@ pub(crate) fn record_status(span: &Span, status: StatusCode) {
     span.record("http.response.status_code", status.as_u16());
 }
 
-/// Middleware that creates a span for every request, for listeners with few requests.
+/// Middleware that creates a span for every request. Because of that cost, only listeners with little traffic use it.
 pub(crate) async fn traced(route: &'static str, request: Request, next: Next) -> Response {
     let span = span(request.method(), route, request.headers());
     let response = next.run(request).instrument(span.clone()).await;

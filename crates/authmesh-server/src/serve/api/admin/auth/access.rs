@@ -54,7 +54,7 @@ impl Sender {
 pub(crate) struct AdminAccess {
     credentials: RwLock<Credentials>,
     sessions: Mutex<Vec<Session>>,
-    /// Unique to the process, because browsers send cookies to every port of a host.
+    /// Unique to the process. Cookies ignore ports, so nodes on one host would otherwise overwrite each other's cookie.
     cookie_name: String,
     one_time_code: Mutex<Option<String>>,
 }
@@ -134,6 +134,7 @@ impl AdminAccess {
 
     /// Opens a session with a credential or the one-time code. Returns the cookie to set.
     pub(crate) fn sign_in(&self, presented: &str, is_https: bool) -> Option<(Sender, String)> {
+        // Strips white space and quotation marks that were pasted with the credential.
         let presented = text::bare(presented);
         let redeemed_credential = self.redeem_code(presented);
         let presented = redeemed_credential.as_ref().map_or(presented, Secret::expose);
