@@ -23,7 +23,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// How long a node may accept a revoked token without reporting that it is blind. The sum of the lease (3 s), the
 /// longest Redis failover (2.6 s with a node timeout of 1 s), the interval at which nodes compare log positions (1 s),
 /// and 0.5 s for the request itself on a busy machine.
-pub const BLINDNESS: Duration = Duration::from_millis(7_100);
+pub const MAX_BLIND_TIME: Duration = Duration::from_millis(7_100);
 
 /// How many times a scenario is tried while it is "not staged", meaning that its intended fault did not happen.
 pub const MAX_ATTEMPTS: usize = 3;
@@ -36,7 +36,7 @@ pub struct Scenario {
     pub name: &'static str,
     pub fault: &'static str,
     /// The expected behaviour.
-    pub holds: &'static str,
+    pub expected: &'static str,
     /// The processes and the network that it needs.
     pub shape: fn() -> Shape,
     /// Injects the faults.
@@ -236,7 +236,9 @@ impl Drill {
             recorder,
             minutes,
             outcome: Outcome::default(),
-            bounds: Bounds { blindness: BLINDNESS },
+            bounds: Bounds {
+                blindness: MAX_BLIND_TIME,
+            },
             errors_excused: false,
             initial_resources: Vec::new(),
         };
@@ -483,7 +485,7 @@ impl Drill {
     /// Number of JWKS and discovery requests that reached the identity providers.
     pub fn idp_calls(&self) -> u64 {
         let providers = self.world.idps.iter();
-        providers.map(|idp| idp.key_sets() + idp.discoveries()).sum()
+        providers.map(|idp| idp.jwks_requests() + idp.discoveries()).sum()
     }
 
     fn resources(&mut self) -> Vec<Resources> {

@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         for scenario in &all_scenarios {
             println!(
                 "{:>3}  {:<24} {:<52} {}",
-                scenario.number, scenario.name, scenario.fault, scenario.holds
+                scenario.number, scenario.name, scenario.fault, scenario.expected
             );
         }
         return ExitCode::SUCCESS;
@@ -182,7 +182,7 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     let mut text = format!(
         "{clear_line}{label}  {verdict} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
         duration.as_secs(),
-        findings.questions,
+        findings.verifications,
         findings.revocations,
         findings.changes,
         outcome.healed_in,

@@ -24,7 +24,7 @@ macro_rules! scenario {
             number: "",
             name: "control",
             fault: "",
-            holds: "",
+            expected: "",
             shape: $shape,
             run: |drill| Box::pin($run(drill)),
         }

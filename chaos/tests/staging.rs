@@ -10,7 +10,7 @@ const WITHOUT_PROOF: Scenario = Scenario {
     number: "0",
     name: "without-proof",
     fault: "",
-    holds: "",
+    expected: "",
     shape: || Shape {
         nodes: 2,
         embedded: 1,

@@ -216,7 +216,7 @@ impl key_source::KeyServer for HttpUpstream {
     }
 
     fn requests(&self) -> u64 {
-        self.0.key_sets()
+        self.0.jwks_requests()
     }
 
     fn bypassed_caches(&self) -> bool {

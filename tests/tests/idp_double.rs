@@ -34,7 +34,7 @@ async fn requests_are_recorded() {
     send(client.get(idp.issuer() + "/elsewhere"))
         .await
         .expect(404, "an unknown path");
-    assert_eq!((idp.key_sets(), idp.discoveries()), (2, 1));
+    assert_eq!((idp.jwks_requests(), idp.discoveries()), (2, 1));
     let asked: Vec<_> = idp
         .asked()
         .into_iter()

@@ -59,7 +59,7 @@ async fn slow_refreshes_do_not_delay_requests() {
     for manner in [MockBehavior::Silent, MockBehavior::Dripping(Duration::from_secs(1))] {
         let idp = IdpDouble::start().await;
         let mesh = Arc::new(started(&idp).await);
-        let before = idp.key_sets();
+        let before = idp.jwks_requests();
         // Change the key set, because the response for an unchanged one would have no body.
         idp.rotate(true);
         idp.behave(manner);
@@ -92,7 +92,7 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
     };
     let mesh = Arc::new(node(&[&idp], policy).await);
     verify(&mesh, &idp.token("first")).await.unwrap();
-    let (before, begin) = (idp.key_sets(), Instant::now());
+    let (before, begin) = (idp.jwks_requests(), Instant::now());
     let flood = tokio::spawn({
         let (mesh, template) = (Arc::clone(&mesh), idp.token("mallory"));
         async move {
@@ -120,7 +120,7 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
     // The budget consists of the burst and one fetch per started period.
     let periods = begin.elapsed().as_secs() / policy.unknown_kid_period.as_secs();
     let budget = u64::from(policy.unknown_kid_burst) + periods + 1;
-    let seen = idp.key_sets() - before;
+    let seen = idp.jwks_requests() - before;
     assert!(
         (1..=budget).contains(&seen),
         "{seen} requests, but only {budget} are allowed"
@@ -134,11 +134,11 @@ async fn requests_beyond_the_budget_fail_immediately() {
     let mesh = started(&idp).await;
     let mut beyond_budget = 0;
     for n in 0..60 {
-        let before = idp.key_sets();
+        let before = idp.jwks_requests();
         let answer = verify(&mesh, &idp.token_of_unknown_kid(&format!("unknown-{n}"))).await;
         if could_not_ask(&answer) {
             beyond_budget += 1;
-            assert_eq!(idp.key_sets(), before, "there must be no request to the provider");
+            assert_eq!(idp.jwks_requests(), before, "there must be no request to the provider");
             let again = answer.unwrap_err().retry_after().unwrap();
             assert!(again <= KeyPolicy::default().unknown_kid_period, "{again:?}");
         }
@@ -325,7 +325,7 @@ async fn new_keys_are_accepted_immediately() {
     for keep_old in [true, false, true] {
         // Wait for the minimum time between two fetches, which real rotations also exceed.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
-        let before = idp.key_sets();
+        let before = idp.jwks_requests();
         idp.behave(MockBehavior::Late(Duration::from_millis(200)));
         idp.rotate(keep_old);
         let callers: Vec<_> = (0..100)
@@ -337,7 +337,7 @@ async fn new_keys_are_accepted_immediately() {
         for caller in callers {
             assert_eq!(caller.await.unwrap(), Ok(()));
         }
-        let seen = idp.key_sets() - before;
+        let seen = idp.jwks_requests() - before;
         // Callers must share a fetch. If a key is missing, a second one confirms that.
         let most = if keep_old { 1 } else { 2 };
         assert!((1..=most).contains(&seen), "{seen} requests for 100 callers");

@@ -48,8 +48,8 @@ pub struct Violation {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Findings {
     pub violations: Vec<Violation>,
-    /// The number of requests to verify a token.
-    pub questions: usize,
+    #[serde(rename = "questions")]
+    pub verifications: usize,
     /// Requests to a running node that got 503 or no response: valid tokens on ordinary routes, and reads of records.
     pub errors: usize,
     /// Tokens accepted by nodes that reported that they were blind.
@@ -155,7 +155,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
     }
     for (id, requests) in &mut requests_by_token {
         requests.sort_by_key(|request| request.from);
-        findings.questions += requests.len();
+        findings.verifications += requests.len();
         let Some(token) = tokens.get(id) else { continue };
         let revocations = revocations_by_token.get(id).map(Vec::as_slice).unwrap_or_default();
         let mut checker = TokenChecker {

@@ -67,7 +67,7 @@ fn timely_revocation_passes_and_is_measured() {
     ];
     let findings = findings(&history);
     assert_eq!(findings.violations, []);
-    assert_eq!((findings.revocations, findings.questions), (1, 5));
+    assert_eq!((findings.revocations, findings.verifications), (1, 5));
     assert_eq!(findings.propagation, [(4_010, 1_000)]);
     assert_eq!(findings.oldest_stale, 900);
 }

@@ -22,7 +22,7 @@ use crate::shift::Shift;
 use crate::tokens::Tokens;
 use crate::world::World;
 
-pub use self::storm::Storm;
+pub use self::storm::StormCounts;
 
 /// After this timeout, the outcome of a request is unknown.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);

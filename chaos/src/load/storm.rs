@@ -23,7 +23,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a storm: numbers of revocations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Storm {
+pub struct StormCounts {
     /// Sent, whatever the result.
     pub offered: usize,
     /// Committed in time.
@@ -32,7 +32,7 @@ pub struct Storm {
     pub busy: usize,
 }
 
-impl Add for Storm {
+impl Add for StormCounts {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -46,7 +46,7 @@ impl Add for Storm {
 
 impl Load {
     /// Sends revocations at this total rate for `time`, spread evenly over all nodes, and waits for the last response.
-    pub async fn storm(&self, per_second: u32, time: Duration) -> Storm {
+    pub async fn storm(&self, per_second: u32, time: Duration) -> StormCounts {
         // There is one HTTP client (*caller*) for each node.
         let nodes = self.shared.callers.len();
         let gap = Duration::from_secs((BATCH_SIZE * nodes) as u64) / per_second;
@@ -54,12 +54,16 @@ impl Load {
         for node in 0..nodes {
             senders.spawn(send_to_node(Arc::clone(&self.shared), node, gap, time));
         }
-        senders.join_all().await.into_iter().fold(Storm::default(), Storm::add)
+        senders
+            .join_all()
+            .await
+            .into_iter()
+            .fold(StormCounts::default(), StormCounts::add)
     }
 }
 
 /// Sends a batch to one node every `gap`, for `time`. After a delay, the missed batches follow at once.
-async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: Duration) -> Storm {
+async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: Duration) -> StormCounts {
     let (limit, mut timer, mut tasks) = (Arc::new(Semaphore::new(MAX_IN_FLIGHT)), interval(gap), JoinSet::new());
     let began = Instant::now();
     while began.elapsed() < time {
@@ -72,10 +76,14 @@ async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: 
             storm
         });
     }
-    tasks.join_all().await.into_iter().fold(Storm::default(), Storm::add)
+    tasks
+        .join_all()
+        .await
+        .into_iter()
+        .fold(StormCounts::default(), StormCounts::add)
 }
 
-async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Storm {
+async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> StormCounts {
     let users: Vec<_> = (0..USERS_WITH_TOKENS).map(|_| shared.tokens.user_to_revoke()).collect();
     let mut bodies: Vec<Value> = users.iter().map(|(.., body)| body.clone()).collect();
     bodies[0]["deadline_seconds"] = CONFIRM_TIMEOUT_SECS.into();
@@ -94,7 +102,7 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
         shared.recorder.between(began, end, Some(node), event);
     }
     let count = |kinds: &[Receipt]| receipts.iter().filter(|receipt| kinds.contains(receipt)).count();
-    Storm {
+    StormCounts {
         offered: BATCH_SIZE,
         acknowledged: count(&[Receipt::Committed, Receipt::SingleCopy]),
         busy: count(&[Receipt::Busy]),

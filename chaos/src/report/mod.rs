@@ -46,7 +46,7 @@ impl Row {
             number: scenario.number.to_owned(),
             name: scenario.name.to_owned(),
             fault: scenario.fault.to_owned(),
-            holds: scenario.holds.to_owned(),
+            holds: scenario.expected.to_owned(),
             took,
             outcome,
         }

@@ -1,5 +1,5 @@
-//! The identity provider is slow, unavailable or wrong, or rotates its keys. On the mock provider (`idp`), `key_sets`
-//! counts the JWKS requests, and `rotate(true)` adds a signing key and keeps the old ones.
+//! The identity provider is slow, unavailable or wrong, or rotates its keys. On the mock provider (`idp`),
+//! `rotate(true)` adds a signing key and keeps the old ones.
 //!
 //! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value
 //! with its limit. `excuse_errors` allows 503s throughout a scenario. A *reserved* token is one that the background
@@ -108,15 +108,15 @@ async fn provider_fails(drill: &mut Drill) {
         ("500 to every request", MockBehavior::Failing(500)),
         ("no answer", MockBehavior::Silent),
     ] {
-        let (fault, fetches_before, since) = (drill.begin_fault(name), idp.key_sets(), Instant::now());
+        let (fault, fetches_before, since) = (drill.begin_fault(name), idp.jwks_requests(), Instant::now());
         idp.behave(mock_behavior);
         // After each failure, nodes back off for longer. So the next fault begins as soon as a node has noticed this
         // one.
-        while idp.key_sets() == fetches_before && since.elapsed() < Duration::from_secs(7) {
+        while idp.jwks_requests() == fetches_before && since.elapsed() < Duration::from_secs(7) {
             drill.wait(Duration::from_millis(100)).await;
         }
         drill.wait(Duration::from_millis(500)).await;
-        let fetches = idp.key_sets() - fetches_before;
+        let fetches = idp.jwks_requests() - fetches_before;
         drill.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
     }
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
@@ -192,7 +192,7 @@ async fn rotation(drill: &mut Drill) {
     drill.load.verifications(5).revocations(0);
     drill.wait(Duration::from_secs(3)).await;
     let idp = Arc::clone(&drill.world.idps[0]);
-    let fetches_before = idp.key_sets();
+    let fetches_before = idp.jwks_requests();
     let fault = drill.begin_fault("the provider signs with a new key");
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
@@ -211,14 +211,14 @@ async fn rotation(drill: &mut Drill) {
     drill.check(accepted == verdicts.len(), "rotation", || {
         format!("only {accepted} of {} were accepted at once", verdicts.len())
     });
-    drill.count("requests for the key set", idp.key_sets() - fetches_before, 1);
+    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
     drill.time("until the last of 128 requests was answered", duration, None);
 }
 
 async fn bogus_kids(drill: &mut Drill) {
     drill.load.revocations(1).verifications(20);
     let idp = Arc::clone(&drill.world.idps[0]);
-    let (fetches_before, nodes, began) = (idp.key_sets(), drill.world.shape.nodes, Instant::now());
+    let (fetches_before, nodes, began) = (idp.jwks_requests(), drill.world.shape.nodes, Instant::now());
     let fault = drill.begin_fault("tokens with unknown key IDs");
     let mut flood = JoinSet::new();
     for worker in 0..16 {
@@ -253,7 +253,7 @@ async fn bogus_kids(drill: &mut Drill) {
     drill.count("forged tokens accepted", accepted, 0);
     // Each node may fetch the JWKS in a burst of ten, and then once every 10 s. The rotation adds one fetch.
     let budget = u64::try_from(nodes).unwrap_or(0) * (10 + time.as_secs() / 10 + 1) + 1;
-    drill.count("requests for the key set", idp.key_sets() - fetches_before, budget);
+    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
     let limit = Duration::from_secs(2);
     drill.time("until every node accepted the new key", rollout_time, Some(limit));
     drill.excuse_errors();
@@ -263,7 +263,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     drill.load.revocations(0).verifications(10);
     drill.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&drill.world.idps[0]);
-    let fetches_before = idp.key_sets();
+    let fetches_before = idp.jwks_requests();
     // The provider delays its responses until its behavior is changed.
     idp.behave(MockBehavior::Held);
     idp.rotate(true);
@@ -299,7 +299,7 @@ async fn fetcher_killed(drill: &mut Drill) {
         .unwrap_or_default();
     drill.wait(Duration::from_secs(2)).await;
     drill.end_fault(fault, format!("node {victim} had requested the keys"));
-    drill.count("requests for the key set", idp.key_sets() - fetches_before, 2);
+    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
     let limit = Duration::from_millis(1_100);
     drill.time("until the last waiting request was answered", longest_wait, Some(limit));
 }
@@ -315,18 +315,18 @@ async fn garbage(drill: &mut Drill) {
         ("10 MiB", MockBehavior::Endless(10 * 1_024 * 1_024)),
         ("always 304", MockBehavior::NotModified),
     ] {
-        let (fault, calls_before) = (drill.begin_fault(name), idp.key_sets());
+        let (fault, calls_before) = (drill.begin_fault(name), idp.jwks_requests());
         idp.behave(mock_behavior);
-        force_refresh(drill, 0, async || idp.key_sets() > calls_before).await;
+        force_refresh(drill, 0, async || idp.jwks_requests() > calls_before).await;
         let verdicts = verify_everywhere(drill, valid_token).await;
         let all_accepted = verdicts.iter().all(|verdict| *verdict == Verdict::Accepted);
         drill.check(all_accepted, "keys-lost", || {
             format!("after {name}, the nodes answered {verdicts:?}")
         });
-        drill.end_fault(fault, format!("sent {} times", idp.key_sets() - calls_before));
-        let calls_before = idp.key_sets();
+        drill.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
+        let calls_before = idp.jwks_requests();
         idp.behave(MockBehavior::Prompt);
-        force_refresh(drill, 0, async || idp.key_sets() > calls_before).await;
+        force_refresh(drill, 0, async || idp.jwks_requests() > calls_before).await;
     }
     let fault = drill.begin_fault("a node starts while the provider reports another issuer name");
     idp.set_discovery_issuer(Some("https://elsewhere.test"));

@@ -34,7 +34,7 @@ macro_rules! scenario {
             number: $number,
             name: $name,
             fault: $fault,
-            holds: $expected,
+            expected: $expected,
             shape: $shape,
             run: |drill| Box::pin($run(drill)),
         }

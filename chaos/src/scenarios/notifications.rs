@@ -13,7 +13,7 @@ use super::gossip::node_pairs;
 use super::scenario;
 use crate::drill::{Drill, Scenario, proof_if};
 use crate::history::{Receipt, Verdict};
-use crate::load::Storm;
+use crate::load::StormCounts;
 use crate::relay::Relay;
 use crate::shift::TICK;
 use crate::world::{Network, Shape};
@@ -281,7 +281,7 @@ async fn storm(drill: &mut Drill) {
     let storm = drill.load.storm(10_000, time).await;
     let end = Instant::now();
     drill.world.until_healthy().await;
-    let Storm {
+    let StormCounts {
         offered,
         acknowledged,
         busy,

@@ -7,7 +7,7 @@ use authmesh_tests::idp_double::MockBehavior;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
-use crate::drill::{BLINDNESS as MAX_BLIND_TIME, Drill, LEASE, Scenario};
+use crate::drill::{Drill, LEASE, MAX_BLIND_TIME, Scenario};
 use crate::world::{Network, Shape};
 
 pub(super) fn scenarios() -> Vec<Scenario> {

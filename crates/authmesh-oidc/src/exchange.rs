@@ -107,7 +107,7 @@ pub(crate) async fn get(
     // `public_only` (no private IP addresses) is set if the URL may be untrusted, so send no token.
     let may_send_token = is_for_keys && !settings.url_policy.public_only;
     if let Some(path) = settings.key_token_file.as_deref().filter(|_| may_send_token) {
-        let token = http.key_token.read(path, text::token).map_err(|problem| {
+        let token = http.jwks_bearer_token.read(path, text::token).map_err(|problem| {
             let path = path.display();
             config_error(format!(
                 "the token for JWKS requests, {path}, cannot be used: {problem}"

@@ -50,7 +50,7 @@ pub(crate) fn number(value: &Value) -> Option<i64> {
 }
 
 /// Parses the reply to `MGET` with one key. `Some(None)`: the key is missing, or is not a string.
-pub(crate) fn only_value(reply: Value) -> Option<Option<Vec<u8>>> {
+pub(crate) fn single_value(reply: Value) -> Option<Option<Vec<u8>>> {
     match fields(reply)? {
         [Value::Nil] => Some(None),
         [value] => bytes(value).map(Some),

@@ -49,7 +49,7 @@ pub(crate) fn uses_other_database(info: &str, own: i64) -> bool {
 }
 
 /// Whether the reply to `INFO` names the eviction policy. Redis Cloud omits it.
-pub(crate) fn has_policy(info: &str) -> bool {
+pub(crate) fn reports_eviction_policy(info: &str) -> bool {
     field(info, "maxmemory_policy").is_some()
 }
 

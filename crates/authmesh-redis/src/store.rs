@@ -10,7 +10,7 @@ use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, head, number, only_value, unreadable};
+use crate::answer::{array, bytes, head, number, single_value, unreadable};
 use crate::link::{Call, Script, SlotId, head_command};
 
 /// The protocol's encrypted values are far shorter than this limit.
@@ -33,7 +33,7 @@ impl Store for RedisAdapter {
             let replies = self.values().commands(slot, &commands).await?;
             let parse = || {
                 let [value, head_reply] = <[Value; 2]>::try_from(replies).ok()?;
-                let (value, head) = (only_value(value)?, head(channel, head_reply)?);
+                let (value, head) = (single_value(value)?, head(channel, head_reply)?);
                 Some(StoreRead { head, value })
             };
             parse().ok_or_else(|| unreadable(self.link().peer()))

@@ -9,7 +9,7 @@ use authmesh_proto::statement::{ClaimPlace, Condition, Extension, Mark, MarkKey,
 use authmesh_proto::time::Unix;
 
 use crate::names::{self, ISSUER, namer};
-use crate::rules::{Control, Rules};
+use crate::rules::{Defect, Rules};
 
 pub(crate) const LIFETIME_HOURS: u16 = 24;
 
@@ -59,12 +59,12 @@ impl Bearer {
     }
 
     pub(crate) fn is_revoked(&self, revocations: &Revocations, rules: Rules) -> bool {
-        if rules.has_defect(Control::ConditionsIgnored) {
+        if rules.has_defect(Defect::ConditionsIgnored) {
             let covers = |mark: Mark| self.scopes.issued_at() <= Some(mark.not_before);
             let mut scopes = self.scopes.iter();
             return scopes.any(|(_, scope)| revocations.of_scope(scope).any(covers));
         }
-        let claims = |paths: &[&str]| match paths.contains(&ORG_POINTER) && !rules.has_defect(Control::ClaimsUnread) {
+        let claims = |paths: &[&str]| match paths.contains(&ORG_POINTER) && !rules.has_defect(Defect::ClaimsUnread) {
             true => vec![self.org],
             false => Vec::new(),
         };

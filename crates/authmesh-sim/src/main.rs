@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use authmesh_sim::checker::ExcuseCounts;
 use authmesh_sim::issuers;
-use authmesh_sim::rules::{Control, Rules};
+use authmesh_sim::rules::{Defect, Rules};
 use authmesh_sim::scenario::{Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
@@ -51,18 +51,18 @@ const MONTH_BATCH_SEEDS: u64 = 5;
 /// The rule that `--without` disables, in the cluster simulation and in the JWKS simulation.
 #[derive(Default, Clone, Copy)]
 struct DisabledRule {
-    cluster: Option<Control>,
+    cluster: Option<Defect>,
     jwks: Option<issuers::rules::KeyControl>,
 }
 
 impl DisabledRule {
     fn from_name(name: &str) -> Result<Self, String> {
         let without = Self {
-            cluster: Control::from_name(name),
+            cluster: Defect::from_name(name),
             jwks: issuers::rules::KeyControl::from_name(name),
         };
         if without.cluster.is_none() && without.jwks.is_none() {
-            let all: Vec<Control> = Control::all().collect();
+            let all: Vec<Defect> = Defect::all().collect();
             let jwks = issuers::rules::KeyControl::ALL;
             return Err(format!(
                 "--without takes a rule, not {name:?}; the rules are {all:?}, and with --issuers {jwks:?}"
@@ -199,7 +199,7 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         },
     };
     scenario.deposed_writes = options.deposed_writes;
-    scenario.announces |= options.announces;
+    scenario.appends_log_only |= options.announces;
     simulate(
         &scenario,
         Rules {

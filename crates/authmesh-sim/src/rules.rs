@@ -9,7 +9,7 @@ use authmesh_proto::node::{self, Rule};
 
 /// A defect that a run injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Control {
+pub enum Defect {
     /// A pub/sub notification of a log entry is applied even if earlier entries are missing.
     GapsApplied,
     /// Invalidating all cached entries of a channel has no effect, for example after its log has lost writes.
@@ -110,7 +110,7 @@ pub enum Control {
     ClockUncorrected,
 }
 
-impl Control {
+impl Defect {
     pub const FOR_GOSSIP: [Self; 14] = [
         Self::NoAntiEntropy,
         Self::DedupAcrossTransports,
@@ -128,7 +128,7 @@ impl Control {
         Self::LossesForgiven,
     ];
 
-    /// Controls for servers that are demoted while connections to them stay open.
+    /// Defects for servers that are demoted while connections to them stay open.
     pub const FOR_DEMOTION: [Self; 2] = [Self::Unprobed, Self::ProbeBehindHeads];
 
     pub const FOR_RECEIPTS: [Self; 4] = [
@@ -138,17 +138,17 @@ impl Control {
         Self::ProofsOfStrangers,
     ];
 
-    /// Controls for members that are removed while they are running.
+    /// Defects for members that are removed while they are running.
     pub const FOR_REPLACEMENT: [Self; 2] = [Self::RemovedNotAwaited, Self::RemovedGoesOn];
 
-    /// Controls that leave nodes blind after an outage.
+    /// Defects that leave nodes blind after an outage.
     pub const FOR_OUTAGES: [Self; 1] = [Self::LapsedAsksAll];
 
-    /// Controls that need more seeds than a test can run: two primaries must alternate while a tag invalidation is
+    /// Defects that need more seeds than a test can run: two primaries must alternate while a tag invalidation is
     /// lost.
     pub const RARELY_SEEN: [Self; 1] = [Self::TagsUnsettled];
 
-    /// Controls that random faults of a cluster without gossip reveal.
+    /// Defects that random faults of a cluster without gossip reveal.
     pub const FOR_LOG: [Self; 16] = [
         Self::GapsApplied,
         Self::NoBump,
@@ -168,10 +168,10 @@ impl Control {
         Self::ClockUncorrected,
     ];
 
-    /// Controls for revocations by a claim, or with a condition such as "only this client".
+    /// Defects for revocations by a claim, or with a condition such as "only this client".
     pub const FOR_CLAIMS: [Self; 2] = [Self::ConditionsIgnored, Self::ClaimsUnread];
 
-    /// Controls whose effects show only after hours or days.
+    /// Defects whose effects show only after hours or days.
     pub const FOR_AGE: [Self; 5] = [
         Self::ExpiredReturn,
         Self::OwnLifetimes,
@@ -180,7 +180,7 @@ impl Control {
         Self::EndedCompared,
     ];
 
-    /// Controls for what only 30-day runs simulate: snapshots and `cluster.existing`.
+    /// Defects for what only 30-day runs simulate: snapshots and `cluster.existing`.
     pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
 
     pub fn all() -> impl Iterator<Item = Self> {
@@ -194,7 +194,7 @@ impl Control {
             .chain(Self::FOR_STARTS)
     }
 
-    /// Parses the name of a control, or one of its aliases.
+    /// Parses the name of a defect, or one of its aliases.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let name = match name {
@@ -203,20 +203,20 @@ impl Control {
             "DedupAcrossRoads" => "DedupAcrossTransports",
             name => name,
         };
-        Self::all().find(|control| format!("{control:?}") == name)
+        Self::all().find(|defect| format!("{defect:?}") == name)
     }
 }
 
 /// The protocol rules that nodes follow: all of them, except the one that `defect` disables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rules {
-    pub defect: Option<Control>,
+    pub defect: Option<Defect>,
 }
 
 impl Rules {
     #[must_use]
-    pub fn has_defect(&self, control: Control) -> bool {
-        self.defect == Some(control)
+    pub fn has_defect(&self, defect: Defect) -> bool {
+        self.defect == Some(defect)
     }
 }
 
@@ -225,23 +225,23 @@ impl node::Rules for Rules {
     fn on(&self, rule: Rule) -> bool {
         self.defect
             != Some(match rule {
-                Rule::PositionBeforeRead => Control::EarlyDropsReadable,
-                Rule::PositionBeforeRequest => Control::L2OlderThanDrop,
-                Rule::HeadBesideValue => Control::L2WithoutHead,
-                Rule::SettledTags | Rule::KnownTags => Control::TagsUnsettled,
-                Rule::RetryCommits => Control::NoRetry,
-                Rule::ApplyAgainFromLog => Control::DedupAcrossTransports,
-                Rule::HoldUnpositioned => Control::UnpositionedForgotten,
-                Rule::ChangesBeforeProof => Control::ProvenBeforeApplied,
-                Rule::RemovedNodesAsk => Control::RemovedGoesOn,
-                Rule::RegisteredNodesGoOn => Control::LapsedAsksAll,
-                Rule::AwaitMembers => Control::NoOneAwaited,
-                Rule::MembersAfterCommit => Control::MembersBeforeCommit,
-                Rule::DoubtLostRegistry => Control::RegistryTrusted,
-                Rule::ProofsOfMembers => Control::ProofsOfStrangers,
-                Rule::AnswersAfterLoss => Control::LossesForgiven,
-                Rule::ExpiredIsPast => Control::ExpiredReturn,
-                Rule::LongestLifetime => Control::OwnLifetimes,
+                Rule::PositionBeforeRead => Defect::EarlyDropsReadable,
+                Rule::PositionBeforeRequest => Defect::L2OlderThanDrop,
+                Rule::HeadBesideValue => Defect::L2WithoutHead,
+                Rule::SettledTags | Rule::KnownTags => Defect::TagsUnsettled,
+                Rule::RetryCommits => Defect::NoRetry,
+                Rule::ApplyAgainFromLog => Defect::DedupAcrossTransports,
+                Rule::HoldUnpositioned => Defect::UnpositionedForgotten,
+                Rule::ChangesBeforeProof => Defect::ProvenBeforeApplied,
+                Rule::RemovedNodesAsk => Defect::RemovedGoesOn,
+                Rule::RegisteredNodesGoOn => Defect::LapsedAsksAll,
+                Rule::AwaitMembers => Defect::NoOneAwaited,
+                Rule::MembersAfterCommit => Defect::MembersBeforeCommit,
+                Rule::DoubtLostRegistry => Defect::RegistryTrusted,
+                Rule::ProofsOfMembers => Defect::ProofsOfStrangers,
+                Rule::AnswersAfterLoss => Defect::LossesForgiven,
+                Rule::ExpiredIsPast => Defect::ExpiredReturn,
+                Rule::LongestLifetime => Defect::OwnLifetimes,
             })
     }
 }
@@ -252,15 +252,15 @@ mod tests {
 
     #[test]
     fn controls_are_found_by_their_present_and_former_names() {
-        for control in Control::all() {
-            assert_eq!(Control::from_name(&format!("{control:?}")), Some(control));
+        for defect in Defect::all() {
+            assert_eq!(Defect::from_name(&format!("{defect:?}")), Some(defect));
         }
-        assert_eq!(Control::from_name("NoFence"), Some(Control::StampsIgnored));
-        assert_eq!(Control::from_name("NoEpoch"), Some(Control::CounterIgnored));
+        assert_eq!(Defect::from_name("NoFence"), Some(Defect::StampsIgnored));
+        assert_eq!(Defect::from_name("NoEpoch"), Some(Defect::CounterIgnored));
         assert_eq!(
-            Control::from_name("DedupAcrossRoads"),
-            Some(Control::DedupAcrossTransports)
+            Defect::from_name("DedupAcrossRoads"),
+            Some(Defect::DedupAcrossTransports)
         );
-        assert_eq!(Control::from_name("Nothing"), None);
+        assert_eq!(Defect::from_name("Nothing"), None);
     }
 }

@@ -21,7 +21,7 @@ const WATCH: &str = "/example.Greeter/Watch";
 /// The messages of a stream.
 pub type Messages = Pin<Box<dyn Stream<Item = Result<String, Status>> + Send>>;
 
-type Answering<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
+type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
 
 /// The service `example.Greeter`.
 pub trait Greeter: Send + Sync + 'static {
@@ -55,7 +55,7 @@ impl<G> NamedService for GreeterServer<G> {
 
 impl<G: Greeter> UnaryService<String> for GreeterServer<G> {
     type Response = String;
-    type Future = Answering<String>;
+    type Future = ResponseFuture<String>;
 
     fn call(&mut self, request: Request<String>) -> Self::Future {
         let greeter = Arc::clone(&self.0);
@@ -66,7 +66,7 @@ impl<G: Greeter> UnaryService<String> for GreeterServer<G> {
 impl<G: Greeter> ServerStreamingService<String> for GreeterServer<G> {
     type Response = String;
     type ResponseStream = Messages;
-    type Future = Answering<Messages>;
+    type Future = ResponseFuture<Messages>;
 
     fn call(&mut self, request: Request<String>) -> Self::Future {
         let greeter = Arc::clone(&self.0);

@@ -137,7 +137,7 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
         incomplete_receipts,
         late_answers,
         blind_answers,
-        jwks_fetches: idp.key_sets(),
+        jwks_fetches: idp.jwks_requests(),
     }
 }
 

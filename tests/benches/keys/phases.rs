@@ -91,7 +91,7 @@ pub(crate) struct Calls {
 impl Calls {
     fn so_far(idp: &IdpDouble) -> Self {
         Self {
-            key_sets: idp.key_sets(),
+            key_sets: idp.jwks_requests(),
             discoveries: idp.discoveries(),
         }
     }

@@ -50,8 +50,8 @@ fn main() {
         let tokens: Vec<String> = (0..TOKENS).map(|n| token(&idp, n)).collect();
         let verify: Vec<_> = tokens.iter().map(|token| verify(token)).collect();
         let check: Vec<_> = tokens.iter().map(|token| check(token)).collect();
-        let (mut plain, mut with_roles) = tokio::join!(Counted::start(&idp, ""), async {
-            Counted::start(&idp, "claim_headers = [\"roles\"]").await
+        let (mut plain, mut with_roles) = tokio::join!(CallgrindNode::start(&idp, ""), async {
+            CallgrindNode::start(&idp, "claim_headers = [\"roles\"]").await
         });
         plain.count("verify", &verify, hits).await;
         with_roles.count("verify-roles", &verify, hits).await;
@@ -135,13 +135,13 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// A node under callgrind.
-struct Counted {
+struct CallgrindNode {
     node: Authmesh,
     /// How many files callgrind has written.
     files: usize,
 }
 
-impl Counted {
+impl CallgrindNode {
     async fn start(idp: &IdpDouble, server: &str) -> Self {
         Self {
             node: Authmesh::start_measured(&idp.issuer(), server, COUNT).await,

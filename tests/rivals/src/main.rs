@@ -93,9 +93,9 @@ impl Node for JwtAuthorizerNode {
     }
 }
 
-type Guarded = BoxCloneSyncService<Request<String>, Response<String>, Infallible>;
+type TowerService = BoxCloneSyncService<Request<String>, Response<String>, Infallible>;
 
-struct TowerNode(Guarded);
+struct TowerNode(TowerService);
 
 impl TowerNode {
     async fn start(issuer: &str, audience: &str) -> Self {

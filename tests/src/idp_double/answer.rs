@@ -140,7 +140,7 @@ fn current_jwks(server: &MockServer, request: &RecordedRequest, content_type: &s
         && match state.edge {
             Edge::None => false,
             Edge::Stale => true,
-            Edge::Flapping => state.key_sets.is_multiple_of(2),
+            Edge::Flapping => state.jwks_requests.is_multiple_of(2),
         };
     let body = if stale {
         state.cached_jwks.clone()

@@ -75,7 +75,7 @@ struct MockServer {
     /// Whether the mock should listen. `listening` reports whether it does.
     desired_state: watch::Sender<ListenerState>,
     listening: watch::Sender<bool>,
-    /// Publishes [`MockState::key_sets`] to waiting tests.
+    /// Publishes [`MockState::jwks_requests`] to waiting tests.
     jwks_request_count: watch::Sender<u64>,
 }
 
@@ -104,7 +104,7 @@ struct MockState {
     disabled_subjects: Vec<Value>,
     requests: Vec<RecordedRequest>,
     /// Number of requests for the JWKS.
-    key_sets: u64,
+    jwks_requests: u64,
     /// Number of requests for the discovery document.
     discoveries: u64,
 }
@@ -131,7 +131,7 @@ impl IdpDouble {
                 active_tokens: HashMap::new(),
                 disabled_subjects: Vec::new(),
                 requests: Vec::new(),
-                key_sets: 0,
+                jwks_requests: 0,
                 discoveries: 0,
             }),
             behavior: watch::Sender::new(MockBehavior::Prompt),
@@ -284,8 +284,8 @@ impl IdpDouble {
     }
 
     /// Number of requests for the JWKS.
-    pub fn key_sets(&self) -> u64 {
-        self.server.state.lock().key_sets
+    pub fn jwks_requests(&self) -> u64 {
+        self.server.state.lock().jwks_requests
     }
 
     /// Number of requests for the discovery document.
@@ -306,7 +306,7 @@ impl IdpDouble {
             matches!(reached, Ok(Ok(_))),
             "not within {} ms: {count} requests for the key set, only {}",
             deadline.as_millis(),
-            self.key_sets()
+            self.jwks_requests()
         );
     }
 }
@@ -338,8 +338,8 @@ impl MockServer {
         }
         match page {
             Page::KeySet => {
-                state.key_sets += 1;
-                self.jwks_request_count.send_replace(state.key_sets);
+                state.jwks_requests += 1;
+                self.jwks_request_count.send_replace(state.jwks_requests);
             }
             Page::Discovery => state.discoveries += 1,
             Page::Introspection | Page::UserInfo | Page::Other => {}

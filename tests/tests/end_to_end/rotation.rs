@@ -19,11 +19,11 @@ const PHASE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A constant load with a token that the test can replace.
 struct Load {
-    shared: Arc<Shared>,
+    shared: Arc<LoadState>,
     callers: JoinSet<()>,
 }
 
-struct Shared {
+struct LoadState {
     /// The current token, and the number of changes.
     token: Mutex<(String, u64)>,
     /// Whether the key of the current token is published.
@@ -35,7 +35,7 @@ struct Shared {
 
 impl Load {
     fn start(url: &str, token: String) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LoadState {
             token: Mutex::new((token, 0)),
             valid: AtomicBool::new(true),
             stop: AtomicBool::new(false),
@@ -100,7 +100,7 @@ impl Load {
     }
 }
 
-async fn call(shared: Arc<Shared>, url: String) {
+async fn call(shared: Arc<LoadState>, url: String) {
     let client = http();
     while !shared.stop.load(Ordering::SeqCst) {
         let (token, number, counts) = {

@@ -79,7 +79,7 @@ impl World {
 
     /// Starts this number of clients for each node, which use the tokens of a pool and pause after each response.
     pub(crate) fn load(&self, clients: usize, pause: Duration, path: &'static str, first: String) -> Load {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LoadState {
             pool: Mutex::new(vec![first]),
             stop: AtomicBool::new(false),
             responses: Mutex::new(vec![0; self.fleet.count()]),
@@ -101,11 +101,11 @@ impl World {
 
 /// Running clients.
 pub(crate) struct Load {
-    shared: Arc<Shared>,
+    shared: Arc<LoadState>,
     clients: JoinSet<()>,
 }
 
-struct Shared {
+struct LoadState {
     pool: Mutex<Vec<String>>,
     stop: AtomicBool,
     /// Number of responses with status 200 by node.
@@ -141,7 +141,7 @@ impl Load {
     }
 }
 
-async fn call(shared: Arc<Shared>, node: usize, url: String, path: &str, pause: Duration) {
+async fn call(shared: Arc<LoadState>, node: usize, url: String, path: &str, pause: Duration) {
     let client = http();
     let mut turn = node;
     while !shared.stop.load(Ordering::SeqCst) {

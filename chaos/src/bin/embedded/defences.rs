@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh::Builder;
 use authmesh::ports::BusEvent;
-use authmesh::proto::gossip::message::Answer;
+use authmesh::proto::gossip::message::Response;
 use authmesh_gossip::SwimGossip;
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::{Action, Call, Faults, Faulty, Op, Reply};
@@ -117,19 +117,21 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
 /// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
 /// revocation, a *mark* is its table entry, and `said` is the number of statements that the member has made itself.
 fn hide_revocations(bytes: &mut Vec<u8>) {
-    let Ok(mut answer) = Answer::decode(bytes) else { return };
+    let Ok(mut answer) = Response::decode(bytes) else {
+        return;
+    };
     match &mut answer {
-        Answer::Tell(tell) => {
+        Response::Tell(tell) => {
             (tell.changes, tell.state.said) = (Some(Vec::new()), 0);
             tell.statements.clear();
         }
-        Answer::Changes {
+        Response::Changes {
             changes, statements, ..
         } => {
             *changes = Some(Vec::new());
             statements.clear();
         }
-        Answer::Everything {
+        Response::Everything {
             state,
             statements,
             next,
@@ -140,11 +142,11 @@ fn hide_revocations(bytes: &mut Vec<u8>) {
             statements.clear();
             differing.clear();
         }
-        Answer::Buckets { marks, next } => {
+        Response::Buckets { marks, next } => {
             *next = None;
             marks.clear();
         }
-        Answer::View { .. } => return,
+        Response::View { .. } => return,
     }
     *bytes = answer.encode();
 }

@@ -13,7 +13,7 @@ pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
 pub(crate) const REVOKED_VALUE: usize = 1024;
 /// How many tokens of one subject a node revokes singly. Beyond that, one revocation of the subject covers them all.
-pub(crate) const TOKENS_OF_A_SUBJECT: usize = 64;
+pub(crate) const MAX_REVOKED_TOKENS_PER_SUBJECT: usize = 64;
 /// How many different claims the active revocations of one issuer may name. The limit exists because, after each
 /// revocation, all these claims are read again from every token of the issuer.
 pub(crate) const REVOKED_CLAIMS: usize = 32;
@@ -32,7 +32,7 @@ pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 /// The maximum number of tags of an entry.
 pub(crate) const ENTRY_TAGS: usize = 16;
 /// The maximum number of keys in one call of `Cache::write`.
-pub(crate) const WRITTEN_KEYS: usize = 64;
+pub(crate) const MAX_KEYS_PER_WRITE: usize = 64;
 /// How long `Cache::write` keeps its keys uncached by default: `[if its node dies, if the write never ends]`.
 pub(crate) const WRITE_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
@@ -73,7 +73,7 @@ mod tests {
             ("revocations in an atomic batch", thousands(BATCH)),
             (
                 "single tokens of one subject that one node revokes",
-                thousands(TOKENS_OF_A_SUBJECT),
+                thousands(MAX_REVOKED_TOKENS_PER_SUBJECT),
             ),
             (
                 "distinct claim names in the revocations of one issuer",
@@ -90,7 +90,7 @@ mod tests {
             ("lifetime of an entry", format!("{} h", ENTRY_LIFETIME.as_secs() / 3600)),
             ("size of an entry", kib(ENTRY_VALUE)),
             ("tags on an entry", thousands(ENTRY_TAGS)),
-            ("keys in one `write`", thousands(WRITTEN_KEYS)),
+            ("keys in one `write`", thousands(MAX_KEYS_PER_WRITE)),
             ("time that a `write` blocks caching of its keys if its node dies", held),
             ("total time that a `write` blocks caching of its keys", longest),
         ];

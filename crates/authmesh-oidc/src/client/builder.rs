@@ -218,7 +218,7 @@ impl HttpClientBuilder {
                 unpooled_client: Mutex::default(),
                 extra_roots: RwLock::new(std::mem::take(&mut self.extra_roots)),
                 settings: self,
-                key_token: TokenFileCache::default(),
+                jwks_bearer_token: TokenFileCache::default(),
                 public_only_client: OnceLock::new(),
             }),
         })

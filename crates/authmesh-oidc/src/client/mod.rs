@@ -40,7 +40,7 @@ pub(crate) struct ClientState {
     extra_roots: RwLock<Vec<Vec<u8>>>,
     pub(crate) settings: HttpClientBuilder,
     /// The bearer token for discovery and JWKS requests, from [`HttpClientBuilder::key_token_file`].
-    pub(crate) key_token: TokenFileCache,
+    pub(crate) jwks_bearer_token: TokenFileCache,
     /// Built by the first call of [`HttpClient::only_public_addresses`].
     public_only_client: OnceLock<HttpClient>,
 }

@@ -28,7 +28,7 @@ pub(crate) struct ListSettings {
     /// A GET request to this URL returns an array of objects with an `id`, as the whole body or in its field `data`.
     pub(crate) url: String,
     #[serde(default)]
-    pub(crate) paging: Paging,
+    pub(crate) paging: Pagination,
     /// Keycloak lists offline sessions for one client at a time. The consents at this URL name the clients, and `url`
     /// is requested for each `{client}`.
     pub(crate) consents_url: Option<String>,
@@ -36,7 +36,7 @@ pub(crate) struct ListSettings {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Paging {
+pub(crate) enum Pagination {
     /// One response has all sessions.
     #[default]
     None,
@@ -50,7 +50,7 @@ pub(crate) enum Paging {
 #[derive(Debug)]
 pub(super) struct SessionList {
     sessions: Request,
-    paging: Paging,
+    paging: Pagination,
     consents: Option<Request>,
 }
 
@@ -111,7 +111,7 @@ impl Listing {
         let mut offset = 0;
         loop {
             let mut call = build_call(api, request, subject, client)?;
-            if list.paging != Paging::None {
+            if list.paging != Pagination::None {
                 let mut query = call.url.query_pairs_mut();
                 query.append_pair("limit", &PAGE_SIZE.to_string());
                 query.extend_pairs(next_page_parameter.take());
@@ -129,8 +129,8 @@ impl Listing {
             }
             offset += sessions.len();
             next_page_parameter = match (list.paging, page["list_metadata"]["after"].as_str()) {
-                (Paging::Offset, _) if sessions.len() >= PAGE_SIZE => Some(("offset", offset.to_string())),
-                (Paging::Cursor, Some(cursor)) if !cursor.is_empty() => Some(("after", cursor.to_owned())),
+                (Pagination::Offset, _) if sessions.len() >= PAGE_SIZE => Some(("offset", offset.to_string())),
+                (Pagination::Cursor, Some(cursor)) if !cursor.is_empty() => Some(("after", cursor.to_owned())),
                 _ => return Ok(()),
             };
         }

@@ -134,11 +134,11 @@ type Handler = dyn Fn(&Request) -> Reply + Send + Sync;
 /// A running provider, which stops when it is dropped.
 pub(crate) struct Provider {
     pub url: String,
-    shared: Arc<Shared>,
+    shared: Arc<ProviderState>,
     accepting: JoinHandle<()>,
 }
 
-struct Shared {
+struct ProviderState {
     base: String,
     handler: Box<Handler>,
     requests: Mutex<Vec<Request>>,
@@ -154,7 +154,7 @@ impl Provider {
     pub(crate) async fn start(handler: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProviderState {
             base: url.clone(),
             handler: Box::new(handler),
             requests: Mutex::default(),
@@ -199,7 +199,7 @@ impl Drop for Provider {
     }
 }
 
-async fn serve(mut stream: TcpStream, shared: Arc<Shared>) -> io::Result<()> {
+async fn serve(mut stream: TcpStream, shared: Arc<ProviderState>) -> io::Result<()> {
     let mut is_used = false;
     while let Some(head) = read_head(&mut stream).await? {
         let word = |n| head.split(' ').nth(n).unwrap_or_default().to_owned();

@@ -38,11 +38,11 @@ impl Commits {
                 deferrals,
                 due,
                 in_flight,
-                attempts,
+                failed_attempts,
             } = commit;
             (name, replicas, passed, is_stored, announced).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
-            (foreign, needs_search, due_in, in_flight, attempts).hash(hasher);
+            (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
             // Only the commit of another node's statement is deferred, while that node (its origin) is active.
             if *foreign {
                 (deferrals, age(now, last_seen.get(&name.origin).copied(), ACTIVE_WINDOW)).hash(hasher);

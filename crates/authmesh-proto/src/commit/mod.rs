@@ -195,8 +195,7 @@ struct PendingCommit {
     /// When the next attempt is due. `None`: an attempt is queued, in flight or has succeeded.
     due: Option<Moment>,
     in_flight: bool,
-    /// The number of failed attempts.
-    attempts: u32,
+    failed_attempts: u32,
 }
 
 impl PendingCommit {
@@ -212,7 +211,7 @@ impl PendingCommit {
             deferrals: 0,
             due: None,
             in_flight: false,
-            attempts: 0,
+            failed_attempts: 0,
         }
     }
 }
@@ -480,8 +479,11 @@ impl Commits {
             }
             Attempt::Announced | Attempt::Failed => {
                 commit.announced |= attempt == Attempt::Announced;
-                let backoff = self.config.backoff_floor.saturating_mul(1 << commit.attempts.min(16));
-                commit.attempts += 1;
+                let backoff = self
+                    .config
+                    .backoff_floor
+                    .saturating_mul(1 << commit.failed_attempts.min(16));
+                commit.failed_attempts += 1;
                 let due = now.plus(backoff.min(self.config.backoff_ceiling));
                 commit.due = Some(due);
                 self.due.insert((due, name));

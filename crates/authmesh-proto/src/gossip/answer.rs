@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Answer, Ask, Change, Counted, MAX_CONFIRM, Name, PAGE_BYTES, Peer, Request, State, Tell, parse_bucket,
+    Ask, Change, Counted, MAX_CONFIRM, Name, PAGE_BYTES, Peer, Request, Response, State, Tell, parse_bucket,
 };
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
@@ -42,7 +42,7 @@ impl Gossip {
             self.view.record_request(now.boot, &from.origin);
         }
         let answer = match request {
-            Request::Ask(ask) => Answer::Tell(self.answer_poll(now, from.origin, &ask, limit)),
+            Request::Ask(ask) => Response::Tell(self.answer_poll(now, from.origin, &ask, limit)),
             Request::Changes { since, counters } => self.answer_changes(from.origin, since, &counters, limit),
             Request::Everything {
                 counters,
@@ -52,7 +52,7 @@ impl Gossip {
             Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, marks),
             Request::View => {
                 let (members, gone) = self.view.members_and_gone(self.me.clone());
-                Answer::View { members, gone }
+                Response::View { members, gone }
             }
         };
         let answer = answer.encode();
@@ -145,10 +145,10 @@ impl Gossip {
         Some(changes)
     }
 
-    fn answer_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Answer {
+    fn answer_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Response {
         let applied = RequesterCounters::new(counters);
         let Some(recent_changes) = self.recent.since(since) else {
-            return Answer::Changes {
+            return Response::Changes {
                 reached: since,
                 changes: None,
                 statements: Vec::new(),
@@ -174,7 +174,7 @@ impl Gossip {
             changes.push(change);
             statements.extend(statement.map(<[u8]>::to_vec));
         }
-        Answer::Changes {
+        Response::Changes {
             reached,
             changes: Some(changes),
             statements,
@@ -191,7 +191,7 @@ impl Gossip {
         after: Option<Name>,
         limit: usize,
         marks: &Revocations,
-    ) -> Answer {
+    ) -> Response {
         let applied = RequesterCounters::new(counters);
         let mut space = limit.min(PAGE_BYTES).saturating_sub(FRAME_BYTES);
         let is_first_page = after.is_none();
@@ -221,7 +221,7 @@ impl Gossip {
             }
             last = Some(name.into());
         }
-        Answer::Everything {
+        Response::Everything {
             state: self.state(now, requester, true),
             counters: my_counters,
             statements,
@@ -232,7 +232,7 @@ impl Gossip {
         }
     }
 
-    fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Answer {
+    fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Response {
         let (mut page, mut after) = (Vec::new(), after);
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {
             let Some((channel, number)) = parse_bucket(*channel, *number) else {
@@ -245,7 +245,7 @@ impl Gossip {
             for mark in marks.of_bucket(channel, number, after.take()) {
                 if page.len() >= MAX_PAGE_MARKS {
                     let last = page.last().map(|mark: &Mark| mark.key);
-                    return Answer::Buckets {
+                    return Response::Buckets {
                         marks: page,
                         next: Some((index as u32, last)),
                     };
@@ -253,7 +253,7 @@ impl Gossip {
                 page.push(mark);
             }
         }
-        Answer::Buckets {
+        Response::Buckets {
             marks: page,
             next: None,
         }

@@ -138,7 +138,7 @@ impl View {
             changes,
             forgotten,
             joined,
-            vouched,
+            is_known_to_all,
             loaded,
             // The model checker never starts a node that knows of earlier revocations.
             awaits_cluster: _,
@@ -148,7 +148,7 @@ impl View {
             registered_at,
             reregistered_at,
             known_at,
-            listed_at,
+            registrations_read_at,
             seeds,
         } = self;
         let (lease, has_joined) = (config.lease, *joined);
@@ -173,7 +173,7 @@ impl View {
                 merged_view,
                 speaks,
                 announced_at: _,
-                active_pull,
+                tcp_request,
                 lists_gone_run,
                 next_poll,
             } = member;
@@ -183,7 +183,7 @@ impl View {
                 age(now, Some(*last_active), max_idle).hash(hasher);
             }
             age(now, *evidence, lease).hash(hasher);
-            (synced_version, synced, merged_view, speaks, active_pull.is_some()).hash(hasher);
+            (synced_version, synced, merged_view, speaks, tcp_request.is_some()).hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
             // After the join, `completed_at` is only compared with the start of a *gap*: a missing statement counter.
@@ -195,7 +195,7 @@ impl View {
             next_poll.since(now).hash(hasher);
         }
         removed.canonical(now).hash(hasher);
-        (&gone.origins, changes.len(), forgotten, joined, vouched, loaded).hash(hasher);
+        (&gone.origins, changes.len(), forgotten, joined, is_known_to_all, loaded).hash(hasher);
         let redis_limit = zero_if_unlimited(config.redis_limit);
         for (origin, at) in dropped {
             (origin, age(now, Some(*at), redis_limit.saturating_mul(2))).hash(hasher);
@@ -209,7 +209,11 @@ impl View {
         age(now, *own_proof, lease).hash(hasher);
         let registration_age = age(now, *registered_at, zero_if_unlimited(config.registration_life));
         (registered_at.is_some(), registration_age).hash(hasher);
-        (listed_at.is_some(), listed_at >= reregistered_at).hash(hasher);
+        (
+            registrations_read_at.is_some(),
+            registrations_read_at >= reregistered_at,
+        )
+            .hash(hasher);
     }
 }
 
@@ -235,10 +239,10 @@ impl RecentStatements {
             buckets,
             store,
             origins,
-            invalidation_reasons,
-            reasons_by_age: _,
+            invalidation_ids,
+            ids_by_age: _,
         } = self;
-        (first, changes.len(), buckets, invalidation_reasons).hash(hasher);
+        (first, changes.len(), buckets, invalidation_ids).hash(hasher);
         for (at, change) in changes {
             (self.if_trimming(now.since(*at)), change).hash(hasher);
         }

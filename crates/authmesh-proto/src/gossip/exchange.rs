@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Answer, Change, Counted, Name, Request, State, Tell, parse_bucket};
+use super::message::{Change, Counted, Name, Request, Response, State, Tell, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
@@ -70,8 +70,8 @@ impl Gossip {
     /// `exchange` is the ID of the request. `answer` is `None` if no response came.
     pub(super) fn on_response(&mut self, now: Now, exchange: u64, answer: Option<&[u8]>, marks: &Revocations) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
-            match answer.map(Answer::decode) {
-                Some(Ok(Answer::Tell(tell))) => {
+            match answer.map(Response::decode) {
+                Some(Ok(Response::Tell(tell))) => {
                     self.note_push_answered(exchange);
                     self.on_poll_response(now, from, sent_at, &to_confirm, tell, marks);
                 }
@@ -81,9 +81,9 @@ impl Gossip {
         } else if let Some(pending) = self.pulls.remove(&exchange) {
             let from = pending.from;
             if let Some(member) = self.view.get_mut(&from) {
-                member.active_pull = None;
+                member.tcp_request = None;
             }
-            match answer.map(Answer::decode) {
+            match answer.map(Response::decode) {
                 Some(Ok(answer)) => self.on_pull_response(now, pending, answer, marks),
                 Some(Err(_)) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
                 None => {}
@@ -165,7 +165,7 @@ impl Gossip {
         };
         let Some(member) = self.view.get(&from) else { return };
         // One pull at a time. If this node has rejected a statement, it cannot have everything that the member has.
-        if member.active_pull.is_some() || !all_applied {
+        if member.tcp_request.is_some() || !all_applied {
             return;
         }
         let (since, has_full_sync) = (member.synced_version, member.synced);
@@ -251,10 +251,10 @@ impl Gossip {
         self.start_pull(pending, &request);
     }
 
-    fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, answer: Answer, marks: &Revocations) {
+    fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, answer: Response, marks: &Revocations) {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), answer) {
-            (PullStep::View, Answer::View { members, gone }) => {
+            (PullStep::View, Response::View { members, gone }) => {
                 let digests = ViewDigests::from_listing(members.iter().map(|peer| &peer.origin), &gone);
                 for origin in &gone {
                     self.remove_by(*origin, View::learn_gone);
@@ -278,7 +278,7 @@ impl Gossip {
             }
             (
                 PullStep::Changes { since },
-                Answer::Changes {
+                Response::Changes {
                     reached,
                     changes,
                     statements,
@@ -306,7 +306,7 @@ impl Gossip {
             }
             (
                 PullStep::Everything { sent_at, baseline },
-                Answer::Everything {
+                Response::Everything {
                     state,
                     counters,
                     statements,
@@ -339,7 +339,7 @@ impl Gossip {
                     None => self.finish_pull(now, pending, marks),
                 }
             }
-            (PullStep::Buckets { requested }, Answer::Buckets { marks: new_marks, next }) => {
+            (PullStep::Buckets { requested }, Response::Buckets { marks: new_marks, next }) => {
                 self.view.has_stored_marks |= !new_marks.is_empty();
                 self.actions.push_back(Action::Merge(new_marks));
                 match next {

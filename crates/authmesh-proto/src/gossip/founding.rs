@@ -39,7 +39,7 @@ impl Gossip {
 
     /// Whether, without Redis, a reachable member has not confirmed that it knows this node. That member may be
     /// blocking the bootstrap, because it knows that revocations are missing.
-    pub(crate) fn is_held_back(&self) -> bool {
+    pub(crate) fn has_unaware_member(&self) -> bool {
         let mut members = self.view.iter();
         !self.config.has_log && members.any(|(_, member)| member.is_up && !member.knows_me)
     }

@@ -1,6 +1,6 @@
 //! Lapsed registrations. A member that stops renewing its registration in Redis is *dropped* from the *view* (the set
 //! of known members), and the same can happen to this node. A member *confirms* a node by saying that its view has it.
-//! `knows_me` records that for one member, and `vouched` for all of them.
+//! `knows_me` records that for one member, and `is_known_to_all` for all of them.
 //!
 //! Two partitioned groups of nodes may drop each other: one group while it has Redis, and the other when it reaches
 //! Redis later. Both would then be coherent, because gossip alone renews the first group's leases for up to
@@ -91,7 +91,7 @@ impl View {
         if self.registered_at.is_none() {
             // Any member may have dropped this node, so each of them must confirm again that it knows it.
             self.reregistered_at = Some(now);
-            self.vouched = false;
+            self.is_known_to_all = false;
             for member in self.members.values_mut() {
                 // A member without a gossip address cannot confirm, so it is not awaited.
                 member.knows_me = member.address.is_empty();
@@ -105,12 +105,12 @@ impl View {
     /// confirm again that it knows the node.
     pub(super) fn on_unregistered(&mut self) {
         self.registered_at = None;
-        self.vouched = false;
+        self.is_known_to_all = false;
     }
 
     /// Records that all members knew this node when it last registered, if all have confirmed that.
     pub(super) fn note_known(&mut self) {
-        if self.vouched {
+        if self.is_known_to_all {
             self.known_at = self.known_at.max(self.registered_at);
         }
     }

@@ -206,9 +206,9 @@ pub enum Request {
     View,
 }
 
-/// A response.
+/// A member's response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Answer {
+pub enum Response {
     /// To [`Request::Ask`].
     Tell(Tell),
     /// To [`Request::Changes`].
@@ -252,7 +252,10 @@ pub enum Answer {
     },
 }
 
-/// The variant index of [`Answer::Buckets`] on the wire.
+#[doc(hidden)]
+pub use Response as Answer;
+
+/// The variant index of [`Response::Buckets`] on the wire.
 const BUCKETS_ANSWER: u32 = 3;
 type BucketsCursor = Option<(u32, Option<MarkKey>)>;
 
@@ -298,7 +301,7 @@ impl Request {
     }
 }
 
-impl Answer {
+impl Response {
     /// The lowest wire version that can express this response.
     fn version(&self) -> u8 {
         match self {
@@ -322,7 +325,7 @@ impl Answer {
         }
     }
 
-    /// Reads what [`Answer::encode`] wrote.
+    /// Reads what [`Response::encode`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed or have another wire version.

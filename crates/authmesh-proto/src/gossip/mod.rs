@@ -207,7 +207,7 @@ impl Gossip {
     /// Whether this node's Redis proofs and commits count: its registration is fresh, and no member considers it gone.
     #[must_use]
     pub fn vouched(&self, now: Moment) -> bool {
-        self.view.joined && self.view.vouched && self.view.is_registered(now, &self.config)
+        self.view.joined && self.view.is_known_to_all && self.view.is_registered(now, &self.config)
     }
 
     /// The other members of the view, each with whether SWIM reaches it, and the instant of this node's evidence of it.
@@ -653,7 +653,7 @@ impl Gossip {
             return;
         };
         if let Some(member) = self.view.get_mut(&pending.from) {
-            member.active_pull = Some(exchange);
+            member.tcp_request = Some(exchange);
         }
         self.pulls.insert(exchange, pending);
         let request = request.encode();

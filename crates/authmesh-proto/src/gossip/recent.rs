@@ -21,7 +21,7 @@ const MAX_AHEAD: usize = 1024;
 /// No origin runs long enough to reach this counter.
 const MAX_COUNTER: u64 = 1 << 48;
 /// How many invalidations of whole channels are remembered, in order to ignore repeats.
-const MAX_INVALIDATION_REASONS: usize = 8192;
+const MAX_INVALIDATION_IDS: usize = 8192;
 
 /// Which statements of one origin in one channel were applied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -93,8 +93,8 @@ pub(super) struct RecentStatements {
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
     /// The IDs of recent invalidations of whole channels.
-    pub(super) invalidation_reasons: BTreeSet<VoidId>,
-    pub(super) reasons_by_age: VecDeque<VoidId>,
+    pub(super) invalidation_ids: BTreeSet<VoidId>,
+    pub(super) ids_by_age: VecDeque<VoidId>,
 }
 
 impl RecentStatements {
@@ -109,8 +109,8 @@ impl RecentStatements {
             buckets: BTreeMap::new(),
             store: StatementStore::default(),
             origins: BTreeMap::new(),
-            invalidation_reasons: BTreeSet::new(),
-            reasons_by_age: VecDeque::new(),
+            invalidation_ids: BTreeSet::new(),
+            ids_by_age: VecDeque::new(),
         }
     }
 
@@ -170,14 +170,14 @@ impl RecentStatements {
 
     /// Records that a channel was invalidated. `false`: this invalidation was already known.
     pub(super) fn note_invalidation(&mut self, now: Moment, channel: ChannelId, id: VoidId) -> bool {
-        if !self.invalidation_reasons.insert(id) {
+        if !self.invalidation_ids.insert(id) {
             return false;
         }
-        self.reasons_by_age.push_back(id);
-        if self.reasons_by_age.len() > MAX_INVALIDATION_REASONS
-            && let Some(oldest) = self.reasons_by_age.pop_front()
+        self.ids_by_age.push_back(id);
+        if self.ids_by_age.len() > MAX_INVALIDATION_IDS
+            && let Some(oldest) = self.ids_by_age.pop_front()
         {
-            self.invalidation_reasons.remove(&oldest);
+            self.invalidation_ids.remove(&oldest);
         }
         let channel = channel.number();
         self.push(now, Change::Void { channel, id });

@@ -66,7 +66,7 @@ pub(super) struct Member {
     /// The send time of the poll whose response set `speaks`.
     pub(super) announced_at: Moment,
     /// The ID of the TCP request to the member that is in progress, if any.
-    pub(super) active_pull: Option<u64>,
+    pub(super) tcp_request: Option<u64>,
     /// Whether the member's view, when this node last fetched it, had a run that this node knows to be gone.
     pub(super) lists_gone_run: bool,
     /// When the member may be polled again while SWIM does not reach it.
@@ -99,7 +99,7 @@ pub(super) struct View {
     /// This node has joined: every member of its view had it in its own view.
     pub(super) joined: bool,
     /// Every member has confirmed this node since its registration last lapsed, so its Redis proofs are valid.
-    pub(super) vouched: bool,
+    pub(super) is_known_to_all: bool,
     /// This node has the revocations of the cluster, from Redis or from a coherent member.
     pub(super) loaded: bool,
     /// Without Redis: this node lacks revocations that are known to exist, until a coherent member supplies them.
@@ -117,7 +117,7 @@ pub(super) struct View {
     /// When all members were last known to have this node in their views.
     pub(super) known_at: Option<Moment>,
     /// The instant before the newest read of all registrations.
-    pub(super) listed_at: Option<Moment>,
+    pub(super) registrations_read_at: Option<Moment>,
     /// Which nodes respond at the configured seed addresses. `None` if the transport does not report that.
     pub(super) seeds: Option<Seeds>,
 }
@@ -135,7 +135,7 @@ impl View {
             changes: Vec::new(),
             forgotten: false,
             joined: false,
-            vouched: false,
+            is_known_to_all: false,
             loaded: false,
             awaits_cluster: false,
             has_stored_marks: false,
@@ -144,7 +144,7 @@ impl View {
             registered_at: None,
             reregistered_at: None,
             known_at: None,
-            listed_at: None,
+            registrations_read_at: None,
             seeds: None,
         }
     }
@@ -281,7 +281,7 @@ impl View {
         list: Vec<super::io::Registered>,
         config: &GossipConfig,
     ) {
-        let previous_read_at = self.listed_at.filter(|at| self.is_after_registration(*at));
+        let previous_read_at = self.registrations_read_at.filter(|at| self.is_after_registration(*at));
         let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.peer.origin).collect();
         for registered in list {
             let (origin, has_changed, unchanged_for) = (registered.peer.origin, registered.moves, registered.still_for);
@@ -304,7 +304,7 @@ impl View {
                 member.knows_me |= registered.knows_me && is_recent || registered.peer.address.is_empty();
             }
         }
-        self.listed_at = self.listed_at.max(Some(sent_at));
+        self.registrations_read_at = self.registrations_read_at.max(Some(sent_at));
         // Without a fresh Redis proof, the list may be stale, and does not show that a member has stopped renewing.
         let has_fresh_proof = self.own_proof.is_some_and(|at| now.since(at) < config.lease);
         if has_fresh_proof {
@@ -330,7 +330,7 @@ impl View {
     pub(super) fn record_proof(&mut self, now: Moment, at: Moment, config: &GossipConfig) {
         self.own_proof = self.own_proof.max(Some(at));
         self.loaded = true;
-        if self.vouched && self.is_registered(now, config) {
+        if self.is_known_to_all && self.is_registered(now, config) {
             self.newest_proof = self.newest_proof.max(Some(at));
         }
     }
@@ -382,7 +382,7 @@ impl View {
     /// Whether to request evidence. This starts well before the newest Redis proof expires.
     pub(super) fn needs_evidence(&self, now: Moment, config: &GossipConfig) -> bool {
         let max_age = config.lease / 2;
-        !self.vouched || self.own_proof.is_none_or(|at| now.since(at) > max_age)
+        !self.is_known_to_all || self.own_proof.is_none_or(|at| now.since(at) > max_age)
     }
 
     /// The ages of this node's evidence of each member, itself included, sorted by origin. `u8::MAX`: none or too old.
@@ -408,16 +408,17 @@ impl View {
 
     /// Joins the cluster if all members have this node in their views. Returns whether this call made the node join.
     pub(super) fn try_join(&mut self, now: Moment, config: &GossipConfig) -> bool {
-        if self.forgotten || self.joined && (self.vouched || !config.has_log) {
+        if self.forgotten || self.joined && (self.is_known_to_all || !config.has_log) {
             return false;
         }
         if !self.members.values().all(|member| member.knows_me) {
             return false;
         }
         // If two nodes join at once, the one that reads the registrations last sees the other.
-        let knows_all_members =
-            self.is_registered(now, config) && self.listed_at.is_some() && self.listed_at >= self.reregistered_at;
-        self.vouched |= knows_all_members;
+        let knows_all_members = self.is_registered(now, config)
+            && self.registrations_read_at.is_some()
+            && self.registrations_read_at >= self.reregistered_at;
+        self.is_known_to_all |= knows_all_members;
         self.note_known();
         if self.joined {
             return false;
@@ -443,7 +444,7 @@ impl View {
 
     /// Limits `redis_end` to the life of this node's registration. No lease until all members confirm the node.
     pub(super) fn redis_lease_end(&self, redis_end: Moment, config: &GossipConfig) -> Moment {
-        let is_lease_valid = config.has_log && self.joined && self.vouched && !self.forgotten;
+        let is_lease_valid = config.has_log && self.joined && self.is_known_to_all && !self.forgotten;
         match self.registered_at {
             Some(at) if is_lease_valid => redis_end.min(at.plus(config.registration_life)),
             _ => Moment::ORIGIN,

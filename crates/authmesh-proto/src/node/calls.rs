@@ -115,7 +115,7 @@ impl<S: Rules> NodeMachine<S> {
                 let heads = match answer {
                     Some(Answer::Heads(Some(Heads { heads, registered }))) => {
                         // The same call also reports whether this node's registration exists.
-                        self.on_looked_up(now, sent_at, registered);
+                        self.on_registration_checked(now, sent_at, registered);
                         Some(heads)
                     }
                     _ => None,

@@ -334,7 +334,7 @@ mod tests {
     use crate::marks::{Revocations, element_digest};
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
-    use crate::node::{Action, AllOn, Invalidation, NodeConfig, Source, Standing};
+    use crate::node::{Action, AllOn, Invalidation, NodeConfig, Standing, StatementSource};
     use crate::statement::{Mark, MarkKey, Note};
 
     type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllOn>, &TestState);
@@ -358,7 +358,7 @@ mod tests {
         fn invalidate(&self, _what: Invalidation) {}
         fn revoked(&self, _scopes: &[ScopeId]) {}
         fn publish(&self, _standing: Standing) {}
-        fn applies(&self, _statement: &Statement, _from: Source) {}
+        fn applies(&self, _statement: &Statement, _from: StatementSource) {}
         fn other_clock(&self, _now: Now) -> Option<Unix> {
             self.other_clock.get()
         }

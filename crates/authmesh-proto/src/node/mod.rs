@@ -64,7 +64,9 @@ pub use level2::{Judgement, L2Read, judge};
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllOn, Rule, Rules};
-pub use shared::{Invalidation, SharedState, Source, Standing};
+#[doc(hidden)]
+pub use shared::StatementSource as Source;
+pub use shared::{Invalidation, SharedState, Standing, StatementSource};
 pub use statements::Rejected;
 use statements::{PendingNotices, Statements};
 use tables::Tables;
@@ -486,7 +488,7 @@ impl<S: Rules> NodeMachine<S> {
             _ => {}
         }
         if should_apply && !is_expired {
-            shared.applies(statement, Source::Log);
+            shared.applies(statement, StatementSource::Log);
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
@@ -652,7 +654,7 @@ impl<S: Rules> NodeMachine<S> {
             self.unpositioned.add(entry_or_tag);
         }
         if !self.is_expired(now, &statement) {
-            shared.applies(&statement, Source::Gossip);
+            shared.applies(&statement, StatementSource::Gossip);
             let _ = shared::apply(now, &statement.body, None, false, shared);
         }
         if !may_commit {

@@ -281,7 +281,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Handles the check of whether this node's record exists, which is part of each read of the logs' newest entries.
-    pub(super) fn on_looked_up(&mut self, now: Now, sent_at: Moment, exists: bool) {
+    pub(super) fn on_registration_checked(&mut self, now: Now, sent_at: Moment, exists: bool) {
         match &mut self.registration.own_record {
             Some(record) if exists => record.found_at = record.found_at.max(sent_at),
             // A lookup that was sent before the record was written proves nothing.

@@ -29,7 +29,7 @@ pub trait SharedState {
     /// Publishes whether this node may serve requests.
     fn publish(&self, standing: Standing);
     /// A hook that is called before a statement takes effect on this node, or is applied again because the log has it.
-    fn applies(&self, statement: &Statement, from: Source);
+    fn applies(&self, statement: &Statement, from: StatementSource);
     /// These revocations of tokens were added or extended. Called after the change, and before `publish` announces a
     /// lease that relies on it.
     fn extended(&self, _revocations: &[MarkKey]) {}
@@ -68,7 +68,7 @@ pub enum Invalidation {
 
 /// Where a statement came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum StatementSource {
     /// This node.
     Here,
     /// A member, by gossip. The log may not have it yet.

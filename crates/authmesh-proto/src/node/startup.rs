@@ -54,8 +54,8 @@ impl<S: Rules> NodeMachine<S> {
         if !self.standing.loaded {
             // A log in this node's own memory shows nothing about other nodes.
             let by_log = self.config.shares_log && has_answered;
-            // `is_held_back`: a reachable member has not admitted this node, perhaps because revocations are missing.
-            let by_gossip = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.is_held_back();
+            // A reachable member may refuse to admit this node because revocations are missing.
+            let by_gossip = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
             let has_response = by_log || self.gossip.as_ref().is_some_and(by_gossip);
             self.standing.cut_off = self.outage.asked(now.boot, has_response);
         }

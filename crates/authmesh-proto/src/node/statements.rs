@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::io::{Action, Progress};
-use super::shared::{self, SharedState, Source};
+use super::shared::{self, SharedState, StatementSource};
 use super::{NodeMachine, Rule, Rules, Work};
 use crate::commit::{self, Voids};
 use crate::gossip::{self, Confirmations, Gossip};
@@ -142,7 +142,7 @@ impl<S: Rules> NodeMachine<S> {
             // L2 reads of the invalidated key or tag are misses until the statement is in the log.
             self.unpositioned.add(target);
         }
-        shared.applies(&statement, Source::Here);
+        shared.applies(&statement, StatementSource::Here);
         let (log_position, is_restated) = (None, false);
         let _ = shared::apply(now, &statement.body, log_position, is_restated, shared);
         self.statements.waiting += 1;

@@ -11,7 +11,7 @@ use authmesh_proto::gossip::{GossipConfig, Peer};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementName};
 use authmesh_proto::marks::{Revocations, element_digest};
 use authmesh_proto::node::{
-    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Source, Standing,
+    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Standing, StatementSource,
 };
 use authmesh_proto::statement::{Mark, MarkKey, Note, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
@@ -27,7 +27,7 @@ const NEVER: Duration = Duration::MAX;
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) machine: NodeMachine<Without>,
-    pub(crate) shared: Shared,
+    pub(crate) shared: NodeState,
     pub(crate) clock: Moment,
     /// Calls under way, each with what its answer depends on once it was carried out.
     pub(crate) calls: Vec<(CallId, Call, Option<[u8; 2]>)>,
@@ -78,7 +78,7 @@ impl Node {
         machine.join(gossip, me);
         Self {
             machine,
-            shared: Shared::default(),
+            shared: NodeState::default(),
             clock: Moment::ORIGIN,
             calls: Vec::new(),
             reads: Vec::new(),
@@ -127,7 +127,7 @@ impl Rules for Without {
 
 /// What a node shares with its callers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Shared {
+pub(crate) struct NodeState {
     /// Its revocations by their scopes; those of tags with the position of the newest statement.
     pub(crate) held: RefCell<Held>,
     pub(crate) effects: RefCell<Vec<Effect>>,
@@ -189,7 +189,7 @@ pub(crate) fn digested(scope: ScopeId) -> (Mark, Digest) {
     (mark, digest)
 }
 
-impl SharedState for Shared {
+impl SharedState for NodeState {
     fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
         self.change(|table| read(table))
     }
@@ -229,7 +229,7 @@ impl SharedState for Shared {
 
     fn publish(&self, _standing: Standing) {}
 
-    fn applies(&self, statement: &Statement, _from: Source) {
+    fn applies(&self, statement: &Statement, _from: StatementSource) {
         self.effects.borrow_mut().push(Effect::Applied(statement.name));
     }
 

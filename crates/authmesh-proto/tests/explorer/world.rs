@@ -13,7 +13,7 @@ use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
 
 use crate::explorer::fill::{Flight, NONCES};
-use crate::explorer::node::{Effect, Node, Shared, TAG, Without, mark, origin, scope};
+use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, mark, origin, scope};
 use crate::explorer::redis::{Call, Log, Payload, Value};
 use crate::explorer::scenarios::{Calls, Control, Kind, Scenario};
 use crate::search::Lanes;
@@ -143,7 +143,7 @@ impl<'a> World<'a> {
     }
 
     /// A node's machine does something, and its driver what the machine wants.
-    fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<Without>, Now, &Shared)) {
+    fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<Without>, Now, &NodeState)) {
         let node = self.node(n);
         node.clock = node.clock.plus(STEP);
         let now = node.now();

@@ -1,7 +1,7 @@
 //! Vectors of version 2: marks that version 1 cannot express.
 
 use authmesh_proto::crypto::{Context, Kind, ScopeKind, Sealer, claim_value};
-use authmesh_proto::gossip::message::{Answer, Request};
+use authmesh_proto::gossip::message::{Request, Response};
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::marks::element_digest;
 use authmesh_proto::snapshot::Part;
@@ -115,13 +115,13 @@ fn an_answer_and_a_snapshot_with_marks_of_both_versions() {
     let plain = [authmesh_proto::wire::encode(&values::mark()), vec![0, 0]].concat();
     let list = [&[2][..], &values::extended_mark().pack(), &plain].concat();
 
-    let answer = Answer::Buckets {
+    let answer = Response::Buckets {
         marks: marks.clone(),
         next: None,
     };
     let bytes = [&[2, 3][..], &list, &[0]].concat();
     assert_eq!(answer.encode(), bytes, "version; buckets; marks; no further page");
-    assert_eq!(Answer::decode(&bytes), Ok(answer));
+    assert_eq!(Response::decode(&bytes), Ok(answer));
     let request = Request::Buckets {
         buckets: Vec::new(),
         after: Some(values::extended_mark().key),

@@ -1,7 +1,7 @@
 //! Vectors of gossip messages.
 
 use authmesh_proto::gossip::message::{
-    Answer, Ask, Change, Counted, Item, Name, Peer, Request, Speaks, State, Tell, VoidId,
+    Ask, Change, Counted, Item, Name, Peer, Request, Response, Speaks, State, Tell, VoidId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
 use authmesh_proto::statement::MarkKey;
@@ -88,7 +88,7 @@ const TELL: &str = "
 #[test]
 fn the_answer_to_a_question() {
     let name: Name = values::drop_statement().name.into();
-    let tell = Answer::Tell(Tell {
+    let tell = Response::Tell(Tell {
         state: state(),
         changes: Some(vec![
             Change::Statement(name),
@@ -103,7 +103,7 @@ fn the_answer_to_a_question() {
     });
     assert_bytes(&tell.encode(), TELL);
     let bytes = hex(TELL);
-    assert_eq!(Answer::decode(&bytes), Ok(tell));
+    assert_eq!(Response::decode(&bytes), Ok(tell));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 0), "version; answer to ask");
@@ -172,7 +172,7 @@ const EVERYTHING_ANSWER: &str = "
 
 #[test]
 fn the_answer_to_a_comparison() {
-    let answer = Answer::Everything {
+    let answer = Response::Everything {
         state: state(),
         counters: Vec::new(),
         statements: vec![vec![7]],
@@ -182,7 +182,7 @@ fn the_answer_to_a_comparison() {
     };
     assert_bytes(&answer.encode(), EVERYTHING_ANSWER);
     let bytes = hex(EVERYTHING_ANSWER);
-    assert_eq!(Answer::decode(&bytes), Ok(answer));
+    assert_eq!(Response::decode(&bytes), Ok(answer));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 2), "version; everything");
@@ -223,12 +223,12 @@ fn buckets_and_their_marks() {
     );
     reader.end();
 
-    let answer = Answer::Buckets {
+    let answer = Response::Buckets {
         marks: vec![values::mark()],
         next: Some((1, None)),
     };
     let bytes = answer.encode();
-    assert_eq!(Answer::decode(&bytes).as_ref(), Ok(&answer));
+    assert_eq!(Response::decode(&bytes).as_ref(), Ok(&answer));
     assert_eq!(
         bytes[..3],
         [1, 3, 1],
@@ -254,7 +254,7 @@ fn a_view() {
         counters: Vec::new(),
     };
     assert_bytes(&changes.encode(), "0101fbfb0000");
-    let answer = Answer::View {
+    let answer = Response::View {
         members: vec![Peer {
             origin: Origin(seq(0x01)),
             address: "10.0.0.1:7946".into(),
@@ -264,7 +264,7 @@ fn a_view() {
     };
     assert_bytes(&answer.encode(), VIEW);
     let bytes = hex(VIEW);
-    assert_eq!(Answer::decode(&bytes), Ok(answer));
+    assert_eq!(Response::decode(&bytes), Ok(answer));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 4), "version; view");

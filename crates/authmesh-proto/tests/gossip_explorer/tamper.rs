@@ -1,6 +1,6 @@
 //! Controls that lie on the way: answers that say what their sender must not have said, or that the asker must not have believed.
 
-use authmesh_proto::gossip::message::{Answer, Ask, Request, State};
+use authmesh_proto::gossip::message::{Ask, Request, Response, State};
 
 use crate::gossip_explorer::scenarios::Control;
 use crate::gossip_explorer::world::{At, World};
@@ -14,12 +14,12 @@ pub(crate) fn answer(world: &World, asker: At, answerer: At, bytes: &[u8]) -> Ve
     let Some(control @ (Control::NoContainment | Control::NoAge)) = world.control else {
         return untouched;
     };
-    let Ok(mut answer) = Answer::decode(bytes) else {
+    let Ok(mut answer) = Response::decode(bytes) else {
         return untouched;
     };
     let state: &mut State = match &mut answer {
-        Answer::Tell(tell) => &mut tell.state,
-        Answer::Everything { state, .. } => state,
+        Response::Tell(tell) => &mut tell.state,
+        Response::Everything { state, .. } => state,
         _ => return untouched,
     };
     match control {
@@ -49,8 +49,8 @@ pub(crate) fn empty_question() -> Vec<u8> {
 
 /// The digest of the answerer's view.
 pub(crate) fn view_in(answer: &[u8]) -> Option<u64> {
-    match Answer::decode(answer) {
-        Ok(Answer::Tell(tell)) => Some(tell.state.view),
+    match Response::decode(answer) {
+        Ok(Response::Tell(tell)) => Some(tell.state.view),
         _ => None,
     }
 }

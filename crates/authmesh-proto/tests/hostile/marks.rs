@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::gossip::message::{Answer, Request};
+use authmesh_proto::gossip::message::{Request, Response};
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::snapshot::Part;
 use authmesh_proto::statement::{ClaimPlace, Condition, Extension, Mark, MarkKey, Note};
@@ -111,10 +111,10 @@ proptest! {
             Some(MarkKey { condition: Condition::Only(_), .. }) => 2,
             _ => 1,
         };
-        let answer = Answer::Buckets { marks, next: Some((1, after)) };
+        let answer = Response::Buckets { marks, next: Some((1, after)) };
         let bytes = answer.encode();
         prop_assert_eq!(bytes[0], newest.max(behind));
-        prop_assert_eq!(Answer::decode(&bytes), Ok(answer));
+        prop_assert_eq!(Response::decode(&bytes), Ok(answer));
         let request = Request::Buckets { buckets: Vec::new(), after };
         let bytes = request.encode();
         prop_assert_eq!(bytes[0], behind);

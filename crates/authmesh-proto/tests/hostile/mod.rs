@@ -458,16 +458,16 @@ fn another_version_is_not_reported_as_garbage() {
 proptest! {
     #[test]
     fn gossip_decoders_survive_any_bytes(bytes in vec(any::<u8>(), 0..400), version in 1_u8..3, kind in 0_u8..6) {
-        use authmesh_proto::gossip::message::{Answer, Item, Request};
-        let _ = (Request::decode(&bytes), Answer::decode(&bytes), Item::decode(&bytes));
+        use authmesh_proto::gossip::message::{Item, Request, Response};
+        let _ = (Request::decode(&bytes), Response::decode(&bytes), Item::decode(&bytes));
         // With a valid version and kind, so that more than the first byte is read.
         let mut bytes = bytes;
         bytes.splice(0..0, [version, kind]);
         if let Ok(request) = Request::decode(&bytes) {
             prop_assert_eq!(Request::decode(&request.encode()), Ok(request));
         }
-        if let Ok(answer) = Answer::decode(&bytes) {
-            prop_assert_eq!(Answer::decode(&answer.encode()), Ok(answer));
+        if let Ok(answer) = Response::decode(&bytes) {
+            prop_assert_eq!(Response::decode(&answer.encode()), Ok(answer));
         }
     }
 }

@@ -119,7 +119,7 @@ impl Subscription {
                 () = state.wake.notified() => {}
                 Ok(()) = maps.changed() => {}
                 Ok(()) = reconnections.changed() => {}
-                _ = refresh.tick() => link.spawn_search(),
+                _ = refresh.tick() => link.spawn_slot_map_refresh(),
             }
             let is_renewal = self.retire_outdated(&link);
             // Clear the flag first: sending may block, and a loss in the meantime needs another report.

@@ -72,7 +72,7 @@ impl Link {
         let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
         if let ProbeOutcome::Refused { error, .. } = probe {
             // The server may no longer be the primary, so fetch the slot map again.
-            self.spawn_search();
+            self.spawn_slot_map_refresh();
             return Err(error);
         }
         for ((reply, channel), log) in replies.into_iter().zip(channels).zip(logs) {

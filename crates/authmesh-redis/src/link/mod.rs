@@ -254,7 +254,7 @@ impl Link {
                 Err(CallError::Failed(failure)) => return Err(self.handle_failure(failure).into()),
             }
         }
-        self.spawn_search();
+        self.spawn_slot_map_refresh();
         let problem = "the nodes of the cluster disagree on which of them serves a slot";
         Err(PortError::Unavailable(format!("{}: {problem}", self.peer())).into())
     }
@@ -268,14 +268,14 @@ impl Link {
     }
 
     fn unserved_error(&self) -> PortError {
-        self.spawn_search();
+        self.spawn_slot_map_refresh();
         PortError::Unavailable(format!("{}: no node serves the slot", self.peer()))
     }
 
     /// Refreshes the slot map if the failure suggests a failover. Returns the error for the caller.
     pub(crate) fn handle_failure(&self, failure: Failure) -> PortError {
         if failure.suggests_failover {
-            self.spawn_search();
+            self.spawn_slot_map_refresh();
         }
         failure.error
     }

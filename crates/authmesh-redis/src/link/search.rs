@@ -45,7 +45,7 @@ impl Link {
     }
 
     /// Starts a search in the background, unless one is running.
-    pub(crate) fn spawn_search(&self) {
+    pub(crate) fn spawn_slot_map_refresh(&self) {
         if self.known_map().is_none_or(|map| map.is_single) || self.0.is_searching.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -90,7 +90,7 @@ impl Link {
         {
             self.set_map(map.with_primary(slot, address));
         }
-        self.spawn_search();
+        self.spawn_slot_map_refresh();
     }
 
     async fn query_candidates(&self, known_map: Option<&SlotMap>) -> Result<SlotMap, PortError> {

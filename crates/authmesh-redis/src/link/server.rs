@@ -493,7 +493,7 @@ impl RedisServer {
             Some(Err(CallError::Failed(failure))) => return Err(failure.error),
             Some(Err(_)) | None => return Err(unreadable(self.peer())),
         };
-        if !check::has_policy(&info)
+        if !check::reports_eviction_policy(&info)
             && let Ok(Some(policy)) = connect::read_setting(&mut connection.redis, "maxmemory-policy").await
         {
             info.push_str(&format!("\nmaxmemory_policy:{policy}"));

@@ -113,7 +113,7 @@ impl ConnectionLike for NodeConnection {
             let redirections = replies.iter().filter(|reply| is_redirection(reply)).count();
             if redirections > 0 {
                 // Refreshes the slot map in the background.
-                self.link.spawn_search();
+                self.link.spawn_slot_map_refresh();
             }
             // If only some commands were redirected, the library would wrongly resend all of them.
             match redirections == 0 || redirections == replies.len() {

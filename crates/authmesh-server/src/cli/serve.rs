@@ -63,8 +63,8 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
     let max_open_files = files::raise_limit();
     let mut flush_timeout = output::FLUSH_TIMEOUT;
     let code = match run_until_stopped(args, max_open_files, signals) {
-        Ok(StopReason::Stopped) => ExitCode::SUCCESS,
-        Ok(StopReason::Forgotten) => {
+        Ok(StopReason::Signal) => ExitCode::SUCCESS,
+        Ok(StopReason::RemovedFromCluster) => {
             output::say(
                 "the other nodes have forgotten this node, so it cannot become coherent again: restart it to join the \
                  cluster as a new member",
@@ -93,7 +93,7 @@ fn run_until_stopped(args: &ServeArgs, max_open_files: usize, signals: &Signals)
             let gossip = args.gossip || (args.nodes > 1 && !args.no_gossip);
             return dev::run(args.nodes, args.port_base, args.redis.as_deref(), gossip, signals)
                 .await
-                .map(|()| StopReason::Stopped);
+                .map(|()| StopReason::Signal);
         }
         let loaded = Config::load(args.config.as_deref(), config::process_environment()).map_err(ServeError::new)?;
         serve::run(loaded, max_open_files, signals).await

@@ -18,7 +18,7 @@ use authmesh_proto::wire;
 use super::{Job, L2_TIMEOUT, Node, Output};
 use crate::checker::Expectation;
 use crate::redis::{Answer, Op};
-use crate::rules::Control;
+use crate::rules::Defect;
 
 #[derive(Debug, Clone)]
 pub(super) struct CachedEntry {
@@ -80,7 +80,7 @@ impl Node {
     #[must_use]
     pub fn l1_version(&self, now: Now, key: usize) -> Option<u64> {
         let entry = self.l1.get(&key)?;
-        let is_fresh = self.rules.has_defect(Control::StampsIgnored) || self.shared.versions.all_current(&entry.stamps);
+        let is_fresh = self.rules.has_defect(Defect::StampsIgnored) || self.shared.versions.all_current(&entry.stamps);
         (now.boot < entry.expires && is_fresh).then_some(entry.version)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
 //! *epoch* (`Incarnation`) is the ID of a log, which changes when it has lost writes. A *statement* is a revocation or
-//! an invalidation, and an *origin* is a node's ID. A *control* is a defect that a test injects on purpose.
+//! an invalidation, and an *origin* is a node's ID.
 
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Incarnation, Nonce, StatementName};
@@ -14,7 +14,7 @@ use authmesh_proto::time::{Moment, Now};
 use super::shared::ClockReading;
 use super::{Job, Node, Output};
 use crate::redis::{self, Entry, Op, Payload};
-use crate::rules::Control;
+use crate::rules::Defect;
 
 /// Collects the primaries' responses to a request for all heads.
 #[derive(Debug)]
@@ -72,11 +72,11 @@ impl Node {
         }
     }
 
-    /// The response to a call that does not reach Redis, mostly because a control suppresses it.
+    /// The response to a call that does not reach Redis, mostly because a defect suppresses it.
     fn local_response(&self, call: &Call) -> Option<Answer> {
         let follower = self.machine.follower();
         match call {
-            Call::Heads if self.rules.has_defect(Control::HeadsNeverCompared) && follower.loaded() => {
+            Call::Heads if self.rules.has_defect(Defect::HeadsNeverCompared) && follower.loaded() => {
                 Some(Answer::Heads(Some(node::Heads {
                     heads: ChannelId::all().map(|channel| follower.watermark(channel)).collect(),
                     registered: true,
@@ -84,7 +84,7 @@ impl Node {
             }
             Call::Commit { statement, .. } => {
                 let is_recommit = statement.name.counter == StatementName::RESTATED;
-                (is_recommit && self.rules.has_defect(Control::NoRecommit)).then_some(Answer::Done)
+                (is_recommit && self.rules.has_defect(Defect::NoRecommit)).then_some(Answer::Done)
             }
             // `Purge` removes forged revocations, and nothing forges any in the simulation.
             Call::Purge(..) => Some(Answer::Done),
@@ -132,7 +132,7 @@ impl Node {
             }
             (answer, _) => answer.and_then(|answer| self.convert_response(now, sent_at, answer)),
         };
-        if self.rules.has_defect(Control::LeaseFromAnswer) {
+        if self.rules.has_defect(Defect::LeaseFromAnswer) {
             self.answered_at.insert(sent_at, now.boot);
         }
         self.machine.handle(now, Input::Answer(id, answer), &self.shared);
@@ -182,7 +182,7 @@ impl Node {
         })
     }
 
-    /// Stands in for the decryption of a log entry. The control `GapsApplied` also hides any gap before the entry.
+    /// Stands in for the decryption of a log entry. The defect `GapsApplied` also hides any gap before the entry.
     pub(super) fn open(&self, entry: &Entry) -> OpenedEntry {
         let payload = match &entry.payload {
             Payload::Statement { statement, whole } => match whole {
@@ -192,7 +192,7 @@ impl Node {
             Payload::NewEpoch => OpenedPayload::Nothing,
         };
         let mut head = entry.head;
-        if self.rules.has_defect(Control::GapsApplied)
+        if self.rules.has_defect(Defect::GapsApplied)
             && let Some(watermark) = self.machine.follower().watermark(entry.channel)
             && watermark.incarnation == head.incarnation
             && head.position.id > watermark.position.id

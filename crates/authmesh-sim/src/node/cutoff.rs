@@ -7,7 +7,7 @@ use authmesh_proto::node::SharedState as _;
 use authmesh_proto::time::{Now, Unix};
 
 use super::Node;
-use crate::rules::Control;
+use crate::rules::Defect;
 
 /// By how many seconds the clock of Redis or of the issuer alone may move a cutoff past the node's own clock.
 const MAX_TIME_AHEAD: Unix = 300;
@@ -19,7 +19,7 @@ impl Node {
     /// far behind. `issuer_time` is the issuer's clock, which a node knows only if it has fetched the JWKS itself.
     #[must_use]
     pub fn choose_cutoff(&self, now: Now, issuer_time: Option<Unix>) -> (Now, Unix) {
-        if self.rules.has_defect(Control::ClockUncorrected) {
+        if self.rules.has_defect(Defect::ClockUncorrected) {
             return (now, now.wall);
         }
         let redis_time = self.shared.other_clock(now);
@@ -55,7 +55,7 @@ impl Node {
     pub fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
         // A node of an older version considers only its own clock and its own token lifetime.
         if self.machine.config().max_token_lifetime.is_none() {
-            return lifetimes::expires(now.wall.max(not_before), self.limit);
+            return lifetimes::expires(now.wall.max(not_before), self.max_token_hours);
         }
         // `latest_civil` is the later of this node's wall clock and the cluster's.
         let from = self.machine.latest_civil(now, &self.shared).max(not_before);

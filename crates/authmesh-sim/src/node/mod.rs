@@ -2,8 +2,7 @@
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation or an invalidation, a *run* lasts from a node's start to its stop, and a
-//! *control* is an injected defect.
+//! key. A *statement* carries a revocation or an invalidation, and a *run* lasts from a node's start to its stop.
 
 mod cache;
 mod calls;
@@ -35,7 +34,7 @@ use crate::clock::MS;
 use crate::names;
 use crate::redis::{Answer, Entry, Op, SealingKey};
 use crate::rng::Rng;
-use crate::rules::{Control, Rules};
+use crate::rules::{Defect, Rules};
 
 use cache::{CachedEntry, Flight};
 use calls::PendingHeads;
@@ -63,7 +62,7 @@ pub struct GossipSetup {
     /// Whether the name is unique in the cluster, so that a new run with this name replaces the previous one.
     pub is_unique: bool,
     /// How often it writes its registration, the record in Redis that shows that it is alive.
-    pub register: Duration,
+    pub register_period: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -94,12 +93,11 @@ pub struct Setup {
     /// Whether the node runs an older software version.
     pub is_older: bool,
     /// The longest lifetime of tokens that it accepts, in hours.
-    pub limit: u16,
+    pub max_token_hours: u16,
     /// The encryption keys. The first one encrypts.
     pub ring: Vec<SealingKey>,
     pub bounds: Bounds,
-    /// Its gossip configuration, if it uses gossip.
-    pub mesh: Option<GossipSetup>,
+    pub gossip: Option<GossipSetup>,
 }
 
 /// What a node needs from the simulation, or reports to it.
@@ -198,7 +196,7 @@ pub struct Node {
     address: String,
     name: String,
     coherent_until: Moment,
-    /// For the control `LeaseFromAnswer`: maps the send time of each read to the time of its response.
+    /// For the defect `LeaseFromAnswer`: maps the send time of each read to the time of its response.
     answered_at: BTreeMap<Moment, Moment>,
     l1: BTreeMap<usize, CachedEntry>,
     /// The accepted tokens by their index, each with the revocation counter at the time of its check.
@@ -212,8 +210,7 @@ pub struct Node {
     /// The number of Redis shards.
     shards: usize,
     keys: Rc<Vec<CacheKey>>,
-    /// The longest lifetime of tokens that it accepts, in hours.
-    limit: u16,
+    max_token_hours: u16,
     sealing: KeyRingState,
     was_coherent: bool,
     has_snapshot: bool,
@@ -242,45 +239,47 @@ impl Node {
         let Setup {
             rules,
             is_older,
-            limit,
+            max_token_hours,
             ring,
             bounds,
-            mesh,
+            gossip,
         } = setup;
         let origin = Origin(rng.bytes());
         let mut config = NodeConfig {
-            max_token_lifetime: (!is_older).then(|| Duration::from_secs(u64::from(limit) * 3600)),
+            max_token_lifetime: (!is_older).then(|| Duration::from_secs(u64::from(max_token_hours) * 3600)),
             ..NodeConfig::default()
         };
-        if let Some(mesh) = &mesh {
-            config.shares_log = mesh.config.has_log;
-            config.register_period = mesh.register;
-            config.unique_name = mesh.is_unique.then(|| mesh.name.clone());
+        if let Some(gossip) = &gossip {
+            config.shares_log = gossip.config.has_log;
+            config.register_period = gossip.register_period;
+            config.unique_name = gossip.is_unique.then(|| gossip.name.clone());
         }
         let shards = if config.shares_log { shards } else { 1 };
         let mut machine = NodeMachine::new(config, origin, rules, now.boot);
-        let identity = mesh.as_ref().map(|mesh| (mesh.address.clone(), mesh.name.clone()));
+        let identity = gossip
+            .as_ref()
+            .map(|gossip| (gossip.address.clone(), gossip.name.clone()));
         let (address, name) = identity.unwrap_or_default();
-        if let Some(mesh) = mesh {
+        if let Some(gossip) = gossip {
             let me = Peer {
                 origin,
-                address: mesh.address,
-                name: mesh.name,
+                address: gossip.address,
+                name: gossip.name,
             };
             let seed = rng.next();
-            machine.join(GossipConfig { seed, ..mesh.config }, me);
+            machine.join(GossipConfig { seed, ..gossip.config }, me);
         }
         if let Some(gossip) = machine.gossip_mut() {
             if let Some(max_runs) = bounds.max_gone_runs {
                 gossip.remember_ended(max_runs);
             }
-            if is_older || rules.has_defect(Control::EndedCompared) {
+            if is_older || rules.has_defect(Defect::EndedCompared) {
                 gossip.compare_ended();
             }
         }
         Self {
             machine,
-            shared: NodeState::new(rng, rules.has_defect(Control::NoBump), bounds.max_marks),
+            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds.max_marks),
             address,
             name,
             coherent_until: Moment::ORIGIN,
@@ -294,8 +293,8 @@ impl Node {
             revoking: BTreeMap::new(),
             shards,
             keys,
-            limit,
-            sealing: KeyRingState::new(ring, is_older || rules.has_defect(Control::KeysNeeded)),
+            max_token_hours,
+            sealing: KeyRingState::new(ring, is_older || rules.has_defect(Defect::KeysNeeded)),
             was_coherent: false,
             has_snapshot: false,
             highest_iat: 0,
@@ -385,7 +384,7 @@ impl Node {
 
     /// Handles a lost or renewed pub/sub connection, after which notifications may be missing.
     pub fn on_disconnect(&mut self, now: Now) {
-        if !self.rules.has_defect(Control::HeadsNeverCompared) {
+        if !self.rules.has_defect(Defect::HeadsNeverCompared) {
             self.handle(now, Input::Disconnected);
         }
     }
@@ -432,7 +431,7 @@ impl Node {
             }
         }
         self.outputs.append(&mut self.shared.outputs.borrow_mut());
-        if self.rules.has_defect(Control::RemovedNotAwaited) {
+        if self.rules.has_defect(Defect::RemovedNotAwaited) {
             self.confirm_unawaited();
         }
         self.is_recommitting = self.is_recommitting && self.machine.follower().is_repairing();
@@ -445,7 +444,7 @@ impl Node {
     /// Reports confirmations. A revocation is tracked until all members have it (`whole`). An invalidation is tracked
     /// only until it is committed.
     fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
-        let has_majority = self.rules.has_defect(Control::MajorityConfirms)
+        let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
                 let view_size = gossip.members().count() + 1;
                 let ack_count = gossip.confirmations(&name).map_or(0, |acks| acks.confirmed.len());
@@ -465,7 +464,7 @@ impl Node {
         }
     }
 
-    /// For the control `RemovedNotAwaited`: confirms statements without waiting for a member that was just removed.
+    /// For the defect `RemovedNotAwaited`: confirms statements without waiting for a member that was just removed.
     fn confirm_unawaited(&mut self) {
         let Some(gossip) = self.machine.gossip().filter(|gossip| gossip.joined()) else {
             return;
@@ -479,7 +478,7 @@ impl Node {
             .extend(names.map(|name| Output::Confirmed { name, whole: true }));
     }
 
-    /// The lease of the machine, unless a control changes it.
+    /// The lease of the machine, unless a defect changes it.
     fn lease(&self) -> Moment {
         let until = self.shared.standing.get().coherent_until;
         let lease = FollowerConfig::default().lease;
@@ -487,14 +486,14 @@ impl Node {
         let redis_lease = self.machine.follower().coherent_until();
         let has_joined = self.machine.gossip().is_some_and(Gossip::joined);
         match defect {
-            Control::LeaseFromAnswer => {
+            Defect::LeaseFromAnswer => {
                 let mut reads = self.answered_at.iter();
                 let read = reads.find(|(sent_at, _)| sent_at.plus(lease) == until);
                 read.map_or(until, |(sent_at, reply_at)| until.plus(reply_at.since(*sent_at)))
             }
-            Control::JoinerAtOnce if !has_joined => until.max(redis_lease),
-            Control::RedisLeaseUnregistered if has_joined => until.max(redis_lease),
-            Control::PlainMajority if has_joined => {
+            Defect::JoinerAtOnce if !has_joined => until.max(redis_lease),
+            Defect::RedisLeaseUnregistered if has_joined => until.max(redis_lease),
+            Defect::PlainMajority if has_joined => {
                 let members = self.machine.gossip().into_iter().flat_map(Gossip::members);
                 // For each member, the instant up to which this node has all of that member's statements.
                 let mut evidence: Vec<_> = members.map(|(_, _, at)| at).collect();
@@ -515,7 +514,7 @@ impl Node {
         // The counter must be loaded before the revocations are checked.
         let revocation_counter = self.shared.revocation_counter.load();
         if let Some(stamp) = self.verdicts.get(&number)
-            && (*stamp == revocation_counter || self.rules.has_defect(Control::CounterIgnored))
+            && (*stamp == revocation_counter || self.rules.has_defect(Defect::CounterIgnored))
         {
             return TokenResult::Accepted;
         }
@@ -535,19 +534,19 @@ impl Node {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
         let is_older = self.machine.config().max_token_lifetime.is_none();
         // Nodes announce how long revocations live at least. A token must not outlive a revocation.
-        let guarantees = match is_older || self.rules.has_defect(Control::FormerLimitsForgotten) {
+        let guarantees = match is_older || self.rules.has_defect(Defect::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
         };
         let limit = lifetimes::limit(&guarantees, Some(token.iat), now.wall);
-        token.hours > self.limit || lifetime > limit
+        token.hours > self.max_token_hours || lifetime > limit
     }
 
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         let standing = self.shared.standing.get();
-        let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Control::BlindFromBirth);
+        let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
         (is_serving && !standing.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
             loaded: standing.loaded,

@@ -7,7 +7,7 @@ use authmesh_proto::crypto::Namer;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::marks::Revocations;
-use authmesh_proto::node::{Invalidation, SharedState, Source, Standing};
+use authmesh_proto::node::{Invalidation, SharedState, Standing, StatementSource};
 use authmesh_proto::statement::{Mark, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -80,7 +80,7 @@ impl SharedState for NodeState {
         self.standing.set(standing);
     }
 
-    fn applies(&self, statement: &Statement, _from: Source) {
+    fn applies(&self, statement: &Statement, _from: StatementSource) {
         self.outputs.borrow_mut().push(Output::Applied(statement.name));
     }
 

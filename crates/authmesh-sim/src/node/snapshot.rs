@@ -9,7 +9,7 @@ use authmesh_proto::time::Now;
 
 use super::{Node, Output};
 use crate::names;
-use crate::rules::Control;
+use crate::rules::Defect;
 
 impl Node {
     /// Loads the snapshot, before the first tick. With `is_existing` (the setting `cluster.existing`), the node assumes
@@ -26,7 +26,7 @@ impl Node {
             self.machine.restored();
         }
         // A defect is a bug that a test injects, to show that the simulation finds it.
-        if is_existing && !self.rules.has_defect(Control::ExistingIgnored) {
+        if is_existing && !self.rules.has_defect(Defect::ExistingIgnored) {
             self.machine.expect_revocations();
             self.machine.await_cluster(!self.has_snapshot);
         }

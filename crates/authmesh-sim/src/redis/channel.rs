@@ -207,7 +207,7 @@ impl State {
     }
 
     /// Runs the script for `op`. Fails, without a change, if Redis rejects it.
-    pub fn run(&self, op: &Op, script: Script) -> Result<(Answer, Vec<Effect>), CallError> {
+    pub fn run(&self, op: &Op, script: ScriptContext) -> Result<(Answer, Vec<Effect>), CallError> {
         match op {
             // This call covers all channels of a primary, so the primary handles it.
             Op::Heads => Err(CallError),
@@ -224,8 +224,8 @@ impl State {
                 wall,
                 key,
             } => {
-                let script = Script {
-                    civil: script.civil.min(*wall),
+                let script = ScriptContext {
+                    wall: script.wall.min(*wall),
                     ..script
                 };
                 self.commit(statement, (*nonce, *first_epoch), *announced, *key, script)
@@ -233,7 +233,7 @@ impl State {
             Op::Register(origin, record) => {
                 let effect = Effect::Register(*origin, Rc::new(record.clone()));
                 let was_listed = self.members.contains_key(origin);
-                Ok((Answer::Registered(was_listed, script.civil), vec![effect]))
+                Ok((Answer::Registered(was_listed, script.wall), vec![effect]))
             }
             Op::IsListed(origin) => Ok((Answer::Listed(self.members.contains_key(origin)), Vec::new())),
             Op::Forget(origin) => Ok((Answer::Done, vec![Effect::Forget(*origin)])),
@@ -260,7 +260,7 @@ impl State {
                 Ok((Answer::Done, effects.collect()))
             }
             // The first entry of a log needs the digest of the whole table, which no server has during a migration.
-            Op::StartEpoch { expected: None, .. } if script.moving => Err(CallError),
+            Op::StartEpoch { expected: None, .. } if script.is_migrating => Err(CallError),
             Op::StartEpoch {
                 channel,
                 expected,
@@ -268,7 +268,7 @@ impl State {
                 nonce,
             } => Ok(self.start_epoch(*channel, *expected, *epoch, *nonce, script)),
             // The other scripts need the log and an L2 entry, and Redis rejects them while the slot is migrating.
-            _ if script.moving => Err(CallError),
+            _ if script.is_migrating => Err(CallError),
             Op::Lease { name, nonce, over, ttl } => {
                 let (outcome, effects) = self.lease(*name, *nonce, over.as_ref(), *ttl, script.elapsed);
                 Ok((Answer::Leased(outcome), effects))
@@ -339,15 +339,15 @@ impl State {
         (nonce, first_epoch): (Nonce, Incarnation),
         announced: bool,
         key: SealingKey,
-        script: Script,
+        script: ScriptContext,
     ) -> Result<(Answer, Vec<Effect>), CallError> {
         let previous = self.head();
         let mut root = previous.map_or_else(|| self.root(), |head| head.root);
         let (epoch, mut generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
         let mut effects = Vec::new();
-        if script.moving {
+        if script.is_migrating {
             let is_repeated = announced && matches!(statement.body, Body::Mark(_));
-            if is_repeated || !script.announces || previous.is_none() {
+            if is_repeated || !script.appends_log_only || previous.is_none() {
                 return Err(CallError);
             }
             // During a migration the script can write only the log. The new generation invalidates the channel's L2.
@@ -367,7 +367,7 @@ impl State {
                             effects.push(Effect::Merge(id, element));
                         }
                     }
-                    for (expired_id, digest) in self.expired((id, digest), script.civil) {
+                    for (expired_id, digest) in self.expired((id, digest), script.wall) {
                         root = root.toggled(digest);
                         effects.push(Effect::Collect(expired_id));
                     }
@@ -389,7 +389,7 @@ impl State {
             },
             payload: Payload::Statement {
                 statement: statement.clone(),
-                whole: !script.moving,
+                whole: !script.is_migrating,
             },
         });
         effects.push(Effect::Append(Rc::clone(&entry)));
@@ -413,7 +413,7 @@ impl State {
         expected: Option<Incarnation>,
         epoch: Incarnation,
         nonce: Nonce,
-        script: Script,
+        script: ScriptContext,
     ) -> (Answer, Vec<Effect>) {
         let previous = self.head();
         if previous.map(|head| head.incarnation) != expected {
@@ -468,7 +468,7 @@ impl State {
 
 /// The conditions under which a script runs. To simulate long periods, a scenario can skip (*fast-forward*) time.
 #[derive(Debug, Clone, Copy)]
-pub struct Script {
+pub struct ScriptContext {
     /// The virtual time, without the skipped time.
     pub now: Nanos,
     /// The virtual time, including the skipped time. Values expire by this clock.
@@ -476,11 +476,11 @@ pub struct Script {
     /// The primary's clock in milliseconds, for stream IDs.
     pub millis: u64,
     /// The primary's wall clock. A commit uses the caller's wall clock if that is earlier.
-    pub civil: Unix,
+    pub wall: Unix,
     /// Whether the channel's slot is migrating.
-    pub moving: bool,
+    pub is_migrating: bool,
     /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected.
-    pub announces: bool,
+    pub appends_log_only: bool,
     /// For the injected defect `NoCompareAndSet`: values are stored without checking their lease.
     pub skips_lease_check: bool,
 }

@@ -6,7 +6,7 @@
 //!
 //! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
 //! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A
-//! lease's `nonce` identifies its holder. A [`Script`] holds the clocks and conditions under which a call runs.
+//! lease's `nonce` identifies its holder.
 
 mod channel;
 
@@ -20,7 +20,7 @@ use authmesh_proto::member::MemberRecord;
 use authmesh_proto::statement::Statement;
 use authmesh_proto::time::Unix;
 
-pub use channel::{Effect, Element, Entry, MarkId, Payload, Script, SealingKey, State};
+pub use channel::{Effect, Element, Entry, MarkId, Payload, ScriptContext, SealingKey, State};
 
 use crate::clock::{MS, Nanos, START_TIME};
 
@@ -241,7 +241,7 @@ impl Shard {
         op: &Op,
         channel: ChannelId,
         at_deposed: bool,
-        script: Script,
+        script: ScriptContext,
     ) -> Result<(Answer, Vec<Rc<Entry>>), CallError> {
         let cap = self.cap;
         let appended_entries = |effects: &[Effect]| -> Vec<Rc<Entry>> {

@@ -49,7 +49,7 @@ impl Scenario {
         scenario.faults.push((scenario.faults_end, last_skip));
         scenario.end = scenario.faults_end + 20 * SECOND;
         scenario.faults.sort_by_key(|(at, _)| *at);
-        scenario.mesh = GossipScenario::for_skips(transports, nodes + 2, &mut rng);
+        scenario.gossip = GossipScenario::for_fast_forward(transports, nodes + 2, &mut rng);
         scenario
     }
 }

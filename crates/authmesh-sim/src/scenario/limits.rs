@@ -61,7 +61,7 @@ impl Scenario {
         scenario.faults_end = at + RECOVERY_TIME;
         scenario.end = scenario.faults_end + 20 * SECOND;
         scenario.faults.sort_by_key(|(at, _)| *at);
-        scenario.mesh = GossipScenario::for_skips(transports, nodes, &mut rng);
+        scenario.gossip = GossipScenario::for_fast_forward(transports, nodes, &mut rng);
         scenario
     }
 

@@ -70,7 +70,7 @@ pub struct GossipScenario {
     /// How long gossip alone keeps nodes coherent after they have lost Redis.
     pub redis_limit: Duration,
     /// Set if only Redis fails: the time from which every joined node must be coherent.
-    pub steady_from: Option<Nanos>,
+    pub must_be_coherent_from: Option<Nanos>,
 }
 
 impl GossipScenario {
@@ -91,12 +91,12 @@ impl GossipScenario {
             register_period: REGISTER_PERIOD,
             registration_life: REGISTRATION_LIFE,
             redis_limit: Duration::from_secs(14),
-            steady_from: None,
+            must_be_coherent_from: None,
         }
     }
 
     /// A network without faults for scenarios that fast-forward by hours. `None`: `transports` has no gossip.
-    pub(super) fn for_skips(transports: Transports, nodes: usize, rng: &mut Rng) -> Option<Self> {
+    pub(super) fn for_fast_forward(transports: Transports, nodes: usize, rng: &mut Rng) -> Option<Self> {
         (transports != Transports::Log).then(|| Self {
             has_log: transports == Transports::Both,
             expect: 2,
@@ -172,7 +172,7 @@ impl Scenario {
             register_period: REGISTER_PERIOD,
             registration_life: REGISTRATION_LIFE,
             redis_limit: Duration::from_secs(*pick(&mut rng, &[3600, 14, 14, 14])),
-            steady_from: None,
+            must_be_coherent_from: None,
         };
         scenario.end = scenario.faults_end + DROPPED_WITHIN;
         scenario.call_interval = *pick(&mut rng, &[8 * MS, 20 * MS, 50 * MS]);
@@ -182,7 +182,7 @@ impl Scenario {
             scenario.add_gossip_faults(&gossip, &mut rng);
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
-        scenario.mesh = Some(gossip);
+        scenario.gossip = Some(gossip);
         scenario
     }
 
@@ -193,7 +193,7 @@ impl Scenario {
             has_log: gossip.has_log,
             loss,
             misses: gossip.misses,
-            steady_from: Some(7 * SECOND),
+            must_be_coherent_from: Some(7 * SECOND),
             ..GossipScenario::healthy(self.nodes, rng)
         };
         gossip.redis_limit = Duration::from_secs(3600);

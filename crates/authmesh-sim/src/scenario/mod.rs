@@ -144,7 +144,7 @@ pub struct Scenario {
     pub write_rate: u64,
     /// Whether a commit during a slot migration appends to the log without updating the table. Otherwise the commit is
     /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
-    pub announces: bool,
+    pub appends_log_only: bool,
     /// Whether a former primary accepts writes while it still responds. Off by default, because checks may then fail: a
     /// cache invalidation is lost if its sender dies before it commits again at the new primary, and there may be one
     /// more new epoch than the limit allows.
@@ -160,7 +160,7 @@ pub struct Scenario {
     pub faults_end: Nanos,
     pub end: Nanos,
     /// The conditions of gossip; `None`: there is no gossip.
-    pub mesh: Option<GossipScenario>,
+    pub gossip: Option<GossipScenario>,
     /// How many nodes run an older version, which recommits expired revocations and announces no token lifetime.
     pub older_nodes: usize,
     /// From this time on, those nodes restart with the current version.
@@ -204,7 +204,7 @@ impl Scenario {
             latency,
             response_loss: *pick(&mut rng, &[0, 0, 5, 30]),
             write_rate: *pick(&mut rng, &[1000, 1000, 100, 20]),
-            announces: seed % 2 == 1,
+            appends_log_only: seed % 2 == 1,
             deposed_writes: false,
             call_interval: *pick(&mut rng, &[4 * MS, 10 * MS, 25 * MS]),
             drift: *pick(&mut rng, &[0, 50, MAX_DRIFT]),
@@ -212,7 +212,7 @@ impl Scenario {
             faults: Vec::new(),
             faults_end: FAULTS_END,
             end: FAULTS_END + HEALED_WITHIN,
-            mesh: None,
+            gossip: None,
             older_nodes: 0,
             upgraded_at: Nanos::MAX,
             lifetimes: vec![LIFETIME_HOURS],

@@ -152,7 +152,7 @@ impl Scenario {
             max_marks: MAX_MARKS,
             max_gone_runs: Some(MAX_GONE_RUNS),
         };
-        scenario.mesh = match transports {
+        scenario.gossip = match transports {
             Transports::Log => None,
             _ => Some(GossipScenario {
                 has_log: transports == Transports::Both,

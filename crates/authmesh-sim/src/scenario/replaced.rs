@@ -81,7 +81,7 @@ impl Scenario {
             scenario.faults.push((revoke_at, Fault::Burst(revoker)));
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
-        scenario.mesh = Some(gossip);
+        scenario.gossip = Some(gossip);
         scenario
     }
 }

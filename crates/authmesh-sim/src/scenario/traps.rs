@@ -210,7 +210,7 @@ impl Scenario {
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
         if !matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {
-            scenario.mesh = Some(gossip);
+            scenario.gossip = Some(gossip);
         }
         scenario
     }

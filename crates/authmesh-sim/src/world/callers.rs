@@ -1,7 +1,7 @@
 //! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations (`Mark`).
 //! A *run* lasts from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse`
 //! is a documented limitation that explains a failed check. `source` has the version of each cache key in the database,
-//! `month` is the state of a 30-day scenario, and a scenario's `mesh` is its gossip configuration.
+//! and `month` is the state of a 30-day scenario.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -183,7 +183,7 @@ impl World {
 
     fn reaches_coherent_member(&self, node: usize) -> bool {
         let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
-        self.scenario.mesh.is_some()
+        self.scenario.gossip.is_some()
             && others.any(|(other, host)| {
                 let member = host.node.as_ref();
                 member.is_some_and(|member| member.is_coherent(self.local_time(other)))
@@ -209,7 +209,7 @@ impl World {
         // `loaded`: the node has loaded the revocations. `is_existing`: it is configured never to serve without them.
         let excuse = match result.loaded {
             // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
-            true => (!has_healed || self.scenario.mesh.is_some()).then_some(Excuse::BlindNode),
+            true => (!has_healed || self.scenario.gossip.is_some()).then_some(Excuse::BlindNode),
             false => (!has_healed && reach.was_cut_off && !host.is_existing).then_some(Excuse::StartInOutage),
         };
         if result.accepted {
@@ -221,7 +221,11 @@ impl World {
 
     /// Reports a blind node as a violation in a scenario in which only Redis fails.
     fn check_blindness_allowed(&mut self, node: usize) {
-        let must_be_coherent_from = self.scenario.mesh.as_ref().and_then(|gossip| gossip.steady_from);
+        let must_be_coherent_from = self
+            .scenario
+            .gossip
+            .as_ref()
+            .and_then(|gossip| gossip.must_be_coherent_from);
         if must_be_coherent_from.is_some_and(|at| self.now >= at) {
             let message = format!("node {node} is not coherent, although only Redis fails");
             let topics = vec![Topic::Node(node), Topic::Mesh];

@@ -12,7 +12,7 @@ use super::{Event, World};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::{Node, Setup};
 use crate::redis::{Entry, Shard, State};
-use crate::rules::{Control, Rules};
+use crate::rules::{Defect, Rules};
 use crate::scenario::{Fault, LinkFault};
 use crate::trace::Topic;
 
@@ -44,13 +44,13 @@ impl World {
                 self.schedule(end, Event::Resume(run));
                 self.hosts[node].suspended_until = end;
                 self.hosts[node].reach.interrupt();
-                if self.has_defect(Control::ClockStopsInSuspend) {
+                if self.has_defect(Defect::ClockStopsInSuspend) {
                     self.hosts[node].clock.miss_time(end - self.now);
                 }
             }
             Fault::ClockJump(node, seconds) => self.jump_clock(node, seconds),
             Fault::FastForward(seconds) => self.fast_forward(seconds),
-            Fault::Limit(node, max_token_hours) => self.hosts[node].limit = max_token_hours,
+            Fault::Limit(node, max_token_hours) => self.hosts[node].max_token_hours = max_token_hours,
             Fault::Link(node, shard, link_fault, duration) => {
                 let end = self.fault_end(duration);
                 let link = &mut self.hosts[node].links[shard];
@@ -177,7 +177,7 @@ impl World {
         let until = self.fault_end(linger);
         let lost = self.shards[shard].take_over(lose, until, accepts_writes && self.scenario.deposed_writes);
         self.checker.on_depose(until);
-        if self.has_defect(Control::DeposedFollowed)
+        if self.has_defect(Defect::DeposedFollowed)
             && let Some(deposed) = &mut self.shards[shard].deposed
         {
             deposed.answers_until = self.scenario.end;
@@ -186,7 +186,7 @@ impl World {
         for node in 0..self.hosts.len() {
             let switch_at = self.now + self.rng.below(linger);
             let alternates = self.rng.per_mille(200);
-            let never_switches = self.has_defect(Control::DeposedFollowed) && node % 2 == 0;
+            let never_switches = self.has_defect(Defect::DeposedFollowed) && node % 2 == 0;
             if alternates {
                 // The node's calls alternate between the two primaries, so it may see the new epoch and then the old
                 // one. It treats that as lost writes and starts an extra epoch, which is harmless.
@@ -289,13 +289,13 @@ impl World {
         let setup = Setup {
             // An older version treats expired revocations as missing.
             rules: Rules {
-                defect: is_older.then_some(Control::ExpiredReturn).or(self.rules.defect),
+                defect: is_older.then_some(Defect::ExpiredReturn).or(self.rules.defect),
             },
             is_older,
-            limit: self.hosts[node].limit,
+            max_token_hours: self.hosts[node].max_token_hours,
             ring: self.ring.clone(),
             bounds: self.scenario.bounds,
-            mesh: self.gossip_setup(node),
+            gossip: self.gossip_setup(node),
         };
         let mut instance = Node::new(now, self.scenario.shards, keys, rng, setup);
         let origin = instance.machine.origin();

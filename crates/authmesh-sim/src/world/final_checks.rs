@@ -1,8 +1,8 @@
 //! The invariants at the end of a simulation, when all faults are repaired and the writes have stopped.
 //!
 //! A *mark* is a revocation, and a *statement* carries a revocation or an invalidation. A *view* is the members that a
-//! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check. `mesh`
-//! stands for gossip. A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats.
+//! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check.
+//! A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ impl World {
         self.check_marks();
         self.check_node_digests();
         self.check_expired();
-        if self.scenario.mesh.is_some() {
+        if self.scenario.gossip.is_some() {
             self.check_gossip();
         } else {
             self.check_epoch_starts();
@@ -156,13 +156,13 @@ impl World {
                 .iter()
                 .filter(|host| host.node.as_ref().is_some_and(is_member))
         };
-        let gossip = self.scenario.mesh.as_ref().filter(|gossip| !gossip.has_log);
+        let gossip = self.scenario.gossip.as_ref().filter(|gossip| !gossip.has_log);
         gossip.is_some_and(|gossip| members().count() < gossip.expect && members().all(|host| host.joined.is_none()))
     }
 
     /// Whether the cluster has Redis.
     pub(super) fn has_log(&self) -> bool {
-        self.scenario.mesh.as_ref().is_none_or(|gossip| gossip.has_log)
+        self.scenario.gossip.as_ref().is_none_or(|gossip| gossip.has_log)
     }
 
     /// Checks that all views are equal, all statements are confirmed, and dead members are gone.

@@ -2,12 +2,11 @@
 //! members. A simple model of SWIM detects failures slowly and makes mistakes.
 //!
 //! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A `RunId` is the node's index and
-//! the run's number. A *statement* carries a revocation or an invalidation. A *control* is a defect that a test injects
-//! on purpose. A *stream* is a TCP connection, and `mesh` is a scenario's gossip configuration.
+//! the run's number. A *statement* carries a revocation or an invalidation. A *stream* is a TCP connection.
 
 use std::collections::BTreeMap;
 
-use authmesh_proto::gossip::message::Answer;
+use authmesh_proto::gossip::message::Response;
 use authmesh_proto::gossip::{Event as GossipEvent, Input, Peer, Seeds};
 use authmesh_proto::ident::{Origin, StatementName};
 use authmesh_proto::node::{self, Message};
@@ -17,7 +16,7 @@ use crate::checker::RunId;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::{GossipSetup, Node};
 use crate::redis::Op;
-use crate::rules::Control;
+use crate::rules::Defect;
 use crate::scenario::{Direction, GossipScenario};
 use crate::trace::Topic;
 
@@ -30,7 +29,7 @@ const SWIM_PERIOD: Nanos = 400 * MS;
 /// How long a leaving node waits for its statements to be committed and confirmed.
 const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
 
-/// For the control `ViewsNotCompared`: the digest of an empty list of members.
+/// For the defect `ViewsNotCompared`: the digest of an empty list of members.
 const EMPTY_VIEW: u64 = 0;
 
 /// A gossip event for one node. An `exchange` is the number by which the requester recognizes the response.
@@ -108,13 +107,13 @@ impl Network {
 
 impl World {
     fn gossip(&self) -> Option<&GossipScenario> {
-        self.scenario.mesh.as_ref()
+        self.scenario.gossip.as_ref()
     }
 
     pub(super) fn gossip_setup(&self, node: usize) -> Option<GossipSetup> {
         let gossip = self.gossip()?;
         let mut config = gossip.config();
-        if self.has_defect(Control::DroppedEarly) {
+        if self.has_defect(Defect::DroppedEarly) {
             config.gone_after = std::time::Duration::from_millis(500);
         }
         Some(GossipSetup {
@@ -122,7 +121,7 @@ impl World {
             address: self.node_address(node),
             name: self.node_name(node),
             is_unique: gossip.replaced.is_some(),
-            register: gossip.register_period,
+            register_period: gossip.register_period,
         })
     }
 
@@ -250,7 +249,7 @@ impl World {
             return;
         }
         let has_snapshot = self.hosts[run.0].node.as_ref().is_some_and(Node::has_snapshot);
-        let answer = match has_snapshot && self.has_defect(Control::SnapshotsUnshared) {
+        let answer = match has_snapshot && self.has_defect(Defect::SnapshotsUnshared) {
             true => hide_differences(answer),
             false => answer,
         };
@@ -369,7 +368,7 @@ impl World {
 
     /// Tells a node which nodes respond at the addresses of its seeds.
     pub(super) fn update_seeds(&mut self, prober: usize) {
-        if !self.gossip().is_some_and(|gossip| gossip.seeds) || self.has_defect(Control::FoundedByFew) {
+        if !self.gossip().is_some_and(|gossip| gossip.seeds) || self.has_defect(Defect::FoundedByFew) {
             return;
         }
         let swim_peers = &self.network.swim_peers;
@@ -545,36 +544,36 @@ fn node_at(address: &str) -> Option<usize> {
     address.strip_prefix('n')?.split('.').next()?.parse().ok()
 }
 
-/// For the control `SnapshotsUnshared`: a full sync finds no revocations except those of recent statements.
+/// For the defect `SnapshotsUnshared`: a full sync finds no revocations except those of recent statements.
 fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
-    let Ok(mut answer) = Answer::decode(&bytes) else {
+    let Ok(mut answer) = Response::decode(&bytes) else {
         return bytes;
     };
-    if let Answer::Everything { differing, .. } = &mut answer {
+    if let Response::Everything { differing, .. } = &mut answer {
         differing.clear();
     }
     answer.encode()
 }
 
-/// Alters a member's response as the control requires. `Tell` responds to a poll, and `Everything` to a full sync.
-fn alter_response(defect: Option<Control>, bytes: Vec<u8>) -> Vec<u8> {
-    let Some(Ok(mut answer)) = defect.map(|_| Answer::decode(&bytes)) else {
+/// Alters a member's response as the defect requires. `Tell` responds to a poll, and `Everything` to a full sync.
+fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
+    let Some(Ok(mut answer)) = defect.map(|_| Response::decode(&bytes)) else {
         return bytes;
     };
     match (defect, &mut answer) {
-        (Some(Control::AgesLost), Answer::Tell(tell)) => {
+        (Some(Defect::AgesLost), Response::Tell(tell)) => {
             tell.state.evidence.fill(0);
             tell.state.redis_age = tell.state.redis_age.map(|_| 0);
         }
-        (Some(Control::NoAntiEntropy), Answer::Tell(tell)) => {
+        (Some(Defect::NoAntiEntropy), Response::Tell(tell)) => {
             // The member claims to have made no statements, and to have applied no changes.
             tell.state.said = 0;
             tell.changes = Some(Vec::new());
             tell.statements.clear();
         }
-        (Some(Control::ViewsNotCompared), Answer::Tell(tell)) => tell.state.view = EMPTY_VIEW,
-        (Some(Control::ViewsNotCompared), Answer::Everything { state, .. }) => state.view = EMPTY_VIEW,
-        (Some(Control::ViewsNotCompared), Answer::View { members, gone }) => {
+        (Some(Defect::ViewsNotCompared), Response::Tell(tell)) => tell.state.view = EMPTY_VIEW,
+        (Some(Defect::ViewsNotCompared), Response::Everything { state, .. }) => state.view = EMPTY_VIEW,
+        (Some(Defect::ViewsNotCompared), Response::View { members, gone }) => {
             members.clear();
             gone.clear();
         }

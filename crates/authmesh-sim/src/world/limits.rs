@@ -79,7 +79,7 @@ impl World {
             let had_time = host
                 .coherent_since
                 .is_some_and(|since| since + PUBLISHED_WITHIN < self.now);
-            had_time && host.limit >= hours && !host.is_older && !self.has_misleading_clock(node)
+            had_time && host.max_token_hours >= hours && !host.is_older && !self.has_misleading_clock(node)
         });
         if is_due {
             self.wall_time() + MIN_GUARANTEE_SECS
@@ -107,7 +107,7 @@ impl World {
     /// Checks the token with this index, which a node rejected because its lifetime is too long.
     pub(super) fn check_too_long(&mut self, node: usize, index: usize) {
         self.tally.too_long += 1;
-        let (limit, token) = (self.hosts[node].limit, &self.tokens[index].0);
+        let (limit, token) = (self.hosts[node].max_token_hours, &self.tokens[index].0);
         if token.hours > limit {
             return;
         }

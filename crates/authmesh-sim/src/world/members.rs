@@ -60,7 +60,7 @@ impl World {
 
     /// Whether a node with the same unique name has taken the place of this host's node.
     fn has_successor(&self, host: usize) -> bool {
-        let replaced = self.scenario.mesh.as_ref().and_then(|gossip| gossip.replaced);
+        let replaced = self.scenario.gossip.as_ref().and_then(|gossip| gossip.replaced);
         replaced.is_some_and(|(old_node, _)| old_node == host)
     }
 
@@ -83,7 +83,7 @@ impl World {
         let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
         // The waits below end after `redis_limit`, the time for which gossip alone keeps nodes coherent. A short wait
         // is over before the simulation ends, so it excuses nothing.
-        if self.scenario.mesh.as_ref()?.redis_limit.as_secs() < 60 {
+        if self.scenario.gossip.as_ref()?.redis_limit.as_secs() < 60 {
             return None;
         }
         if self.hosts[node].joined.is_none_or(|joined_at| ended.at <= joined_at) {

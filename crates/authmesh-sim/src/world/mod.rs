@@ -3,7 +3,7 @@
 //! A *run* is the life of one node from its start to its end. Its `RunId` is (host, number), and its *origin* is its
 //! random ID. A *statement* is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An
 //! *epoch* is an unbroken stretch of a log. An *excuse* is a documented limitation that explains a failed check.
-//! `scenario.mesh` is set if the nodes use gossip. The bare number in a call of the trace tells kinds of events apart.
+//! The bare number in a call of the trace tells kinds of events apart.
 
 mod callers;
 mod clocks;
@@ -34,7 +34,7 @@ use crate::names;
 use crate::node::{CacheKey, Node, Output};
 use crate::redis::{SealingKey, Shard, State};
 use crate::rng::Rng;
-use crate::rules::{Control, Rules};
+use crate::rules::{Defect, Rules};
 use crate::scenario::{Fault, LinkFault, Scenario};
 use crate::trace::{Topic, Trace};
 use events::{Delivery, Event};
@@ -158,7 +158,7 @@ struct Host {
     /// Stands in for Redis in a cluster without Redis, where each node has a private log.
     local_log: Shard,
     /// The longest lifetime of tokens that its node accepts from the next start on, in hours.
-    limit: u16,
+    max_token_hours: u16,
     /// Whether its last run has an older software version.
     is_older: bool,
     /// Whether its last run has the setting `cluster.existing`.
@@ -263,7 +263,7 @@ impl World {
                 suspended_until: 0,
                 is_leaving: false,
                 local_log: Shard::new(scenario.log_cap),
-                limit: LIFETIME_HOURS,
+                max_token_hours: LIFETIME_HOURS,
                 is_older: false,
                 is_existing: false,
                 coherent_since: None,
@@ -294,7 +294,7 @@ impl World {
             waiters: Vec::new(),
             source: vec![1; keys.len()],
             tokens: Vec::new(),
-            checker: Checker::new(scenario.nodes, keys.len(), scenario.mesh.is_some()),
+            checker: Checker::new(scenario.nodes, keys.len(), scenario.gossip.is_some()),
             trace: Trace::new(keep_text),
             tally: Tally::default(),
             epoch_starts: vec![(0, 1); CHANNELS],
@@ -341,10 +341,10 @@ impl World {
             self.schedule(at, Event::Fault(fault));
         }
         self.schedule(SECOND, Event::Request);
-        if self.scenario.mesh.is_some() {
+        if self.scenario.gossip.is_some() {
             self.schedule(0, Event::SwimRound);
         }
-        if self.scenario.mesh.as_ref().is_some_and(|gossip| !gossip.has_log) {
+        if self.scenario.gossip.as_ref().is_some_and(|gossip| !gossip.has_log) {
             for shard in &mut self.shards {
                 shard.down_until = Nanos::MAX;
             }
@@ -426,7 +426,7 @@ impl World {
             return;
         }
         let now = host.clock.at(self.now);
-        let must_wait = self.scenario.mesh.is_none() && self.others_recommit(run.0);
+        let must_wait = self.scenario.gossip.is_none() && self.others_recommit(run.0);
         if let Some(node) = &mut self.hosts[run.0].node {
             if must_wait {
                 node.await_recommits(now);
@@ -565,7 +565,7 @@ impl World {
         }
     }
 
-    fn has_defect(&self, control: Control) -> bool {
-        self.rules.has_defect(control)
+    fn has_defect(&self, defect: Defect) -> bool {
+        self.rules.has_defect(defect)
     }
 }

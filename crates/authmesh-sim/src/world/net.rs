@@ -11,8 +11,8 @@ use super::events::{Delivery, RedisCall};
 use super::{Event, Host, Link, Waiter, World};
 use crate::checker::RunId;
 use crate::clock::{MS, Nanos, SECOND};
-use crate::redis::{Answer, CallError, Entry, Op, Payload, Script};
-use crate::rules::Control;
+use crate::redis::{Answer, CallError, Entry, Op, Payload, ScriptContext};
+use crate::rules::Defect;
 use crate::scenario::LinkFault;
 use crate::trace::Topic;
 
@@ -73,13 +73,13 @@ impl World {
     fn run_on_local_log(&mut self, run: RunId, job: u64, op: &Op) {
         let (wall_time, elapsed) = (self.local_time(run.0).wall, self.elapsed());
         let log = &mut self.hosts[run.0].local_log;
-        let script = Script {
+        let script = ScriptContext {
             now: self.now,
             elapsed,
             millis: log.millis(self.now, self.skipped_secs),
-            civil: wall_time,
-            moving: false,
-            announces: true,
+            wall: wall_time,
+            is_migrating: false,
+            appends_log_only: true,
             skips_lease_check: false,
         };
         let channels: Vec<ChannelId> = ChannelId::all().collect();
@@ -138,9 +138,9 @@ impl World {
         let is_demoted = at_deposed && self.shards[shard].deposed.as_ref().is_some_and(|server| server.demoted);
         let needs_probe = matches!(op, Op::Heads | Op::Read(..) | Op::Load(_) | Op::List | Op::IsListed(_));
         let is_l2_read = matches!(op, Op::Look(_));
-        let replica_responds = is_l2_read || needs_probe && self.has_defect(Control::Unprobed);
+        let replica_responds = is_l2_read || needs_probe && self.has_defect(Defect::Unprobed);
         if is_demoted && !replica_responds {
-            if matches!(op, Op::Heads) && self.has_defect(Control::ProbeBehindHeads) {
+            if matches!(op, Op::Heads) && self.has_defect(Defect::ProbeBehindHeads) {
                 return self.read_before_probe(call);
             }
             self.reconnect(from.0, shard);
@@ -206,14 +206,14 @@ impl World {
         } else {
             self.shard_of[channel.index()]
         };
-        let script = Script {
+        let script = ScriptContext {
             now: self.now,
             elapsed: self.elapsed(),
             millis: self.shards[shard].millis(self.now, self.skipped_secs),
-            civil: self.wall_time(),
-            moving: self.moving[channel.index()],
-            announces: self.scenario.announces,
-            skips_lease_check: self.has_defect(Control::NoCompareAndSet),
+            wall: self.wall_time(),
+            is_migrating: self.moving[channel.index()],
+            appends_log_only: self.scenario.appends_log_only,
+            skips_lease_check: self.has_defect(Defect::NoCompareAndSet),
         };
         let (answer, entries) = self.shards[shard].run(op, channel, at_deposed, script)?;
         for entry in entries {

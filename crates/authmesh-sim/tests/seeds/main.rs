@@ -9,7 +9,7 @@ mod months;
 
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};
-use authmesh_sim::rules::{Control, Rules};
+use authmesh_sim::rules::{Defect, Rules};
 use authmesh_sim::scenario::{Fault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
@@ -134,7 +134,7 @@ fn wrong_clocks_are_corrected_or_excused() {
     );
     assert!(large.excuses.periods(Excuse::ClockBehind) > 0, "{large:?}");
     assert!(ahead.excuses.periods(Excuse::ClockAhead) > 0, "{ahead:?}");
-    assert_noticed(Control::ClockUncorrected, 0, with_clock_error(-40));
+    assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(-40));
 }
 
 /// Each of these traps catches its race in only some seeds.
@@ -198,7 +198,7 @@ fn every_invariant_holds_in_every_trap() {
 /// A node that waits for members that crashed during an outage is blind for an hour after it.
 #[test]
 fn the_checker_notices_nodes_that_stay_blind_after_an_outage() {
-    for control in Control::FOR_OUTAGES {
+    for control in Defect::FOR_OUTAGES {
         let rules = Rules { defect: Some(control) };
         let mut outcomes = (0..10).map(|seed| simulate(&Scenario::trap(seed, Trap::CrashedInOutage), rules));
         let noticed = outcomes.find_map(|outcome| outcome.violation);
@@ -208,29 +208,29 @@ fn the_checker_notices_nodes_that_stay_blind_after_an_outage() {
 }
 
 /// For each gossip control, the trap that detects it. `None` if random faults are enough.
-const TRAPS: [(Control, Option<Trap>); 14] = [
-    (Control::NoAntiEntropy, None),
-    (Control::DedupAcrossTransports, None),
-    (Control::PlainMajority, Some(Trap::BlindMajority)),
-    (Control::MajorityConfirms, Some(Trap::RedisAlone)),
-    (Control::JoinerAtOnce, Some(Trap::UnknownJoiner)),
-    (Control::UnpositionedForgotten, None),
-    (Control::ViewsNotCompared, Some(Trap::Chain)),
-    (Control::RedisLeaseUnregistered, Some(Trap::Unregistered)),
-    (Control::DroppedEarly, Some(Trap::LateRegistration)),
-    (Control::AgesLost, Some(Trap::EndlessRelay)),
-    (Control::ProvenBeforeApplied, Some(Trap::ProofBeforeStatement)),
-    (Control::FoundedByFew, Some(Trap::CutOffStart)),
-    (Control::BlindFromBirth, Some(Trap::LongOutage)),
-    (Control::LossesForgiven, None),
+const TRAPS: [(Defect, Option<Trap>); 14] = [
+    (Defect::NoAntiEntropy, None),
+    (Defect::DedupAcrossTransports, None),
+    (Defect::PlainMajority, Some(Trap::BlindMajority)),
+    (Defect::MajorityConfirms, Some(Trap::RedisAlone)),
+    (Defect::JoinerAtOnce, Some(Trap::UnknownJoiner)),
+    (Defect::UnpositionedForgotten, None),
+    (Defect::ViewsNotCompared, Some(Trap::Chain)),
+    (Defect::RedisLeaseUnregistered, Some(Trap::Unregistered)),
+    (Defect::DroppedEarly, Some(Trap::LateRegistration)),
+    (Defect::AgesLost, Some(Trap::EndlessRelay)),
+    (Defect::ProvenBeforeApplied, Some(Trap::ProofBeforeStatement)),
+    (Defect::FoundedByFew, Some(Trap::CutOffStart)),
+    (Defect::BlindFromBirth, Some(Trap::LongOutage)),
+    (Defect::LossesForgiven, None),
 ];
 
 /// Each rule is left out in the scenario that needs it (`--trap NAME --without RULE`).
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_gossip() {
-    assert!(TRAPS.iter().map(|(control, _)| *control).eq(Control::FOR_GOSSIP));
-    let unnoticed: Vec<Control> = TRAPS
+    assert!(TRAPS.iter().map(|(control, _)| *control).eq(Defect::FOR_GOSSIP));
+    let unnoticed: Vec<Defect> = TRAPS
         .into_iter()
         .filter(|(control, trap)| {
             let rules = Rules { defect: Some(*control) };
@@ -273,7 +273,7 @@ fn demoted_primaries_are_noticed_on_open_connections() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_a_missing_or_late_probe() {
-    for control in Control::FOR_DEMOTION {
+    for control in Defect::FOR_DEMOTION {
         assert_noticed(control, 0, Scenario::demoted);
     }
 }
@@ -284,7 +284,7 @@ fn is_unsafe(outcome: &Outcome) -> bool {
 }
 
 /// Searches from `first_seed` on. A seed that is known to reveal the control keeps the search short.
-fn assert_noticed(control: Control, first_seed: u64, scenario: impl Fn(u64) -> Scenario) {
+fn assert_noticed(control: Defect, first_seed: u64, scenario: impl Fn(u64) -> Scenario) {
     let rules = Rules { defect: Some(control) };
     let mut seeds = first_seed..first_seed + NOTICED_WITHIN;
     let noticed = seeds.any(|seed| is_unsafe(&simulate(&scenario(seed), rules)));
@@ -310,7 +310,7 @@ fn a_receipt_means_that_every_node_refuses() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_receipts() {
-    for control in Control::FOR_RECEIPTS {
+    for control in Defect::FOR_RECEIPTS {
         assert_noticed(control, 0, Scenario::receipts);
     }
 }
@@ -331,14 +331,14 @@ fn removed_nodes_that_still_run_are_not_coherent() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_replacements() {
-    for control in Control::FOR_REPLACEMENT {
+    for control in Defect::FOR_REPLACEMENT {
         assert_noticed(control, 0, Scenario::replaced);
     }
 }
 
 #[test]
 fn the_checker_notices_ignored_conditions_and_claims() {
-    for control in Control::FOR_CLAIMS {
+    for control in Defect::FOR_CLAIMS {
         assert_noticed(control, 0, Scenario::from_seed);
     }
 }
@@ -385,9 +385,9 @@ fn every_invariant_holds_with_a_thousand_nodes() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule() {
-    let unnoticed: Vec<Control> = Control::FOR_LOG
+    let unnoticed: Vec<Defect> = Defect::FOR_LOG
         .into_iter()
-        .filter(|control| !Control::RARELY_SEEN.contains(control))
+        .filter(|control| !Defect::RARELY_SEEN.contains(control))
         .filter(|control| {
             let rules = Rules { defect: Some(*control) };
             (0..NOTICED_WITHIN).step_by(20).all(|first| {
@@ -426,7 +426,7 @@ fn expired_revocations_stay_expired() {
             );
         }
         let rules = Rules {
-            defect: Some(Control::ExpiredReturn),
+            defect: Some(Defect::ExpiredReturn),
         };
         let mut outcomes = (0..4).map(|seed| simulate(&Scenario::aged(seed, transports), rules));
         assert!(outcomes.any(|outcome| is_unsafe(&outcome)), "{transports:?}");
@@ -443,7 +443,7 @@ fn revocations_outlive_every_token_that_a_member_accepts() {
         }
     }
     assert!(too_long > 10 * SEEDS);
-    for (control, first_seed) in [(Control::OwnLifetimes, 28), (Control::FormerLimitsForgotten, 4)] {
+    for (control, first_seed) in [(Defect::OwnLifetimes, 28), (Defect::FormerLimitsForgotten, 4)] {
         assert_noticed(control, first_seed, |seed| Scenario::limits(seed, Transports::Log));
     }
 }

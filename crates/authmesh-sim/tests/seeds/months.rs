@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use authmesh_sim::checker::Excuse;
-use authmesh_sim::rules::{Control, Rules};
+use authmesh_sim::rules::{Defect, Rules};
 use authmesh_sim::scenario::Scenario;
 use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
@@ -82,7 +82,7 @@ fn every_invariant_holds_for_a_month() {
 /// while Redis is unavailable.
 #[test]
 fn the_checker_notices_a_node_that_starts_without_the_revocations() {
-    for (control, scenario) in Control::FOR_STARTS
+    for (control, scenario) in Defect::FOR_STARTS
         .into_iter()
         .zip([excerpt(23, 0..4), excerpt(14, 0..3)])
     {
@@ -94,7 +94,7 @@ fn the_checker_notices_a_node_that_starts_without_the_revocations() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_a_month() {
-    for control in Control::FOR_AGE.into_iter().chain(Control::FOR_OUTAGES) {
+    for control in Defect::FOR_AGE.into_iter().chain(Defect::FOR_OUTAGES) {
         let rules = Rules { defect: Some(control) };
         let months = (0..NOTICED_WITHIN).step_by(4);
         let noticed = months

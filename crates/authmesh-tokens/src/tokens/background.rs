@@ -54,7 +54,7 @@ impl Tokens {
             // A compromised signing key is "withdrawn": revoked on all nodes.
             let is_withdrawn = tokio::select! {
                 _ = ticks.tick() => self.stop_signing_if_withdrawn(),
-                () = self.0.key_withdrawn.notified() => true,
+                () = self.0.signing_key_revoked.notified() => true,
             };
             let now = Instant::now();
             if is_withdrawn {

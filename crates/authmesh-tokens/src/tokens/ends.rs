@@ -65,7 +65,7 @@ impl Tokens {
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_end(id, "its ID was revoked");
         }
-        let has_changed = self.write_end(row).await.map_err(Error::after_revocation)?;
+        let has_changed = self.mark_row_ended(row).await.map_err(Error::after_revocation)?;
         Ok(Ended {
             rows: (has_changed || is_ended_by_this_call).into(),
             confirmed,
@@ -81,7 +81,7 @@ impl Tokens {
     }
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
-    pub(super) async fn write_end(&self, row: Row) -> Result<bool, Error> {
+    pub(super) async fn mark_row_ended(&self, row: Row) -> Result<bool, Error> {
         let (store, now, owner) = (Arc::clone(self.store()), self.now(), row.owner.clone());
         let swap = async move {
             let mut row = row;

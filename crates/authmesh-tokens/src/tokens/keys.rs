@@ -46,7 +46,7 @@ impl Tokens {
     fn sign_inner(&self, claims: &Claims) -> Result<String, Error> {
         let signing = &self.0.signing;
         if self.stop_signing_if_withdrawn() {
-            self.0.key_withdrawn.notify_one();
+            self.0.signing_key_revoked.notify_one();
         }
         if signing.is_cache_older_than(MAX_UNCONFIRMED_KEY_AGE) && !self.0.mesh.health().coherent {
             let what =

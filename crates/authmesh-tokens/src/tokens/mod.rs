@@ -63,7 +63,7 @@ struct Inner {
     cache: RecordCache,
     api_key_issuer: String,
     /// Notified when the current signing key was revoked as compromised, so that the next key is read at once.
-    key_withdrawn: Notify,
+    signing_key_revoked: Notify,
 }
 
 /// A reference to [`Tokens`] that is set later, because the code that verifies API keys has to be created first.
@@ -132,7 +132,7 @@ impl Tokens {
             mesh,
             cache,
             api_key_issuer,
-            key_withdrawn: Notify::new(),
+            signing_key_revoked: Notify::new(),
         }));
         tokens.0.table.tokens_handle.set(&tokens);
         tokens.start_background_tasks().await;

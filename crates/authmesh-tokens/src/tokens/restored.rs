@@ -86,7 +86,7 @@ impl Tokens {
                 after = row.id;
                 if row.is_live(now) && ![API_KEY, SIGNING_KEY].contains(&&*row.kind) {
                     let is_link_or_code = row.kind != SESSION;
-                    links += u64::from(self.write_end(row).await? && is_link_or_code);
+                    links += u64::from(self.mark_row_ended(row).await? && is_link_or_code);
                 }
                 if started_at.elapsed() >= SCAN_TIME_LIMIT {
                     let next = Some(after);

@@ -195,7 +195,7 @@ impl Tokens {
         let mut sessions = 0;
         for (kind, row) in covered_rows {
             let (id, row_kind) = (row.id, row.kind.clone());
-            if self.write_end(row).await? {
+            if self.mark_row_ended(row).await? {
                 report.ended += 1;
                 // There may be millions of sessions, so they share one log line.
                 if kind == ScopeKind::Issuer && row_kind == SESSION {

@@ -90,7 +90,7 @@ impl Tokens {
             // A revocation of the access tokens, such as a back-channel logout, ends the session too.
             let is_revoked = |access: &Option<Access>| self.session_revocation(&row, access.as_ref()).is_some();
             if is_revoked(&old_access) || (access != old_access && is_revoked(&access)) {
-                self.write_end(row).await?;
+                self.mark_row_ended(row).await?;
                 return Err(Error::Refused(Refusal::Ended));
             }
             let Some(Secret::Session(chain)) = Secret::from_row(&row) else {

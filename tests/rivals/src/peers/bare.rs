@@ -86,14 +86,14 @@ impl Service<http::Request<Body>> for Authorization {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let answer = self.0.clone();
         let check = tower::service_fn(move |_: Request<()>| std::future::ready(Ok(Response::new(answer.clone()))));
-        Box::pin(async move { Ok(Grpc::new(Unseen).unary(check, request).await) })
+        Box::pin(async move { Ok(Grpc::new(OpaqueCodec).unary(check, request).await) })
     }
 }
 
 /// Reads messages without looking at them.
-struct Unseen;
+struct OpaqueCodec;
 
-impl Codec for Unseen {
+impl Codec for OpaqueCodec {
     type Encode = bytes::Bytes;
     type Decode = ();
     type Encoder = Self;
@@ -108,7 +108,7 @@ impl Codec for Unseen {
     }
 }
 
-impl Encoder for Unseen {
+impl Encoder for OpaqueCodec {
     type Item = bytes::Bytes;
     type Error = Status;
 
@@ -118,7 +118,7 @@ impl Encoder for Unseen {
     }
 }
 
-impl Decoder for Unseen {
+impl Decoder for OpaqueCodec {
     type Item = ();
     type Error = Status;
 

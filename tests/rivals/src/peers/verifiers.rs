@@ -21,7 +21,7 @@ use tower_oauth2_resource_server::server::OAuth2ResourceServer;
 use tower_oauth2_resource_server::tenant::TenantConfiguration;
 use tower_oauth2_resource_server::validation::ClaimsValidationSpec;
 
-use crate::workers::{Begin, Spent};
+use crate::workers::{Begin, TimeCost};
 
 /// The claims that the other crates decode.
 #[derive(Debug, Clone, Deserialize)]
@@ -189,7 +189,7 @@ pub(crate) async fn jwt_authorizer(keys: &Value) -> Authorizer<RegisteredClaims>
     builder.validation(validation).build().await.expect("a key set")
 }
 
-pub(crate) type Guarded = BoxCloneSyncService<Request<String>, Response<String>, std::convert::Infallible>;
+pub(crate) type GuardedService = BoxCloneSyncService<Request<String>, Response<String>, std::convert::Infallible>;
 
 /// The configuration of `tower-oauth2-resource-server`, with the key set in memory.
 pub(crate) async fn resource_server(keys: &Value) -> OAuth2ResourceServer {
@@ -208,14 +208,14 @@ pub(crate) async fn resource_server(keys: &Value) -> OAuth2ResourceServer {
 }
 
 /// The layer of `tower-oauth2-resource-server` around a service that does nothing.
-pub(crate) async fn guarded(keys: &Value) -> Guarded {
+pub(crate) async fn guarded(keys: &Value) -> GuardedService {
     let layer = resource_server(keys).await.into_layer();
     let service = tower::service_fn(async |_: Request<String>| Ok(Response::new(String::new())));
     BoxCloneSyncService::new(layer.layer(service))
 }
 
 /// Measures a batch of requests, without the time to create them.
-pub(crate) fn through(service: &Guarded, tokens: &[Vec<u8>]) -> Spent {
+pub(crate) fn through(service: &GuardedService, tokens: &[Vec<u8>]) -> TimeCost {
     let request = |token: &Vec<u8>| {
         let token = std::str::from_utf8(token).expect("a token is text");
         let request = Request::builder().header("Authorization", format!("Bearer {token}"));

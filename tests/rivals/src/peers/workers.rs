@@ -13,12 +13,12 @@ pub(crate) const BATCH: usize = 64;
 /// The results of a batch on one thread.
 pub(crate) struct Batch {
     pub(crate) operations: usize,
-    pub(crate) spent: Spent,
+    pub(crate) spent: TimeCost,
 }
 
 /// The time for operations, without their preparation.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Spent {
+pub(crate) struct TimeCost {
     /// Elapsed time.
     clock: Duration,
     /// Processor time of the thread, which excludes other programs.
@@ -40,9 +40,9 @@ impl Begin {
         }
     }
 
-    pub(crate) fn elapsed(&self) -> Spent {
+    pub(crate) fn elapsed(&self) -> TimeCost {
         let clock = self.clock.elapsed();
-        Spent {
+        TimeCost {
             clock,
             processor: on_processor() - self.processor,
         }

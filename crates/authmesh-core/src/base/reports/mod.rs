@@ -32,7 +32,7 @@ pub use sampled::Topic;
 pub use text::without_tokens;
 
 /// A short label for the log that says why a value in L2 (a *record*) could not be decrypted or decoded.
-pub(crate) const fn record_error_label(error: &RecordError) -> &'static str {
+pub(crate) const fn label_for_record_error(error: &RecordError) -> &'static str {
     match error {
         RecordError::Sealed(error) => error.as_str(),
         RecordError::Wire(_) => "malformed",
@@ -91,7 +91,7 @@ impl Reports {
     }
 
     /// Sets how many rejected requests are logged per minute and reason.
-    pub(crate) fn log_refusals(&self, per_minute: u32) {
+    pub(crate) fn set_refusal_log_rate(&self, per_minute: u32) {
         self.logged_refusals_per_minute.store(per_minute, Ordering::Relaxed);
     }
 

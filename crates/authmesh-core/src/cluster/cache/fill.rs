@@ -55,7 +55,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         name: EntryName,
         loader: T,
     ) -> Result<Arc<V>, CacheError<E>> {
-        let filter = loader.demand();
+        let filter = loader.value_filter();
         let is_acceptable = |entry: &Entry| passes_filter(&filter, entry.value.downcast_ref());
         let mut loader = Some(loader);
         let result = match self.join_or_start(name, &mut loader).await {
@@ -146,7 +146,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let now = || Moment::ORIGIN.plus(began.elapsed());
         // The invalidation versions and the applied log positions, as of just before the last read of L2.
         let mut captured = shared.capture();
-        let filter = loader.demand();
+        let filter = loader.value_filter();
         let mut loader = Some(loader);
         let mut permit = None;
         // An L2 value that only this caller rejects. The lease overwrites it, so it is put back if nothing is stored.

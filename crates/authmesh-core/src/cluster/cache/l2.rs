@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use super::fill::FILL_CONFIG;
 use super::{Cache, CacheState, Entry, FillCapture, PreparedValue};
 use crate::base::limits;
-use crate::base::reports::record_error_label;
+use crate::base::reports::label_for_record_error;
 use crate::ports::{LeaseOutcome, PortError, StoreRead};
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
@@ -80,7 +80,7 @@ impl CacheState {
         let Some(StoreRead {
             head: Some(head),
             value: Some(value),
-        }) = node.ask_l2("read", node.ports.store.read(*name)).await
+        }) = node.call_l2("read", node.ports.store.read(*name)).await
         else {
             return L2Lookup::Nothing;
         };
@@ -92,7 +92,7 @@ impl CacheState {
                     return Judgement::Void;
                 }
                 node.counters.unopened.add();
-                tracing::warn!(target: "authmesh::audit", error = record_error_label(&error), "a value in L2 cannot be decrypted; treating it as a miss");
+                tracing::warn!(target: "authmesh::audit", error = label_for_record_error(&error), "a value in L2 cannot be decrypted; treating it as a miss");
                 match error {
                     // This node may not have the key yet: other nodes can still read the value.
                     RecordError::Sealed(OpenError::UnknownKey(_)) => Judgement::Nothing,
@@ -148,7 +148,7 @@ impl CacheState {
     /// Replaces our lease with these bytes, if it is still ours.
     pub(super) async fn replace_lease(&self, name: &EntryName, nonce: Nonce, bytes: Vec<u8>, ttl: Duration) {
         let call = self.node.ports.store.store(*name, nonce, bytes, ttl);
-        self.node.ask_l2("store", call).await;
+        self.node.call_l2("store", call).await;
     }
 
     pub(super) async fn store_if_absent(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {

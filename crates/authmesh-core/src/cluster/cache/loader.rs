@@ -14,10 +14,10 @@ pub(crate) type ValueFilter<V> = Arc<dyn Fn(&V) -> bool + Send + Sync>;
 /// error `E`.
 pub(crate) trait Loader<V, E>: Send + 'static {
     /// A permit to load, which limits concurrent loads. Dropping it releases the permit.
-    type Turn: Send;
+    type Permit: Send;
 
     /// The filter for cached values. A value that fails it is loaded again. `None` accepts all values.
-    fn demand(&self) -> Option<ValueFilter<V>> {
+    fn value_filter(&self) -> Option<ValueFilter<V>> {
         None
     }
 
@@ -27,9 +27,9 @@ pub(crate) trait Loader<V, E>: Send + 'static {
     }
 
     /// Waits for a permit. This node has not locked the entry in L2 yet, so no other node waits for this load.
-    fn admit(&mut self) -> impl Future<Output = Result<Self::Turn, E>> + Send;
+    fn admit(&mut self) -> impl Future<Output = Result<Self::Permit, E>> + Send;
 
-    fn load(self, permit: Self::Turn) -> impl Future<Output = Result<Load<V>, E>> + Send;
+    fn load(self, permit: Self::Permit) -> impl Future<Output = Result<Load<V>, E>> + Send;
 }
 
 /// Wraps a closure as a loader that accepts every cached value and needs no permit.
@@ -41,7 +41,7 @@ where
     F: Future<Output = Result<R, E>> + Send,
     R: Into<Load<V>> + Send,
 {
-    type Turn = ();
+    type Permit = ();
 
     async fn admit(&mut self) -> Result<(), E> {
         Ok(())

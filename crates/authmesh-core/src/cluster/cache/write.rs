@@ -147,11 +147,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
-        let keys = keys.into_iter().take(limits::WRITTEN_KEYS + 1);
+        let keys = keys.into_iter().take(limits::MAX_KEYS_PER_WRITE + 1);
         let names: BTreeSet<_> = keys.map(|key| self.shared.name(key.as_ref())).collect();
-        if names.is_empty() || names.len() > limits::WRITTEN_KEYS {
+        if names.is_empty() || names.len() > limits::MAX_KEYS_PER_WRITE {
             return Err(WriteError::Keys {
-                most: limits::WRITTEN_KEYS,
+                most: limits::MAX_KEYS_PER_WRITE,
             });
         }
         let node = &self.shared.node;
@@ -282,7 +282,7 @@ impl SourceWriter {
 
     /// Returns a ticket for each key, to wait for its commit. `None` if the invalidation was rejected.
     fn invalidate_keys(&self) -> Vec<Option<Ticket>> {
-        self.names.iter().map(|name| self.guard.drop_key(*name)).collect()
+        self.names.iter().map(|name| self.guard.invalidate_key(*name)).collect()
     }
 
     async fn await_commits(&self, tickets: Vec<Option<Ticket>>) -> bool {
@@ -318,7 +318,7 @@ impl SourceWriter {
             let (shared, name, nonce) = (Arc::clone(&self.shared), *name, self.nonce);
             calls.spawn(async move {
                 let call = call(&*shared.node.ports.store, name, nonce);
-                shared.node.ask_l2(operation, call).await
+                shared.node.call_l2(operation, call).await
             });
         }
         let mut results = Vec::with_capacity(self.names.len());

@@ -40,7 +40,7 @@ fn auto_size(limit: Option<u64>) -> u64 {
 }
 
 /// Fits the caches to the memory of the container until the node stops.
-pub(crate) async fn keep_fitting(pool: Arc<Pool>, node: Arc<Node>) {
+pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
     let Some(container) = Container::detect() else {
         return;
     };

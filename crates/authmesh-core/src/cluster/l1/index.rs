@@ -183,7 +183,7 @@ impl<R: Row> Index<R> {
 
     /// The number of keys and aliases.
     #[cfg(test)]
-    pub(super) fn names(&self) -> usize {
+    pub(super) fn key_count(&self) -> usize {
         let len = |shard: &Shard<R>| shard.rows.read().len();
         self.shards.iter().map(len).sum()
     }

@@ -231,8 +231,8 @@ impl<R: Row> Store<R> {
 
     /// The number of keys and aliases in the index.
     #[cfg(test)]
-    pub(super) fn names(&self) -> usize {
-        self.index.names()
+    pub(super) fn key_count(&self) -> usize {
+        self.index.key_count()
     }
 
     /// Completes the pending work: mini-moka evicts a few hundred rows at a time.

@@ -81,11 +81,15 @@ fn rows_that_mini_moka_evicts_or_refuses_leave_the_index() {
         })
         .collect();
     store.sync();
-    assert!((50..=100).contains(&store.names()), "{} of 100 that fit", store.names());
-    assert_eq!(store.names() as u64, store.entry_count());
+    assert!(
+        (50..=100).contains(&store.key_count()),
+        "{} of 100 that fit",
+        store.key_count()
+    );
+    assert_eq!(store.key_count() as u64, store.entry_count());
     let alive = rows.iter().filter(|row| row.strong_count() > 0).count();
-    assert_eq!(alive, store.names(), "other rows are dropped");
-    assert_eq!(store.rows().count(), store.names());
+    assert_eq!(alive, store.key_count(), "other rows are dropped");
+    assert_eq!(store.rows().count(), store.key_count());
 }
 
 /// mini-moka 0.10.3 uses freed memory when a key comes again with another weight.
@@ -118,12 +122,12 @@ fn rows_that_remain_survive_when_the_space_of_others_is_freed() {
     let store = Store::new(&Pool::new(100_000_000));
     (0..20_000).for_each(|n| store.insert(item(n, u32::from(n < 10))));
     assert_eq!(store.remove_if(|row| row.version == 0), 19_990);
-    assert_eq!((store.names(), store.entry_count()), (10, 10));
+    assert_eq!((store.key_count(), store.entry_count()), (10, 10));
     assert!((0..10).all(|n| version(&store, n) == Some(1)));
     store.insert(item(20_000, 2));
     assert_eq!(store.remove_if(|_| true), 11);
     store.sync();
-    assert_eq!((store.names(), store.weighted_size()), (0, 0));
+    assert_eq!((store.key_count(), store.weighted_size()), (0, 0));
 }
 
 #[test]
@@ -131,7 +135,7 @@ fn a_row_larger_than_the_store_is_not_kept() {
     let store = Store::new(&Pool::new(500));
     store.insert(item(1, 0));
     store.sync();
-    assert_eq!((version(&store, 1), store.names()), (None, 0));
+    assert_eq!((version(&store, 1), store.key_count()), (None, 0));
 }
 
 #[test]
@@ -143,7 +147,7 @@ fn a_new_row_replaces_the_one_with_its_name() {
     assert_eq!(version(&store, 1), Some(2), "not the one in the thread cache");
     // mini-moka releases the first row now, at the latest.
     store.sync();
-    assert_eq!((version(&store, 1), store.names()), (Some(2), 1));
+    assert_eq!((version(&store, 1), store.key_count()), (Some(2), 1));
 }
 
 #[test]
@@ -171,7 +175,7 @@ fn thread_caches_do_not_serve_removed_rows() {
             assert_eq!(reader.join().unwrap(), None);
         }
     });
-    assert_eq!(store.names(), 0);
+    assert_eq!(store.key_count(), 0);
 }
 
 #[test]
@@ -201,12 +205,12 @@ fn a_second_name_is_valid_as_long_as_the_first() {
     assert_eq!(store.rows().count(), 1, "under two names");
     // The next one inherits the name.
     store.insert(item(1, 2));
-    assert_eq!((version(&store, 77), store.names()), (Some(2), 2));
+    assert_eq!((version(&store, 77), store.key_count()), (Some(2), 2));
     // A removed row does not get it.
     store.invalidate(&key(1));
     store.add_alias(&row, key(77));
     assert_eq!([version(&store, 77), version(&store, 1)], [None; 2]);
-    assert_eq!(store.names(), 0);
+    assert_eq!(store.key_count(), 0);
 }
 
 /// A value's `Drop` is the user's code, and may use the store.
@@ -307,7 +311,10 @@ fn rejecting_a_row_does_not_affect_the_next_with_its_name() {
         store.invalidate(&key(n));
     }
     store.sync();
-    assert_eq!((store.names(), store.entry_count(), store.weighted_size()), (0, 0, 0));
+    assert_eq!(
+        (store.key_count(), store.entry_count(), store.weighted_size()),
+        (0, 0, 0)
+    );
 }
 
 #[test]
@@ -340,7 +347,7 @@ fn concurrent_reads_writes_and_removals_leave_no_rows() {
         store.invalidate(&key(n));
     }
     store.sync();
-    assert_eq!((store.names(), store.entry_count()), (0, 0));
+    assert_eq!((store.key_count(), store.entry_count()), (0, 0));
 }
 
 /// A key of a plain mini-moka.
@@ -425,13 +432,13 @@ fn a_pool_starts_again_with_a_smaller_limit_and_grows_with_its_rows() {
     assert_eq!(store.entry_count(), 100);
 
     pool.resize(30_000);
-    assert_eq!((store.names(), pool.bytes(), store.weighted_size()), (0, 0, 0));
+    assert_eq!((store.key_count(), pool.bytes(), store.weighted_size()), (0, 0, 0));
     assert_eq!(kept.strong_count(), 0);
     (0..100).for_each(|n| store.insert(item(n, 0)));
     store.sync();
     let few = store.entry_count();
     assert!((15..=30).contains(&few), "{few} of 30");
-    assert_eq!(store.names() as u64, few);
+    assert_eq!(store.key_count() as u64, few);
 
     pool.resize(100_000);
     assert_eq!(store.entry_count(), few);
@@ -440,7 +447,7 @@ fn a_pool_starts_again_with_a_smaller_limit_and_grows_with_its_rows() {
     assert!(store.entry_count() > 80, "{} of 100", store.entry_count());
     (0..170).for_each(|n| store.invalidate(&key(n)));
     store.sync();
-    assert_eq!((store.names(), store.weighted_size()), (0, 0));
+    assert_eq!((store.key_count(), store.weighted_size()), (0, 0));
 }
 
 /// Two stores, of which first one and then the other gets nine reads in ten.

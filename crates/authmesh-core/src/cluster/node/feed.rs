@@ -15,8 +15,7 @@ pub(crate) struct RevocationFeed {
     recent: Mutex<Recent>,
     /// Wakes the followers.
     added: watch::Sender<()>,
-    /// When the node started.
-    pub(super) since: Now,
+    pub(super) started_at: Now,
 }
 
 #[derive(Debug, Default)]
@@ -28,11 +27,11 @@ struct Recent {
 }
 
 impl RevocationFeed {
-    pub(super) fn new(since: Now) -> Self {
+    pub(super) fn new(started_at: Now) -> Self {
         Self {
             recent: Mutex::default(),
             added: watch::Sender::default(),
-            since,
+            started_at,
         }
     }
 
@@ -61,7 +60,7 @@ impl RevocationFeed {
     }
 
     /// Up to `limit` revocations, starting at `position`. `None` if some of them have already been dropped.
-    pub(crate) fn from(&self, position: u64, limit: usize) -> Option<Vec<MarkKey>> {
+    pub(crate) fn read_from(&self, position: u64, limit: usize) -> Option<Vec<MarkKey>> {
         let recent = self.recent.lock();
         let lag = usize::try_from(recent.end.saturating_sub(position)).unwrap_or(usize::MAX);
         let first_index = recent.keys.len().checked_sub(lag)?;

@@ -18,7 +18,7 @@ const INTERVALS_PER_MINUTE: usize = 6;
 /// Timeout for writing or reading the statistics in Redis.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(crate) async fn keep_publishing(node: Arc<Node>) {
+pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
     let mut history = VecDeque::from([(node.boot(), node.counters.read())]);
     loop {
         tokio::select! {
@@ -42,7 +42,7 @@ pub(crate) async fn keep_publishing(node: Arc<Node>) {
             history.pop_front();
         }
         if node.ports.has_log {
-            node.publish_figures().await;
+            node.publish_stats().await;
         }
     }
 }
@@ -64,7 +64,7 @@ impl Node {
         }
     }
 
-    pub(super) async fn publish_figures(&self) {
+    pub(super) async fn publish_stats(&self) {
         let (id, context) = (self.origin.0.to_vec(), Context::new().name(&self.origin.0));
         let figures = self.own_figures().encode();
         let sealed = self.codec.sealer();
@@ -79,7 +79,7 @@ impl Node {
     /// The statistics of this node, and of all members that publish theirs.
     pub(super) async fn all_figures(&self) -> HashMap<Origin, Figures> {
         let mut by_origin = HashMap::from([(self.origin, self.own_figures())]);
-        for (entry, figures) in self.published_figures().await {
+        for (entry, figures) in self.published_stats().await {
             if let Ok(origin) = entry.id.as_slice().try_into().map(Origin) {
                 by_origin.entry(origin).or_insert(figures);
             }
@@ -88,7 +88,7 @@ impl Node {
     }
 
     /// The statistics that members have published. Empty if they cannot be read.
-    pub(super) async fn published_figures(&self) -> Vec<(MemberEntry, Figures)> {
+    pub(super) async fn published_stats(&self) -> Vec<(MemberEntry, Figures)> {
         let published = tokio::time::timeout(CALL_TIMEOUT, self.ports.members.figures()).await;
         let published = published.ok().and_then(Result::ok).unwrap_or_default().into_iter();
         let opened = published.filter_map(|entry| {

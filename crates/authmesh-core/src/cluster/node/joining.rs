@@ -113,7 +113,7 @@ async fn wait_for_writers(node: Arc<Node>) {
 /// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed.
 async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec<u8>, Moment)>) -> bool {
     let now = node.boot();
-    let writers = node.published_figures().await.into_iter();
+    let writers = node.published_stats().await.into_iter();
     let own_id = node.origin.0;
     let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != own_id);
     let mut has_live_writer = false;
@@ -135,7 +135,7 @@ impl Node {
     pub(super) async fn announce_writing(&self) {
         let _guard = self.joining.announcing.lock().await;
         if !self.joining.is_writing.swap(true, Ordering::AcqRel) {
-            self.publish_figures().await;
+            self.publish_stats().await;
             self.joining.began_to_write.notify_one();
         }
     }
@@ -154,7 +154,7 @@ async fn end_announcements(node: Arc<Node>) {
                 }
             }
             node.joining.is_writing.store(false, Ordering::Release);
-            node.publish_figures().await;
+            node.publish_stats().await;
         }
     };
     tokio::select! {

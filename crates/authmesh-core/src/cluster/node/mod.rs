@@ -36,7 +36,7 @@ use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position
 use authmesh_proto::lifetimes;
 use authmesh_proto::marks::{GRACE, Revocations, Voided};
 use authmesh_proto::member::Figures;
-use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, SharedState, Source, Standing};
+use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, SharedState, Standing, StatementSource};
 use authmesh_proto::statement::{Mark, MarkKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -52,14 +52,14 @@ use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
 pub(crate) use authmesh_proto::node::Progress;
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
-pub(crate) use figures::keep_publishing;
+pub(crate) use figures::keep_publishing_stats;
 pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, port_peer};
 pub(crate) use joining::start_join_tasks;
 pub use members::Member;
 use ports::split_result;
 pub(crate) use ports::{Adapters, Ports};
-pub(crate) use rotation::keep_sealed;
+pub(crate) use rotation::reencrypt_on_key_change;
 pub(crate) use startup::SnapshotState;
 pub(crate) use statements::{COMMIT_WAIT, Deduplication, Ticket, WriteGuard};
 pub(crate) use voided::{Revocable, other_spelling};
@@ -289,12 +289,12 @@ impl Node {
 
     /// The expiry cutoff for services that stream revocations from this node: they can drop those that expired before
     /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
-    pub(crate) fn past(&self) -> Unix {
+    pub(crate) fn expiry_cutoff(&self) -> Unix {
         let now = self.now();
         let cutoff = match self.machine().past_before(now) {
             // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
-                let started = self.feed.since;
+                let started = self.feed.started_at;
                 let elapsed: Duration = now.boot.since(started.boot);
                 let earlier = now.wall.min(started.wall.saturating_add(elapsed.as_secs()));
                 earlier.saturating_sub(GRACE.as_secs())
@@ -352,7 +352,7 @@ impl Node {
     /// Calls L2 with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
     ///
     /// If L2 hangs, only the first requests wait for it. Later requests skip L2 until the log responds again.
-    pub(crate) async fn ask_l2<T>(
+    pub(crate) async fn call_l2<T>(
         &self,
         operation: &'static str,
         call: BoxFuture<'_, Result<T, PortError>>,
@@ -391,17 +391,17 @@ impl Node {
         ttl: Duration,
     ) -> Option<LeaseOutcome> {
         let call = self.ports.store.lease(name, nonce, stale, ttl);
-        self.ask_l2("lease", call).await
+        self.call_l2("lease", call).await
     }
 
     /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.
     pub(crate) async fn renew_lease(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
         let call = self.ports.store.renew(name, nonce, ttl);
-        self.ask_l2("renew", call).await == Some(true)
+        self.call_l2("renew", call).await == Some(true)
     }
 
     pub(crate) async fn release_lease(&self, name: EntryName, nonce: Nonce) {
-        self.ask_l2("release", self.ports.store.release(name, nonce)).await;
+        self.call_l2("release", self.ports.store.release(name, nonce)).await;
     }
 
     fn record_call_end(
@@ -669,7 +669,7 @@ impl SharedState for Node {
     fn publish(&self, standing: Standing) {
         let validity = &self.validity;
         // `standing` says whether the node may serve. It never may if its snapshot is from another key ring or cluster.
-        let standing = match self.startup.is_held_permanently() {
+        let standing = match self.startup.has_foreign_snapshot() {
             true => Standing::default(),
             false => standing,
         };
@@ -691,15 +691,15 @@ impl SharedState for Node {
     }
 
     /// Called before a statement takes effect on this node.
-    fn applies(&self, statement: &Statement, from: Source) {
+    fn applies(&self, statement: &Statement, from: StatementSource) {
         let counter = match from {
-            Source::Here => &self.counters.statements_made,
-            Source::Gossip => &self.counters.gossip_applied,
-            Source::Log => &self.counters.statements_applied,
+            StatementSource::Here => &self.counters.statements_made,
+            StatementSource::Gossip => &self.counters.gossip_applied,
+            StatementSource::Log => &self.counters.statements_applied,
         };
         counter.add();
         // Without a shared log, a statement of another member needs no commit.
-        if from == Source::Here || from == Source::Gossip && self.ports.has_log {
+        if from == StatementSource::Here || from == StatementSource::Gossip && self.ports.has_log {
             self.statements.uncommitted.insert(statement.name, &statement.body);
         }
     }

@@ -114,7 +114,7 @@ impl Node {
     }
 
     /// Why this node cannot decrypt the revocations in Redis, and how to fix that.
-    pub(crate) fn unreadable(&self) -> Option<String> {
+    pub(crate) fn decryption_error(&self) -> Option<String> {
         let state = self.rotation.state.lock();
         let key = state.unreadable.values().max()?;
         Some(match key {
@@ -154,7 +154,7 @@ impl Node {
 }
 
 /// Re-encrypts the tables whenever the key ring changes, until the node shuts down.
-pub(crate) async fn keep_sealed(node: Arc<Node>) {
+pub(crate) async fn reencrypt_on_key_change(node: Arc<Node>) {
     tokio::select! {
         () = node.tasks.shutdown.cancelled() => {}
         () = reencrypt_tables(&node) => {}

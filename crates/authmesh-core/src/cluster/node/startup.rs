@@ -40,7 +40,7 @@ struct StartupHold {
 }
 
 impl Startup {
-    pub(super) fn is_held_permanently(&self) -> bool {
+    pub(super) fn has_foreign_snapshot(&self) -> bool {
         self.0.get().is_some_and(|hold| hold.is_permanent)
     }
 }
@@ -70,7 +70,7 @@ impl Node {
 
     /// Whether this node still lacks revocations that are known to exist. Its own revocations do not count.
     pub(crate) fn awaits_cluster(&self) -> bool {
-        self.startup.is_held_permanently() || self.machine().awaits_cluster()
+        self.startup.has_foreign_snapshot() || self.machine().awaits_cluster()
     }
 
     /// Why this node cannot load or follow the revocations, and what to do. `log_error` is the current Redis error.
@@ -79,7 +79,7 @@ impl Node {
             let is_empty = self.machine().follower().lacks_logs();
             is_empty.then(|| EMPTY_REDIS_MESSAGE.to_owned())
         };
-        let decryption_error = || self.unreadable();
+        let decryption_error = || self.decryption_error();
         let log_error = log_error.or_else(decryption_error).or_else(empty_redis_error);
         let hold = self.startup.0.get().filter(|_| !self.has_revocations());
         match (log_error, hold) {

@@ -313,7 +313,7 @@ pub(crate) struct WriteGuard(Arc<Node>);
 impl WriteGuard {
     /// Invalidates a key that was written, also while the node shuts down, since the write may have happened. `None`:
     /// the driver has ended, so the other nodes do not learn of it.
-    pub(crate) fn drop_key(&self, name: EntryName) -> Option<Ticket> {
+    pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<Ticket> {
         let node = &*self.0;
         let submitted = node.submit_to(&mut node.machine(), vec![Body::Drop(name)]);
         match submitted {

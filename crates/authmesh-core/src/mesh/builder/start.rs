@@ -19,11 +19,11 @@ use crate::base::error::BuildError;
 use crate::base::keyring;
 use crate::base::telemetry::Latencies;
 use crate::cluster::cache::Caches;
-use crate::cluster::capacity::{CacheMemory, keep_fitting};
+use crate::cluster::capacity::{CacheMemory, resize_to_container};
 use crate::cluster::l1::{Pool, Store};
 use crate::cluster::node::{
-    Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing, keep_reporting, keep_sealed,
-    start_join_tasks,
+    Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
+    reencrypt_on_key_change, start_join_tasks,
 };
 use crate::cluster::snapshot::{FormerIdentity, Snapshot};
 use crate::memory;
@@ -200,10 +200,10 @@ impl Builder {
         }
         start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
-        node.reports.log_refusals(self.refusal_logs_per_minute);
+        node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
         // Re-encrypts the revocations in Redis after the key ring has changed.
-        node.tasks.spawn(keep_sealed(Arc::clone(&node)));
+        node.tasks.spawn(reencrypt_on_key_change(Arc::clone(&node)));
         let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
         let issuer_count = issuers.len() + logout_issuers.len();
         for issuer in issuers.values().chain(logout_issuers.values()) {
@@ -216,10 +216,10 @@ impl Builder {
         }
         node.tasks.spawn(keep_clean(Arc::clone(&verifier_state)));
         if let (Some(pool), Some(CacheMemory::Auto)) = (shared_pool, self.cache_memory) {
-            node.tasks.spawn(keep_fitting(pool, Arc::clone(&node)));
+            node.tasks.spawn(resize_to_container(pool, Arc::clone(&node)));
         }
         // Publishes this node's statistics to the other members.
-        node.tasks.spawn(keep_publishing(Arc::clone(&node)));
+        node.tasks.spawn(keep_publishing_stats(Arc::clone(&node)));
         if let Some(store) = self.key_store {
             for issuer in issuers.values() {
                 let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(&node), Arc::clone(&store));

@@ -40,7 +40,7 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
 /// entry was not invalidated, its JWKS or provider response is current, and no revocation was applied since its check.
 fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
     let now = node.now();
-    let jwks_change_count = entry.key_edition.load(Ordering::Acquire);
+    let jwks_change_count = entry.jwks_version.load(Ordering::Acquire);
     (entry.from..entry.verdict.until).contains(&now.wall)
         && node.validity.versions.all_current(&entry.stamps)
         && entry.source.is_valid(jwks_change_count, now.boot)

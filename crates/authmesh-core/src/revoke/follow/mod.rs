@@ -146,7 +146,7 @@ impl Follower {
         let node = Arc::clone(&self.verifier.shared.node);
         if !std::mem::replace(&mut self.has_sent_header, true) {
             // Revocations name their *scope* (a user, a session...) by a keyed hash, which the follower must compute.
-            let (hash_key, expiry_cutoff) = (base64url::encode(node.codec.namer.scope_key()), node.past());
+            let (hash_key, expiry_cutoff) = (base64url::encode(node.codec.namer.scope_key()), node.expiry_cutoff());
             return Some(json!({ "key": hash_key, "issuers": self.issuers(), "past": expiry_cutoff }));
         }
         if self.pending_page.is_some() {
@@ -248,7 +248,7 @@ impl Follower {
     fn next_from_feed(&mut self) -> Option<Value> {
         let node = Arc::clone(&self.verifier.shared.node);
         loop {
-            let Some(keys) = node.feed.from(self.feed_position, MAX_PER_MESSAGE) else {
+            let Some(keys) = node.feed.read_from(self.feed_position, MAX_PER_MESSAGE) else {
                 self.feed_position = node.feed.end();
                 self.pending_page = Some(None);
                 self.skipped_channels.clear();

@@ -1,8 +1,8 @@
 //! Limits the revocations that one user can cause by logging in and out all the time.
 //!
-//! The node counts its active revocations of single tokens per subject. After [`TOKENS_OF_A_SUBJECT`] of them, the next
-//! one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay valid. Only
-//! tokens that were verified here count, since a `sid` or a `jti` alone does not identify the subject. See
+//! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
+//! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay
+//! valid. Only tokens that were verified here count, since a `sid` or a `jti` alone does not identify the subject. See
 //! `docs/decisions/0012-token-revocations-collapse-per-subject.md`.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 
-use crate::base::limits::TOKENS_OF_A_SUBJECT;
+use crate::base::limits::MAX_REVOKED_TOKENS_PER_SUBJECT;
 
 /// Beyond this limit, the node stops counting for the subject with the fewest revoked tokens.
 const MAX_SUBJECTS: usize = 4096;
@@ -52,7 +52,7 @@ impl SubjectCounts {
         }
         let tokens = subjects.entry(owner.subject).or_default();
         tokens.retain(|_, token| now < token.expires);
-        if tokens.len() < TOKENS_OF_A_SUBJECT || tokens.contains_key(&token) {
+        if tokens.len() < MAX_REVOKED_TOKENS_PER_SUBJECT || tokens.contains_key(&token) {
             let issued_at = owner.issued_at;
             tokens.insert(token, RevokedToken { issued_at, expires });
             return None;
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn the_sixty_fifth_live_mark_is_one_of_the_subject_up_to_the_newest_token() {
         let subjects = SubjectCounts::default();
-        for n in 0..TOKENS_OF_A_SUBJECT {
+        for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let issued_at = NOW - 1000 + n as Unix;
             assert_eq!(subjects.add_token(NOW, id(n), owner(1, issued_at), NOW + 3600), None);
         }
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn marks_that_are_past_do_not_count_and_reach_no_further() {
         let subjects = SubjectCounts::default();
-        for n in 0..TOKENS_OF_A_SUBJECT {
+        for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let (issued_at, expires) = if n == 0 {
                 (NOW, NOW + 10)
             } else {
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn no_more_subjects_are_counted_than_there_is_room_for_and_the_busiest_stay() {
         let subjects = SubjectCounts::default();
-        for n in 0..TOKENS_OF_A_SUBJECT {
+        for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             subjects.add_token(NOW, id(n), owner(0, NOW), NOW + 3600);
         }
         for subject in 1..MAX_SUBJECTS + 100 {

@@ -142,7 +142,7 @@ impl AnswerContent {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AnswerTimes {
     /// When the provider was called.
-    pub(crate) asked: Moment,
+    pub(crate) called_at: Moment,
     /// When the response becomes stale.
     pub(crate) fresh_until: Moment,
     /// When to refresh the response in the background.
@@ -178,7 +178,7 @@ impl ProviderAnswer {
     }
 
     /// When the provider was called. For another node's response, this is estimated once from the wall clocks.
-    pub(crate) fn asked(&self, now: Now) -> Moment {
+    pub(crate) fn called_at(&self, now: Now) -> Moment {
         *self.called_at.get_or_init(|| {
             let age = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
             Moment::from_nanos(now.boot.as_nanos().saturating_sub(Moment::ORIGIN.plus(age).as_nanos()))
@@ -192,24 +192,24 @@ impl ProviderAnswer {
     }
 
     pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> AnswerTimes {
-        let (asked, lifetime) = (self.asked(now), self.lifetime(rules));
+        let (called_at, lifetime) = (self.called_at(now), self.lifetime(rules));
         // A lifetime of zero means that the provider forbids caching, which also rules out stale-serve.
         let stale_limit = match lifetime.is_zero() {
             true => Duration::ZERO,
             false => lifetime.saturating_add(rules.stale_for).min(self.expires_after()),
         };
         AnswerTimes {
-            asked,
-            fresh_until: asked.plus(lifetime),
-            refresh_at: asked.plus(lifetime - lifetime / 10),
-            stale_until: asked.plus(stale_limit),
+            called_at,
+            fresh_until: called_at.plus(lifetime),
+            refresh_at: called_at.plus(lifetime - lifetime / 10),
+            stale_until: called_at.plus(stale_limit),
         }
     }
 
     /// Whether the response is fresh and younger than `max_age`.
     pub(crate) fn is_valid_within(&self, rules: &UpstreamRules, now: Now, max_age: Duration) -> bool {
         let times = self.times(rules, now);
-        now.boot < times.fresh_until && now.boot.since(times.asked) < max_age && self.fits_wall_clock(rules, now)
+        now.boot < times.fresh_until && now.boot.since(times.called_at) < max_age && self.fits_wall_clock(rules, now)
     }
 
     /// Returns `false` if the wall clock has jumped to before the call, or past `exp`. The provider's clock may have

@@ -298,11 +298,11 @@ impl ProviderRequest {
     }
 }
 
-// The cache checks L2 values with `demand`. On a miss, `admit` waits for a permit (`Turn`) with which `load` may call.
+// The cache checks L2 values with `value_filter`. On a miss, `admit` waits for a permit with which `load` may call.
 impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
-    type Turn = CallPermit;
+    type Permit = CallPermit;
 
-    fn demand(&self) -> Option<ValueFilter<ProviderAnswer>> {
+    fn value_filter(&self) -> Option<ValueFilter<ProviderAnswer>> {
         self.l2_filter.clone()
     }
 

@@ -118,7 +118,7 @@ impl InactiveMarkers {
     pub(super) async fn read_shared(&self, token: &SignedToken<'_>) -> Option<i64> {
         let (store, delete) = (&self.node.ports.store, false);
         let read = store.counter(self.counter_name(&token.digest), delete);
-        self.node.ask_l2("read", read).await?
+        self.node.call_l2("read", read).await?
     }
 
     /// Removes the marker from Redis. If its value is no longer `expected`, a node has set it again, so it is restored.
@@ -128,7 +128,7 @@ impl InactiveMarkers {
         }
         let (store, delete) = (&self.node.ports.store, true);
         let take = store.counter(self.counter_name(&token.digest), delete);
-        let taken = self.node.ask_l2("store", take).await.flatten();
+        let taken = self.node.call_l2("store", take).await.flatten();
         if taken.is_some() && taken != expected {
             self.set(token).await;
         }
@@ -177,7 +177,7 @@ impl InactiveMarkers {
         let amount = 1 + i64::from(u32::from_ne_bytes(node.random()));
         let ttl = Duration::from_secs(marker.expires_at.saturating_sub(node.now().wall).max(1));
         let increment = node.ports.store.increment(self.counter_name(&digest), amount, ttl);
-        let Some(value) = node.ask_l2("store", increment).await else {
+        let Some(value) = node.call_l2("store", increment).await else {
             return false;
         };
         self.local.lock().unshared.remove(&digest);

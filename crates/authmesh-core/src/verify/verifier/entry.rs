@@ -25,7 +25,7 @@ pub(crate) struct VerdictEntry {
     /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
     /// This node's count of the issuer's JWKS changes (the *edition*) when the signing key was last found in the JWKS.
-    pub(crate) key_edition: AtomicU64,
+    pub(crate) jwks_version: AtomicU64,
     /// When the signature was verified, or the provider was asked.
     pub(crate) verified_at: Moment,
     /// The validity period `from..until`, leeway included. Copied here, so that a hit reads less memory.

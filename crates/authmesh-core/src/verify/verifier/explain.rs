@@ -254,7 +254,7 @@ impl Verifier {
         }
         explanation.provider = Some(ExplainedProvider {
             asked_seconds_ago: match &response {
-                Some(response) => Some(now.boot.since(response.asked(now)).as_secs()),
+                Some(response) => Some(now.boot.since(response.called_at(now)).as_secs()),
                 None if is_inactive => {
                     // Without a cached response, the provider was called for this explanation.
                     let asked_at = query.upstream.inactive.asked_at(&name).unwrap_or(now.boot);

@@ -414,7 +414,7 @@ impl Verifier {
     /// Whether the issuer's JWKS still has the signing key. The edition is this node's count of JWKS changes.
     fn has_key(&self, issuer: &Issuer, entry: &VerdictEntry) -> bool {
         let edition = issuer.edition();
-        if entry.key_edition.load(Ordering::Acquire) == edition {
+        if entry.jwks_version.load(Ordering::Acquire) == edition {
             return true;
         }
         let (Some(keys), Some(key)) = (issuer.trusted_keys(self.shared.node.boot()), entry.verdict.key()) else {
@@ -422,7 +422,7 @@ impl Verifier {
         };
         let has_key = keys.set.contains(key);
         if has_key {
-            entry.key_edition.store(keys.edition, Ordering::Release);
+            entry.jwks_version.store(keys.edition, Ordering::Release);
         }
         has_key
     }
@@ -623,7 +623,7 @@ impl Verifier {
             source,
             stamps,
             revocation_counter: AtomicU64::new(revocation_counter),
-            key_edition: AtomicU64::new(keys.edition),
+            jwks_version: AtomicU64::new(keys.edition),
             verified_at: started_at.boot,
             from: claims.from,
             until: claims.until,

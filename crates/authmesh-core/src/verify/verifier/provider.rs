@@ -286,8 +286,8 @@ impl Verifier {
                 stamps: pre_read.stamps,
                 revocation_counter: AtomicU64::new(pre_read.revocation_counter),
                 // The JWKS version is unused, because no signature was verified.
-                key_edition: AtomicU64::new(0),
-                verified_at: times.asked,
+                jwks_version: AtomicU64::new(0),
+                verified_at: times.called_at,
                 from: claims.from,
                 until: claims.until,
             };
@@ -299,7 +299,7 @@ impl Verifier {
             Level::L2 => Outcome::L2,
             Level::Source => Outcome::Verified,
         };
-        self.make_answer(verdict, outcome, level, now.boot.since(times.asked))
+        self.make_answer(verdict, outcome, level, now.boot.since(times.called_at))
     }
 
     /// A stale verdict may be served within its time limit, unless the route demands a fresh check.

@@ -257,7 +257,7 @@ impl Verifier {
                     rechecker.count_unsupported(node);
                 } else {
                     rechecker.count_active(node);
-                    rechecker.markers.clear_locally(&signed, times.asked);
+                    rechecker.markers.clear_locally(&signed, times.called_at);
                 }
                 match now.boot < times.fresh_until {
                     true => state.update(|schedule| schedule.confirm(&times)),
@@ -307,7 +307,7 @@ impl Verifier {
             (Ok(answer), None) if is_young(&answer.verdict, now, rechecker) => ExplainedRecheck::NotDue,
             (Ok(_), _) => ExplainedRecheck::Active,
         });
-        let called_at = response.map(|response| response.asked(now));
+        let called_at = response.map(|response| response.called_at(now));
         let called_at = called_at.or_else(|| upstream.inactive.asked_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
             asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),

@@ -5,7 +5,7 @@ use std::vec::Vec;
 
 use super::net::{Net, peer};
 use super::with_log;
-use crate::gossip::message::{Answer, State, Tell};
+use crate::gossip::message::{Response, State, Tell};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
 
@@ -89,7 +89,7 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
     let knows = |exchange| Input::Answered {
         exchange,
         answer: Some(
-            Answer::Tell(Tell {
+            Response::Tell(Tell {
                 state: State {
                     origin: peer(2).origin,
                     version: 0,

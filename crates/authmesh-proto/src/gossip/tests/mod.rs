@@ -3,7 +3,7 @@ use std::vec::Vec;
 
 use net::{Net, config, peer};
 
-use super::message::{Answer, Ask, Request};
+use super::message::{Ask, Request, Response};
 use super::*;
 
 mod ended;
@@ -466,7 +466,7 @@ fn messages_of_another_wire_version_are_refused() {
     let mut request = Request::Ask(Ask::default()).encode();
     request[0] = 2;
     assert!(Request::decode(&request).is_err());
-    assert!(Answer::decode(&request).is_err());
+    assert!(Response::decode(&request).is_err());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::{KeyRing, Namer, ScopeKind};
-use crate::gossip::message::Answer;
+use crate::gossip::message::Response;
 use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, StatementName};
 use crate::marks::{BUCKETS, Revocations};
@@ -60,7 +60,7 @@ pub(super) struct GossipNode {
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
     fn answer(&self, asker_is_old: bool, answer: Vec<u8>) -> Vec<u8> {
-        let Ok(Answer::Tell(mut tell)) = Answer::decode(&answer) else {
+        let Ok(Response::Tell(mut tell)) = Response::decode(&answer) else {
             return answer;
         };
         let all = self.gossip.view.digests().all;
@@ -71,7 +71,7 @@ impl GossipNode {
             !asker_is_old || tell.state.view == all,
             "an old node would not know this view"
         );
-        Answer::Tell(tell).encode()
+        Response::Tell(tell).encode()
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use authmesh::ports::Store;
 use authmesh_proto::log::Head;
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_sim::redis::{Op, Script, State};
+use authmesh_sim::redis::{Op, ScriptContext, State};
 
 use self::commands::{Commands, LOG_START, SHORT_TTL};
 use self::replies::{Reply, model_reply, redis_reply};
@@ -84,13 +84,13 @@ impl Comparison {
 
     /// `head` is the head of the real log after the same command.
     fn run_in_model(&mut self, op: &Op, head: Option<Head>) -> Reply {
-        let script = Script {
+        let script = ScriptContext {
             now: self.elapsed,
             elapsed: self.elapsed,
             millis: head.map_or(0, |head| head.position.id.millis),
-            civil: UNIX_EPOCH.elapsed().unwrap().as_secs(),
-            moving: self.is_moving,
-            announces: true,
+            wall: UNIX_EPOCH.elapsed().unwrap().as_secs(),
+            is_migrating: self.is_moving,
+            appends_log_only: true,
             skips_lease_check: false,
         };
         let Ok((answer, effects)) = self.model.run(op, script) else {

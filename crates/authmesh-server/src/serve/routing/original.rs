@@ -217,7 +217,7 @@ pub(super) fn match_method(method: Option<&str>, methods: &[String]) -> Match {
 ///
 /// Fails if there is no host, or if headers describe another request. The HTTP library cuts a path at `#`, so gateways
 /// must reject such paths themselves, as Envoy does.
-pub(crate) fn describe_appended(parts: &mut Parts, prefix: &str) -> Result<(), AmbiguousRequest> {
+pub(crate) fn add_forwarded_headers(parts: &mut Parts, prefix: &str) -> Result<(), AmbiguousRequest> {
     let host = match parts.uri.authority() {
         Some(authority) => HeaderValue::from_bytes(authority.as_str().as_bytes()).ok(),
         None => parts.headers.get(HOST).filter(|host| !host.is_empty()).cloned(),

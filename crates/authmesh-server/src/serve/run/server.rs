@@ -19,10 +19,9 @@ use crate::serve::{Limits, Metrics, ServeError};
 use crate::signals::Signals;
 
 pub(crate) enum StopReason {
-    /// The process received a signal.
-    Stopped,
+    Signal,
     /// An operator removed this node from the cluster, or a newer process with the same identity replaced it.
-    Forgotten,
+    RemovedFromCluster,
 }
 
 pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
@@ -66,8 +65,8 @@ pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signal
     systemd::notify_started();
 
     let reason = tokio::select! {
-        () = stop.cancelled() => StopReason::Stopped,
-        () = wait_until_forgotten(&mesh) => StopReason::Forgotten,
+        () = stop.cancelled() => StopReason::Signal,
+        () = wait_until_forgotten(&mesh) => StopReason::RemovedFromCluster,
     };
     tracing::info!(target: "authmesh::serve", "shutting down: waiting for in-flight requests to finish");
     files.stop();

@@ -49,7 +49,7 @@ impl World {
             ClusterEvent::MachineLost(nodes) => self.lose_machine(nodes),
             ClusterEvent::Outage(seconds, recovery) => {
                 self.stop_redis(seconds * SECOND, recovery);
-                if self.scenario.mesh.is_some() && is_alone {
+                if self.scenario.gossip.is_some() && is_alone {
                     self.stay_coherent((seconds - 1) * SECOND);
                 }
             }

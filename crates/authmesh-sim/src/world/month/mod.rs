@@ -64,12 +64,12 @@ impl World {
         };
         for (node, host) in self.hosts.iter_mut().enumerate() {
             host.service = node % 2;
-            host.limit = month.limits[host.service];
+            host.max_token_hours = month.limits[host.service];
         }
         self.trace.record(self.now, &[Topic::World], 20, || {
             let transports = self
                 .scenario
-                .mesh
+                .gossip
                 .as_ref()
                 .map_or("only Redis", |gossip| match gossip.has_log {
                     true => "Redis and gossip",
@@ -113,7 +113,7 @@ impl World {
         self.run_for(MIN_WORKLOAD_TIME);
         self.run_until(self.month.window_end);
         self.heal();
-        self.try_new_node();
+        self.check_new_node();
         self.check_window();
     }
 
@@ -191,7 +191,7 @@ impl World {
 
     /// Checks that a new node becomes ready, that it and all other nodes have all revocations, and that it commits
     /// nothing.
-    fn try_new_node(&mut self) {
+    fn check_new_node(&mut self) {
         let service = self.rng.index(2);
         self.month.is_idle = true;
         if let Some(node) = self.add_node(service) {
@@ -222,7 +222,7 @@ impl World {
         let host = &mut self.hosts[index];
         host.replacements += 1;
         host.service = service;
-        host.limit = self.month.limits[service];
+        host.max_token_hours = self.month.limits[service];
         host.snapshot.clear();
         self.tally.starts += 1;
         self.start_node(index);

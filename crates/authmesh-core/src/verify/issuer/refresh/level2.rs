@@ -13,7 +13,7 @@ use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, RecordError, Stored};
 
 use super::super::{Issuer, ParsedJwks};
-use crate::base::reports::record_error_label;
+use crate::base::reports::label_for_record_error;
 use crate::cluster::cache::scope_mark;
 use crate::cluster::node::Node;
 use crate::jose::KeySet;
@@ -75,9 +75,9 @@ impl Issuer {
     /// Reads the ticket, then the JWKS. In the opposite order, the ticket could be newer than the JWKS. `has_key`
     /// checks whether a JWKS has the key that callers need.
     pub(super) async fn read_l2(&self, node: &Node, has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync)) -> L2State {
-        let ticket = node.ask_l2("read", node.ports.store.read(self.names.ticket)).await;
+        let ticket = node.call_l2("read", node.ports.store.read(self.names.ticket)).await;
         let set = match ticket {
-            Some(_) => node.ask_l2("read", node.ports.store.read(self.names.set)).await,
+            Some(_) => node.call_l2("read", node.ports.store.read(self.names.set)).await,
             None => None,
         };
         let ticket = ticket.map_or(TicketState::Unknown, |read| self.decode_ticket(node, read));
@@ -201,7 +201,7 @@ impl Issuer {
     fn report_undecryptable(&self, node: &Node, error: &RecordError) {
         node.counters.unopened.add();
         if !matches!(error, RecordError::Sealed(OpenError::UnknownKey(_))) {
-            tracing::warn!(target: "authmesh::audit", issuer = &*self.url, error = record_error_label(error), "a JWKS in L2 cannot be decrypted");
+            tracing::warn!(target: "authmesh::audit", issuer = &*self.url, error = label_for_record_error(error), "a JWKS in L2 cannot be decrypted");
         }
     }
 
@@ -229,11 +229,11 @@ impl Issuer {
         let window = policy.unknown_kid_period.saturating_mul(policy.unknown_kid_burst);
         let store = &node.ports.store;
         let call = store.increment(self.names.budget, 1, window);
-        if node.ask_l2("increment", call).await? <= i64::from(policy.unknown_kid_burst) {
+        if node.call_l2("increment", call).await? <= i64::from(policy.unknown_kid_burst) {
             return None;
         }
         let call = store.increment(self.names.over_budget, 1, policy.unknown_kid_period);
-        let attempts = node.ask_l2("increment", call).await?;
+        let attempts = node.call_l2("increment", call).await?;
         (attempts > 1).then_some(policy.unknown_kid_period)
     }
 
@@ -247,7 +247,7 @@ impl Issuer {
         let codec = &node.codec;
         let sealed = ticket.seal(&codec.sealer(), &self.names.ticket, place, expires, codec.nonce());
         let call = node.ports.store.store(self.names.ticket, nonce, sealed.encode(), ttl);
-        node.ask_l2("store", call).await;
+        node.call_l2("store", call).await;
     }
 
     /// Announces the generation of the current JWKS if it is new. Stores the JWKS unless L2 has changed since it was
@@ -270,7 +270,7 @@ impl Issuer {
             .seal(&codec.sealer(), &self.names.set, place, expires, codec.nonce());
         let store = &node.ports.store;
         let call = store.insert_if_absent(self.names.set, sealed.encode(), stored_set.bytes, ttl);
-        let was_stored = node.ask_l2("insert", call).await;
+        let was_stored = node.call_l2("insert", call).await;
         if was_stored == Some(false) {
             tracing::debug!(target: "authmesh::issuer::level2", issuer = &*self.url, "another node has stored a JWKS in the meantime");
         }

@@ -78,7 +78,7 @@ impl Entry<'_> {
 
 /// The response of `POST /v1/tokens/import`. Older nodes send only `imported`.
 #[derive(Deserialize)]
-struct ImportResponse {
+struct BatchOutcome {
     imported: u64,
     /// Number of imported keys that have already expired.
     #[serde(default)]
@@ -226,7 +226,7 @@ fn batch_len(entries: &[Entry<'_>]) -> usize {
 }
 
 /// Sends a batch, and reports the keys that differ from their records. `None` if the node rejected the request.
-fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Option<ImportResponse>, Failure> {
+fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Option<BatchOutcome>, Failure> {
     let keys = batch.iter().map(Entry::parse).collect::<Result<Value, _>>()?;
     let response = admin.post_slow("v1/tokens/import", &keys, EXTRA_TIMEOUT)?;
     if response.is_rejection()
@@ -237,7 +237,7 @@ fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Opt
             "{entry} was rejected, and the keys before it were imported. Fix it and run the command again"
         ))?;
     }
-    let Some(response) = parse_unless_rejected::<ImportResponse>(&response, io)? else {
+    let Some(response) = parse_unless_rejected::<BatchOutcome>(&response, io)? else {
         return Ok(None);
     };
     for Conflict { at, id, fields } in &response.conflicts {

@@ -55,7 +55,7 @@ pub(super) async fn limit(
         .ok_or_else(|| Problem::new(problem::INTERNAL, "a concurrent request has removed the limit"))
 }
 
-pub(super) async fn unlimit(State(app): State<AdminState>) -> NoContent {
+pub(super) async fn remove_limit(State(app): State<AdminState>) -> NoContent {
     // A limit that lasts for no time replaces the current one.
     app.node.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
     NoContent

@@ -106,7 +106,7 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
         POST "/v1/cache/limit", Admin, cache::limit;
 
         /// Removes this node's temporary limit on the age of verdicts.
-        DELETE "/v1/cache/limit", Admin, cache::unlimit;
+        DELETE "/v1/cache/limit", Admin, cache::remove_limit;
 
         /// Returns an issuer's signing keys as a JWKS (RFC 7517), for services that verify tokens themselves. If `kid`
         /// is not in the cached JWKS, the node fetches the JWKS again.

@@ -169,7 +169,7 @@ pub(crate) async fn verify<B>(app: &ForwardState, request: http::Request<B>) -> 
     let path_check = match parts.uri.path() {
         VERIFY_PATH => Ok(()),
         // The gateway has appended the client's path to `VERIFY_PATH`.
-        _ => original::describe_appended(&mut parts, VERIFY_PATH).map_err(|error| Rejection::bad_request(error.0)),
+        _ => original::add_forwarded_headers(&mut parts, VERIFY_PATH).map_err(|error| Rejection::bad_request(error.0)),
     };
     let (decision, span) = app.authorize(path_check, &RequestHead::from(&parts), VERIFY_PATH).await;
     let response = no_store(match decision {
