@@ -80,8 +80,8 @@ impl UserInfo {
         if !credentials::is_bearer_token(token) {
             return Ok(TokenState::Inactive);
         }
-        let no_cache = false;
-        let target = self.location.find(no_cache).await?;
+        let needs_fresh_discovery = false;
+        let target = self.location.find(needs_fresh_discovery).await?;
         match self.query_endpoint(&target.endpoint, token).await {
             Ok(state) => Ok(state),
             Err(failure) if is_declined(&failure) => Err(failure),
@@ -110,12 +110,12 @@ impl UserInfo {
             Failure::from(UpstreamError::new(UpstreamFault::Answer, message))
         };
         let body = response.body.unwrap_or_default();
-        let mut members =
+        let mut fields =
             json::parse_object(&json::document(&body)).map_err(|error| invalid_response(&error.to_string()))?;
         // By OpenID Connect Core 1.0 section 5.3.2, providers should omit claims without a value, but some send `null`.
-        members::normalize(&mut members);
-        let claims = serde_json::to_vec(&members).map_err(|error| invalid_response(&error.to_string()))?;
-        let subject = match members.get("sub") {
+        members::normalize(&mut fields);
+        let claims = serde_json::to_vec(&fields).map_err(|error| invalid_response(&error.to_string()))?;
+        let subject = match fields.get("sub") {
             Some(Value::String(subject)) if !subject.is_empty() => subject.clone(),
             Some(_) => return Err(invalid_response("sub is not a non-empty string")),
             None => return Err(invalid_response("it has no sub")),

@@ -51,6 +51,7 @@ impl Outage {
     pub fn asked(&mut self, now: Moment, is_answered: bool) -> bool {
         let step = now.since(self.last_call_at).min(MAX_SILENCE_PER_CALL);
         self.last_call_at = self.last_call_at.max(now);
+        // After a change, the time since the last call counts as silence, but not as time with responses.
         self.streak = match self.was_last_call_answered == is_answered {
             true => self.streak.saturating_add(step),
             false if is_answered => Duration::ZERO,

@@ -3,6 +3,8 @@
 //! Nodes compare timestamps that other nodes wrote: when a refresh token was replaced, which one-time code is the
 //! newest, whether a token has expired. A node with a wrong clock would sign users out. So each node uses the corrected
 //! time: the median of its own clock, the database's and that of Redis, which tolerates one wrong clock.
+//!
+//! `exactly()` reads the precise clock instead of the coarse one. Its `boot` is monotonic, and its `wall` is Unix time.
 
 use std::sync::Arc;
 
@@ -57,8 +59,8 @@ impl TableClock {
     /// The earlier of the corrected time and the database's time, so that a fast clock deletes nothing early.
     pub(crate) async fn earlier_of_local_and_database(&self, store: &dyn Store) -> Result<Unix, StoreError> {
         let database = store.now().await?;
-        let local_time = self.now().wall;
-        Ok(database.map_or(local_time, |database| database.min(local_time)))
+        let corrected = self.now().wall;
+        Ok(database.map_or(corrected, |database| database.min(corrected)))
     }
 }
 

@@ -174,7 +174,8 @@ impl New {
             return reject(format!("the lifetime must be at least 1 s{max}"));
         }
         let lifetime_secs = self.lifetime.map(|lifetime| lifetime.as_secs());
-        // A session expires at its idle timeout, which refreshes can extend up to the deadline.
+        // The deadline is the end of the lifetime. A session expires earlier, at its idle timeout, which refreshes can
+        // extend up to the deadline.
         let deadline = lifetime_secs.map(|secs| now.saturating_add(secs).min(NEVER));
         let expires_at = match self.token_type {
             TokenType::Session => deadline.map(|at| at.min(now + SESSION_IDLE_TIMEOUT.as_secs())),
@@ -196,7 +197,7 @@ impl New {
     }
 }
 
-/// The time at which a session expires even if it is refreshed.
+/// The time at which a session expires even if it is refreshed. It follows from the deletion time in the row's ID.
 pub(crate) fn session_deadline(row: &Row) -> Unix {
     let delete_after = row.id.delete_after();
     delete_after.map_or(row.expires_at, |at| at.saturating_sub(EXPIRED_RETENTION.as_secs()))

@@ -96,6 +96,7 @@ impl PossessionSettings {
 
     /// Collects the token, DPoP proof, method, URI and client certificate. `client` is the original request, if `head`
     /// comes from a proxy. `used_proof` remembers the request's DPoP proof, so that a second check is not a replay.
+    /// `place` says where in the request the token was found.
     pub(crate) fn presentation<'a>(
         &'a self,
         head: &RequestHead<'a>,
@@ -118,6 +119,7 @@ impl PossessionSettings {
                 Some(client) => client.target(),
                 None => self.origin(head).map(|origin| {
                     let uri = RequestUri::from_parts(origin.scheme, &origin.authority, head.uri.path());
+                    // `below` puts the removed prefix back in front of the path.
                     (head.method.as_str(), uri.below(&origin.path_prefix))
                 }),
             };

@@ -8,7 +8,8 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
 
 /// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
-/// `harness-parent` is a helper of the tests. The two probes cause the cache hits whose instructions are counted.
+/// `harness-parent` is a helper of the tests. The probes cause the cache hits whose instructions are counted:
+/// `hit-probe` directly in L1, and `door-probe` through the server's endpoints.
 pub(crate) const TARGETS: [&str; 11] = [
     "--workspace",
     "--exclude",

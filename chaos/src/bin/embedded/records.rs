@@ -22,7 +22,8 @@ struct Records {
 
 /// `GET /records/RECORD` returns the version of a record, `POST` increments it.
 pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
-    // The checker cannot tell whether a record came from a blind node, so `Deny` makes a blind node bypass its cache.
+    // A blind node may serve outdated records, and the suite's checker could not tell that from a bug. `Deny` makes a
+    // blind node bypass its cache.
     let namespace = Namespace::new("records").when_blind(WhenBlind::Deny);
     let records = Records {
         versions: mesh.cache(namespace)?,

@@ -20,7 +20,7 @@ pub(crate) const REVOKED_CLAIMS: usize = 32;
 
 /// The longest introspection or userinfo response, in bytes.
 pub(crate) const PROVIDER_ANSWER: usize = 64 * 1024;
-/// How many issuers a node learns from tokens that match one issuer pattern: `[default, maximum]`.
+/// How many issuers a node adds (*learns*) from tokens whose `iss` matches one URL pattern: `[default, maximum]`.
 pub(crate) const LEARNED_ISSUERS: [usize; 2] = [256, 4096];
 /// The longest DPoP proof, in bytes: twice the size of one with an RSA key of 8,192 bits.
 pub(crate) const DPOP_PROOF: usize = 8 * 1024;
@@ -33,7 +33,8 @@ pub(crate) const ENTRY_VALUE: usize = 256 * 1024;
 pub(crate) const ENTRY_TAGS: usize = 16;
 /// The maximum number of keys in one call of `Cache::write`.
 pub(crate) const MAX_KEYS_PER_WRITE: usize = 64;
-/// How long `Cache::write` keeps its keys uncached by default: `[if its node dies, if the write never ends]`.
+/// How long `Cache::write` keeps its cache keys from being cached, by default. The first time applies if the writing
+/// node dies, and the second if the write never ends.
 pub(crate) const WRITE_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
 #[cfg(test)]

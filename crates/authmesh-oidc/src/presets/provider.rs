@@ -29,13 +29,13 @@ pub struct Provider {
     pub(super) key_location: KeyLocation,
     pub(super) from_template: bool,
     pub(super) logout: LogoutSettings,
-    /// Set if the discovery document does not list the endpoint.
+    /// Set only if the provider's discovery document does not list the introspection endpoint.
     pub(super) introspection_url: Option<String>,
     pub(super) introspection_ignores_audience: bool,
 }
 
 /// The requests by which a provider ends a user's sessions and refresh tokens, for
-/// [`SignOut::plan`](crate::SignOut::plan).
+/// [`SignOut::plan`](crate::SignOut::plan). Each request is a string with an HTTP method and a URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SignOutPlan {

@@ -1,7 +1,7 @@
 //! Gossip: the transport between nodes that needs no Redis.
 //!
-//! The port carries bytes between members and reports membership. `authmesh_proto::gossip` decides what the bytes mean,
-//! which members to trust, and when a node is coherent.
+//! An implementation (*adapter*) of [`Gossip`] carries bytes between members and reports membership.
+//! `authmesh_proto::gossip` decides what the bytes mean, which members to trust, and when a node is coherent.
 
 use std::fmt;
 use std::net::SocketAddr;

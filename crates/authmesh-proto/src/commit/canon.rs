@@ -1,6 +1,9 @@
 //! Hashes [`Commits`], the writes to Redis that a node has pending, for the model checker. States that will behave
-//! alike get the same (*canonical*) hash. The fields are documented where they are declared, and need only be listed
-//! here. Times are hashed relative to `now`, and `age` is `None` beyond the limit after which an age stops mattering.
+//! alike get the same (*canonical*) hash. Times are hashed relative to `now`. `age` returns `None` for a time that
+//! is too old to matter.
+//!
+//! Each commit writes one *statement*: a revocation or an invalidation. A statement is `foreign` if another node made
+//! it, `passed` once this node has read it in the log, and `announced` if it reached the log but not the table or L2.
 
 use core::hash::{Hash, Hasher};
 

@@ -1,7 +1,8 @@
 //! Hashes a [`Follower`] for the model checker, so that states that will behave alike get the same hash.
 //!
 //! The follower applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
-//! applied entry. An *epoch* is an unbroken stretch of a log.
+//! applied entry. An *epoch* is an unbroken stretch of a log, and a head's *place* is its epoch and L2 generation (a
+//! counter of invalidations of the whole channel). A *dirty* channel needs a new epoch to invalidate its cached values.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -33,7 +34,9 @@ impl Follower {
         } = self;
         (actions.len(), ms_until(now, *next_heads), heads_in_flight, awaits_logs).hash(hasher);
         for (id, channel) in self.ids().zip(channels) {
-            let sent_at = reads.iter().filter(|(scope, _)| scope.is_none_or(|scope| scope == id));
+            let sent_at = reads
+                .iter()
+                .filter(|(target, _)| target.is_none_or(|target| target == id));
             let sent_at: Vec<Moment> = sent_at.map(|(_, sent_at)| *sent_at).collect();
             // Counts the reads that were sent before `recent[index]` was applied. `recent` ends with the watermark.
             let reads_before = |index: usize| match channel.recent.get(index) {

@@ -84,7 +84,8 @@ pub(super) enum LoadPurpose {
 }
 
 impl LoadPurpose {
-    /// The action that invalidates the channel's cached entries. `Lost` spares the provider responses about tokens.
+    /// The action that invalidates the channel's cached entries. `BumpChannel` invalidates all of them, and `Lost` all
+    /// except the introspection responses.
     pub(super) const fn invalidation(self, id: ChannelId) -> Action {
         match self {
             Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => Action::Lost(id),
@@ -163,8 +164,8 @@ impl ChannelState {
         })
     }
 
-    /// Whether a head that was read proves that nothing is missing: it is the watermark, or notifications have
-    /// overtaken the read. `sent_at` is the instant before the read.
+    /// Whether a head that was read proves that nothing is missing: it is the watermark, or newer entries arrived by
+    /// pub/sub while the read was in flight. `sent_at` is the instant before the read.
     ///
     /// An older head proves nothing if its successor was applied before the read was sent: the log went back, so it
     /// lost writes.

@@ -6,6 +6,8 @@
 //! - *Evidence* of a member means that a node has everything that this member had applied at some instant. A *Redis
 //!   proof* means the same for the logs.
 //! - A *bucket* is a part of the revocation table.
+//! - The *wire version* is a message's first byte. It is 1 (`VERSION`), or 2 (`EXTENDED`) if the message needs it for a
+//!   revocation that names two IDs (`Condition::Only`), such as one user of one client.
 //!
 //! All messages are encrypted, and sent between members that have proven that they have the key ring. Their sizes are
 //! limited all the same, since a member may be broken.
@@ -26,6 +28,8 @@ pub(super) const MAX_CONFIRM: usize = 64;
 pub(super) const MAX_DATAGRAM_BYTES: usize = 1200;
 /// Maximum size of one page of a large response.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
+/// Gossip messages have no type prefix after their wire version.
+const NO_PREFIX: &[u8] = &[];
 
 /// A member, as members refer to it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -230,7 +234,7 @@ pub enum Response {
         statements: Vec<Vec<u8>>,
         /// Where the next page begins; `None`: there is none.
         next: Option<Name>,
-        /// Buckets that differ.
+        /// The buckets whose digests differ, as (channel, bucket).
         differing: Vec<(u8, u8)>,
         /// Channels that the member has invalidated as a whole, which Redis does not show yet.
         dirty: Vec<u8>,
@@ -252,6 +256,7 @@ pub enum Response {
     },
 }
 
+// The former name, kept for compatibility.
 #[doc(hidden)]
 pub use Response as Answer;
 
@@ -282,7 +287,7 @@ impl Request {
     /// The bytes to send.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        wire::frame_in(self.version(), &[], self)
+        wire::frame_in(self.version(), NO_PREFIX, self)
     }
 
     /// Reads what [`Request::encode`] wrote.
@@ -292,7 +297,7 @@ impl Request {
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let request: Self = match bytes.split_first() {
             Some((&EXTENDED, rest)) => wire::decode(rest)?,
-            _ => wire::unframe(&[], bytes)?,
+            _ => wire::unframe(NO_PREFIX, bytes)?,
         };
         match bytes.first() == Some(&request.version()) {
             true => Ok(request),
@@ -319,9 +324,9 @@ impl Response {
         match self {
             Self::Buckets { marks, next } if self.version() == EXTENDED => {
                 let marks: Vec<_> = marks.iter().map(Version2).collect();
-                wire::frame_in(EXTENDED, &[], &(BUCKETS_ANSWER, marks, next))
+                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_ANSWER, marks, next))
             }
-            _ => wire::frame(&[], self),
+            _ => wire::frame(NO_PREFIX, self),
         }
     }
 
@@ -338,7 +343,7 @@ impl Response {
                 },
                 _ => return Err(WireError::Malformed),
             },
-            _ => wire::unframe(&[], bytes)?,
+            _ => wire::unframe(NO_PREFIX, bytes)?,
         };
         match bytes.first() == Some(&answer.version()) {
             true => Ok(answer),
@@ -358,7 +363,7 @@ impl Item {
     /// The bytes to send.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        wire::frame(&[], self)
+        wire::frame(NO_PREFIX, self)
     }
 
     /// Reads what [`Item::encode`] wrote.
@@ -366,7 +371,7 @@ impl Item {
     /// # Errors
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        wire::unframe(&[], bytes)
+        wire::unframe(NO_PREFIX, bytes)
     }
 }
 

@@ -4,6 +4,7 @@
 //! stays coherent while it can compare revocations with a member that is also unaware, and for one lease after that.
 //! Until then, no revocation counts as confirmed by all nodes. A node's *view* is the set of members that it knows, by
 //! their *origins*: the IDs of their runs, from start to exit. A run is *gone* once it has left or was removed.
+//! A node has *joined* once every member in its view knows it.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -89,7 +90,8 @@ impl View {
 
     /// Records a member as aware if its view (`members`) and its list of `gone` runs show all removals.
     pub(super) fn on_member_view(&mut self, member: &Origin, members: &[Peer], gone: &[Origin]) {
-        // A full `gone` list omits runs that were never in the view, so absence from the view is then enough.
+        // Once its `gone` list is full, a member no longer adds runs that it never had in its view. It is then enough
+        // that the removed run is not in that member's view.
         let is_full = gone.len() >= self.gone.cap;
         let is_known = |origin: &Origin| {
             gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)

@@ -12,7 +12,7 @@
 //! A member enters the view as soon as this node learns of it, from Redis or by gossip. That is safe, because more
 //! members only make a lease harder to hold. A member leaves the view when it says so, when an operator removes it, or
 //! when a new run has its name and address (or its unique name). A node with a fresh Redis proof also drops members
-//! whose registration has lapsed.
+//! whose registration has *lapsed* (was not renewed in time). A *dropped* member may return, but a *gone* one cannot.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -45,7 +45,7 @@ pub(super) struct Member {
     pub(super) last_active: Moment,
     /// Whether this node has seen the member's registration change.
     pub(super) was_renewed: bool,
-    /// Whether it has confirmed that this node is in its view, since this node's registration last lapsed.
+    /// Whether the member has confirmed this node, since this node's registration last lapsed.
     pub(super) knows_me: bool,
     /// This node has applied everything that the member had applied at this instant.
     pub(super) evidence: Option<Moment>,
@@ -59,7 +59,7 @@ pub(super) struct Member {
     pub(super) coherent: bool,
     /// Whether the member had joined, according to its last response.
     pub(super) joined: bool,
-    /// The digests of the member's view when this node last fetched it, if that view differs from this node's.
+    /// The digests of the member's view as this node last fetched it. Set only if that view differs from this node's.
     pub(super) merged_view: Option<ViewDigests>,
     /// The protocol versions and features that the member supports. Empty before its first response.
     pub(super) speaks: super::message::Speaks,
@@ -98,7 +98,8 @@ pub(super) struct View {
     pub(super) forgotten: bool,
     /// This node has joined: every member of its view had it in its own view.
     pub(super) joined: bool,
-    /// Every member has confirmed this node since its registration last lapsed, so its Redis proofs are valid.
+    /// Every member has confirmed this node since this node's registration last lapsed. Only then do this node's Redis
+    /// proofs give it a lease.
     pub(super) is_known_to_all: bool,
     /// This node has the revocations of the cluster, from Redis or from a coherent member.
     pub(super) loaded: bool,
@@ -208,7 +209,7 @@ impl View {
         self.gone.insert_permanently(self.me);
     }
 
-    /// Adds or updates a member. `false`: the member is gone, or the view is full.
+    /// Adds or updates a member. `false`: the peer is this node or is gone, or the view is full.
     pub(super) fn add_member(&mut self, now: Moment, peer: &Peer, max_members: usize) -> bool {
         if peer.origin == self.me || self.gone.contains(&peer.origin) {
             return false;
@@ -419,6 +420,7 @@ impl View {
             && self.registrations_read_at.is_some()
             && self.registrations_read_at >= self.reregistered_at;
         self.is_known_to_all |= knows_all_members;
+        // Updates `known_at`.
         self.note_known();
         if self.joined {
             return false;

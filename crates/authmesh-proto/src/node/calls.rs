@@ -1,7 +1,7 @@
 //! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The *follower* applies the
 //! revocation logs, whose entries are *statements*. A *head* is a log's last entry, and a *table* holds one channel's
 //! revocations, split into *buckets*. A *registration* is a member's record in Redis. An *epoch* is a stretch of a log
-//! without lost writes.
+//! without lost writes. An *origin* is the ID of a node's process. Every `Rule` is on, except in the simulator.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -107,8 +107,9 @@ impl<S: Rules> NodeMachine<S> {
         self.calls.reads_in_flight -= usize::from(purpose.needs_read_slot());
         match (purpose, answer) {
             (CallPurpose::Heads, answer) => {
-                if matches!(answer, Some(Answer::Heads(None))) {
-                    // Redis is up but rejects this node. It may have revocations, so the node must wait for them.
+                let is_rejected = matches!(answer, Some(Answer::Heads(None)));
+                if is_rejected {
+                    // Redis is up and may have revocations, so the node must not serve without them.
                     self.expect_revocations();
                 }
                 self.on_heads_call_ended(now, answer.is_some());
@@ -179,9 +180,9 @@ impl<S: Rules> NodeMachine<S> {
                 self.tell_follower(follower::Input::Notification(entry));
                 Attempt::Whole { replicas }
             }
-            // The statement is in the log, but not in the table. `Whole` means that it is in both.
+            // `Announced`: the statement is in the log, but not in the table. `Whole`: it is in both.
             Some(Answer::LogOnly) => Attempt::Announced,
-            // A deliberate bug for the simulator: treat the failed commit as successful.
+            // A deliberate bug for the simulator: treat the failed commit as successful, and as read back (`Passed`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::Passed { name, whole: true }));

@@ -1,4 +1,7 @@
 //! Support for the model checker, which explores every state of a [`NodeMachine`] and recognizes states by their hash.
+//!
+//! States that will behave alike get the same (*canonical*) hash. The `follower` reads the revocation logs, and
+//! `commits` writes them. `unpositioned` has the invalidations whose position in the log is not known yet.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -65,7 +68,9 @@ impl<S: Rules> NodeMachine<S> {
             work,
             actions,
         } = self;
-        (work.len(), actions.len(), unpositioned, self.waiting()).hash(hasher);
+        let uncommitted_count = self.waiting();
+        (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
+        // `asked` is the send time of the read.
         let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.asked));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
         follower.canonical(now, &reads, may_recur, hasher);

@@ -1,7 +1,9 @@
 //! Decides how long revocations (*marks*) live and when they have expired. Expired ones are removed, and never applied
 //! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time. It is
-//! stored in the revocation table. `now.boot` is the monotonic clock, and *civil* time is wall-clock time. `GRACE` is
-//! one hour. Every `Rule` is on in production, and only the simulation turns one off.
+//! stored in the revocation table, under a fixed lookup key (`scope`). A *registration* is a member's record in Redis.
+//!
+//! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
+//! is one hour. Every `Rule` is on in production, and only the simulation turns one off.
 
 use core::time::Duration;
 
@@ -122,7 +124,8 @@ impl<S: Rules> NodeMachine<S> {
         self.expired_by(now).saturating_sub(GRACE.as_secs())
     }
 
-    /// Call before applying revocations. Without a second clock some may have expired, so they are checked later.
+    /// Call before applying revocations. Without a second clock, the node cannot tell which of them have expired, so
+    /// this schedules a later check of every channel.
     pub(super) const fn note_unchecked_marks(&mut self) {
         if self.confirmed_time.readings.is_none() {
             self.confirmed_time.unchecked_channels = CHANNELS;
@@ -251,8 +254,8 @@ impl<S: Rules> NodeMachine<S> {
         if self.wait_for_guarantee(now, is_missing) {
             return;
         }
-        // The guarantee may begin at the start of the wait. A revocation from the wait that lives too briefly has
-        // arrived by now, and `lifetimes::due` then lets the guarantee begin after it.
+        // The guarantee is backdated to the start of the wait. That is safe: any revocation with a shorter lifetime
+        // that was made during the wait has arrived by now, and `lifetimes::due` begins the guarantee after it.
         let wait_time = wait_start.map_or(Duration::ZERO, |since| {
             now.boot.since(since).min(2 * WRITE_BACK_TIMEOUT)
         });
@@ -274,6 +277,7 @@ impl<S: Rules> NodeMachine<S> {
                 guarantee.since <= clocks.earliest || clocks.latest.abs_diff(clocks.earliest) <= CLOCK_SKEW_SECS
             };
             if let Some(guarantee) = guarantee.filter(has_safe_start) {
+                // Applies the guarantee on this node, and commits it to Redis.
                 self.restate(now, guarantee.mark(scope, now.wall), shared);
             }
         }
@@ -283,6 +287,7 @@ impl<S: Rules> NodeMachine<S> {
     /// one. A node that did not wait for them would publish a new guarantee with too late a start.
     fn is_being_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
+        // The *watermark* is the last log entry that this node has applied. Its ID has the time of the write.
         let last_entry = self.follower.watermark(scope.slot().channel);
         last_entry.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }
@@ -313,8 +318,9 @@ impl<S: Rules> NodeMachine<S> {
         let cutoff = now.wall.saturating_sub(FIRST_GUARANTEE_WITHIN_SECS);
         let follower = &self.follower;
         let mut last_entries = follower.ids().filter_map(|channel| follower.watermark(channel));
-        let has_token_revocations = shared.read(|revocations| revocations.revoked_for_less(u16::MAX) > 0);
-        has_token_revocations
+        // The time of the newest token revocation of any lifetime, or 0 if there was none.
+        let last_revocation_at = shared.read(|revocations| revocations.revoked_for_less(u16::MAX));
+        last_revocation_at > 0
             || last_entries.any(|entry| (MIN_PLAUSIBLE_TIME..cutoff).contains(&(entry.position.id.millis / 1000)))
     }
 }

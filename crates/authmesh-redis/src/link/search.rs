@@ -161,6 +161,7 @@ impl Link {
             command.arg(subcommand);
             command
         });
+        // Only commands for a slot that is migrating to this server need `ASKING`.
         let is_importing_slot = false;
         let replies = server.commands(&commands, is_importing_slot).await;
         let mut replies = replies.map_err(|failure| failure.error)?.into_iter();

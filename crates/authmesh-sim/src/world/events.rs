@@ -1,5 +1,6 @@
 //! The events of the simulation, and what happens when each is due. A *run* lasts from a node's start to its stop. A
-//! `RunId` is the node's index and the run's number. The *source* is the database behind the cache.
+//! `RunId` is the index of the node's *host* (its machine) and the run's number. The *source* is the database behind
+//! the cache.
 
 use std::rc::Rc;
 
@@ -99,7 +100,8 @@ impl World {
         }
         match event {
             Event::CallArrives(call, op) => self.on_call(call, op),
-            // The server was a replica when it read the heads. It passes the check if it has become the primary since.
+            // The server was a replica when it read the heads. If it has become the primary since, the check passes,
+            // and the node gets these possibly outdated heads.
             Event::ProbeArrives(call, heads) => self.send_back(call, self.roles_swapped(call).then_some(heads)),
             Event::Deliver(run, delivery) => self.deliver(run, delivery),
             Event::Notification {

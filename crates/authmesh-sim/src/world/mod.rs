@@ -3,7 +3,8 @@
 //! A *run* is the life of one node from its start to its end. Its `RunId` is (host, number), and its *origin* is its
 //! random ID. A *statement* is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An
 //! *epoch* is an unbroken stretch of a log. An *excuse* is a documented limitation that explains a failed check.
-//! The bare number in a call of the trace tells kinds of events apart.
+//! The *trace* records and hashes all events. The number passed to its `record` and `count` is an arbitrary code for
+//! the kind of event. A `flight` is the number of one of a node's single-flight fills.
 
 mod callers;
 mod clocks;
@@ -161,7 +162,7 @@ struct Host {
     max_token_hours: u16,
     /// Whether its last run has an older software version.
     is_older: bool,
-    /// Whether its last run has the setting `cluster.existing`.
+    /// Whether its last run has the setting `cluster.existing`, which forbids serving without the revocations.
     is_existing: bool,
     /// Since when its node has been coherent without a break, sampled once a second.
     coherent_since: Option<Nanos>,
@@ -179,6 +180,7 @@ struct Host {
     links: Vec<Link>,
     /// When the node's timer is set to fire.
     wake_at: Option<Nanos>,
+    /// Whether its node can reach Redis and the other nodes.
     reach: callers::Reachability,
 }
 
@@ -222,6 +224,7 @@ pub(crate) struct World {
     /// For each channel: how many epochs were started on the current primary, and how many the faults so far allow.
     epoch_starts: Vec<(u64, u64)>,
     network: gossip::Network,
+    /// The runs that have ended.
     departures: members::Departures,
     /// Since when the cluster has accepted tokens of each lifetime, in hours.
     lifetimes: BTreeMap<u16, limits::LifetimeHistory>,
@@ -255,9 +258,9 @@ impl World {
         });
         let keys: Rc<Vec<CacheKey>> = Rc::new(keys.collect());
         let hosts = (0..scenario.nodes).map(|_| {
-            let drift = rng.between(0, 2 * scenario.drift) as i64 - scenario.drift as i64;
+            let drift_ppm = rng.between(0, 2 * scenario.drift) as i64 - scenario.drift as i64;
             Host {
-                clock: Clock::new(rng.between(10, 100_000) * SECOND, drift),
+                clock: Clock::new(rng.between(10, 100_000) * SECOND, drift_ppm),
                 node: None,
                 run: 0,
                 suspended_until: 0,

@@ -63,6 +63,7 @@ pub use when::When;
 use reply::Outcome;
 use rule::Rule;
 
+// Awaits a future, and panics if it takes too long.
 use crate::wait::soon;
 
 const MAX_RECORDED_CALLS: usize = 100_000;

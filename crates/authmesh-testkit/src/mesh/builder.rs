@@ -1,4 +1,4 @@
-//! Configures and starts the nodes of a [`TestMesh`].
+//! Configures and starts the nodes of a [`TestMesh`], a cluster that runs inside a test's process.
 
 use std::fmt;
 use std::sync::Arc;
@@ -140,8 +140,8 @@ impl MeshBuilder {
         for index in 0..self.nodes {
             let gossip = self.gossip.then(|| Faulty::new(Arc::new(hub.node())));
             let mut node = TestNode::new(Faulty::new(Arc::new(cluster.clone())), gossip);
-            let mesh = start_node(settings.node_builder(index, &node), index).await;
-            node.set_running(mesh);
+            let sdk_handle = start_node(settings.node_builder(index, &node), index).await;
+            node.set_running(sdk_handle);
             nodes.push(node);
         }
         let mesh = TestMesh {

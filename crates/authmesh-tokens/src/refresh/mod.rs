@@ -49,7 +49,8 @@ impl ReplacedTokens {
             return is_recently_replaced.then_some((chain, self));
         };
         if new_chain.current != chain.current {
-            // The old token must not outlive `retry_for`. Its entry lasts for `GRACE_SECS`, so backdate it if needed.
+            // The replaced token is accepted for `GRACE_SECS` after `replaced_at`, but must not outlive `retry_for`.
+            // So `replaced_at` is backdated if needed.
             let has_retry_limit = chain.retry_for != 0 && chain.next_issued_at != 0 && tags.parent == chain.current;
             let valid_until = chain.exchanged_at.saturating_add(chain.retry_for.into());
             let replaced_at = match has_retry_limit {

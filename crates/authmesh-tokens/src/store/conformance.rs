@@ -1,5 +1,6 @@
 //! The contract of [`Store`], as checks for any implementation. A row *ends* when its token is revoked or consumed. Its
-//! *owner* is the user to whom the token belongs. `swap` is a compare-and-swap on the row's version.
+//! *owner* is the user to whom the token belongs. `swap` is a compare-and-swap on the row's version. `touch` sets
+//! the time of last use, and `sweep` deletes rows.
 //!
 //! ```no_run
 //! # async fn doc(table: std::sync::Arc<dyn authmesh_tokens::Store>) {
@@ -205,6 +206,7 @@ async fn a_row_is_ended_once(store: &Arc<dyn Store>) -> Result<(), Broken> {
         kind: "session".into(),
         ..with_new_id(&first)?
     };
+    // Rows that `end` must not change: of another kind, expired, already ended, and of another owner.
     let others = [
         Row {
             kind: "phone".into(),

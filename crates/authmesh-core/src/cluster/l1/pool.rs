@@ -112,8 +112,8 @@ impl Pool {
         self.indexes.lock().push(index.downgrade());
     }
 
-    /// Changes the limit. Hits continue meanwhile, and writes wait. A lower limit evicts all rows, because an allocator
-    /// can only return empty pages, and the remaining rows would be spread over most pages.
+    /// Changes the limit. Hits continue meanwhile, and writes wait. A lower limit evicts all rows. Evicting only
+    /// some would free little memory: the rest would be spread over most pages, and allocators return only empty pages.
     pub(crate) fn resize(&self, bytes: u64) {
         self.rebuild(Some(bytes));
     }

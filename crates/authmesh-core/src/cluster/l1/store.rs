@@ -24,7 +24,7 @@ pub(super) const ROW_OVERHEAD: usize = 300;
 /// One in this many hits is reported to mini-moka.
 const HIT_SAMPLE_INTERVAL: u32 = 4;
 
-/// An entry of L1. It has a key, and may get a second one, its *alias*.
+/// An entry of L1. It has a key, and may get a second one, its *alias*, which is cheaper for callers to compute.
 pub(crate) trait Row: Send + Sync + 'static {
     fn state(&self) -> &RowState;
 
@@ -75,6 +75,7 @@ impl RowState {
         &self.key
     }
 
+    /// The row's key in mini-moka: the first 64 bits (`word`) of its key, made unique by `serial`.
     pub(super) const fn pool_key(&self) -> PoolKey {
         PoolKey::new(self.key.word(), self.serial)
     }
@@ -159,6 +160,7 @@ impl<R: Row> Store<R> {
             // A row can be inserted only once.
             return;
         }
+        // `pool_guard` gives access to mini-moka, and keeps the pool's size limit from changing.
         let (write_guard, pool_guard) = (self.index.lock_writes(&state.key), self.pool.lock_limit());
         // Keep the old row alive until the locks are released, because dropping it can run user code.
         let old_row = self.index.insert(&row);

@@ -1,4 +1,5 @@
 //! Statistics for operators ([`Figures`]). Each node publishes its own every 10 s, and can read those of the others.
+//! An *origin* is the ID of a node's process, `boot()` is the monotonic clock, and to *seal* is to encrypt.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
         if history.len() > INTERVALS_PER_MINUTE {
             history.pop_front();
         }
-        if node.ports.has_log {
+        let has_redis = node.ports.has_log;
+        if has_redis {
             node.publish_stats().await;
         }
     }
@@ -67,8 +69,8 @@ impl Node {
     pub(super) async fn publish_stats(&self) {
         let (id, context) = (self.origin.0.to_vec(), Context::new().name(&self.origin.0));
         let figures = self.own_figures().encode();
-        let sealed = self.codec.sealer();
-        let sealed = sealed.seal(Kind::Figures, &context, self.codec.nonce(), &figures);
+        let sealer = self.codec.sealer();
+        let sealed = sealer.seal(Kind::Figures, &context, self.codec.nonce(), &figures);
         let published = self.ports.members.publish_figures(id, sealed);
         // Debug level is enough: operators see the missing statistics, and Redis errors are logged elsewhere.
         if let Ok(Err(error)) = tokio::time::timeout(CALL_TIMEOUT, published).await {

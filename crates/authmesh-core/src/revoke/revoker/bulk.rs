@@ -83,8 +83,8 @@ pub struct BulkProgress {
 #[derive(Debug)]
 struct PendingOrder {
     receipt: PendingReceipt,
-    /// A handle on which to wait for the commit and for the other nodes' confirmations.
-    ticket: Tickets,
+    /// Handles on which to wait for the commit and for the other nodes' confirmations.
+    tickets: Tickets,
     /// The deadline for the members' confirmations. `None` until the order is committed.
     confirm_by: Option<Instant>,
 }
@@ -111,8 +111,9 @@ pub struct BulkRevocation<'a, I> {
     submitted: VecDeque<PendingOrder>,
     /// The members that have missed a confirmation, by `incarnation`, which identifies one run of a node.
     missing: BTreeMap<String, Confirmer>,
-    /// This field and the next are the counts of [`BulkProgress`].
+    /// The number of committed orders.
     committed: u64,
+    /// The number of orders that every coherent node has applied.
     everywhere: u64,
     /// The receipts of the orders that have left `submitted`, if the caller wants them.
     receipts: Option<Vec<Receipt>>,
@@ -256,9 +257,9 @@ where
         let submitted = submitted.map_err(|error| BatchError { at: None, error })?;
         let count = submitted.len();
         self.portion.drain(..count);
-        let pending = submitted.into_iter().map(|(receipt, ticket)| PendingOrder {
+        let pending = submitted.into_iter().map(|(receipt, tickets)| PendingOrder {
             receipt,
-            ticket,
+            tickets,
             confirm_by: None,
         });
         self.submitted.extend(pending);
@@ -270,7 +271,7 @@ where
         let deadline = Instant::now() + STALL_TIMEOUT;
         let mut first_commit = None;
         for order in self.submitted.iter_mut().filter(|order| order.confirm_by.is_none()) {
-            let progress = order.ticket.wait(deadline, |progress| progress.committed).await;
+            let progress = order.tickets.wait(deadline, |progress| progress.committed).await;
             if !progress.committed {
                 let error = match self.revoker.node().is_shutting_down() {
                     true => RevokeError::ShutDown,
@@ -280,6 +281,7 @@ where
             }
             let now = Instant::now();
             first_commit.get_or_insert(now);
+            // Members get as long to confirm as for a single revocation.
             order.confirm_by = Some(now + COMMIT_WAIT);
             self.committed += 1;
         }
@@ -292,7 +294,7 @@ where
         loop {
             let should_wait = self.submitted.len() > max_pending;
             let Some(PendingOrder {
-                ticket,
+                tickets,
                 confirm_by: Some(confirm_by),
                 ..
             }) = self.submitted.front_mut()
@@ -301,13 +303,13 @@ where
             };
             let deadline = if should_wait { *confirm_by } else { Instant::now() };
             // `whole`: every coherent node has applied the revocation.
-            let progress = ticket.wait(deadline, |progress| progress.whole).await;
+            let progress = tickets.wait(deadline, |progress| progress.whole).await;
             if !progress.whole && Instant::now() < *confirm_by {
                 return;
             }
             let (_confirmed, missing) = match progress.whole {
                 true => (Vec::new(), Vec::new()),
-                false => ticket.confirmers(self.revoker.node()),
+                false => tickets.confirmers(self.revoker.node()),
             };
             self.everywhere += u64::from(missing.is_empty());
             for member in &missing {

@@ -15,7 +15,8 @@ const MAX_WARNINGS_PER_MINUTE: u32 = 10;
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
     pub(super) receipts: Vec<PendingReceipt>,
-    /// The entries for the revocation table: the revocations, and any reminders to repeat them later.
+    /// The entries (*marks*) for the revocation table: the revocations, and any *reminders*. A reminder makes the nodes
+    /// repeat a revocation later, to also cover the tokens that were issued in between.
     pub(super) marks: Vec<Mark>,
 }
 
@@ -41,6 +42,7 @@ pub(super) fn submit(
         // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
         let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
         let reports = &node.reports;
+        // `admits` rate-limits the log line.
         if has_spellings && reports.admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
             tracing::warn!(
                 target: "authmesh::revoke", forms,

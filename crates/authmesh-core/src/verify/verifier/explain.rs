@@ -1,5 +1,7 @@
 //! Explains whether the node would accept a token and why, for operators who debug a rejection. A *mark* is a
 //! revocation, and `Voided` describes the one that covers a token. A *scope* is a revocable ID, not an OAuth scope.
+//! An `upstream` is a provider that the node calls to validate tokens. An issuer *template* is a URL pattern that
+//! matches many issuers. A JWKS's *generation* is its version in the cluster. `now.boot` is the monotonic clock.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! Verifies tokens through a provider: calls it, applies the policy to its response, and serves a stale verdict while
 //! the provider is slow or unavailable. A `ProviderAnswer` is the provider's response, and an `Answer` is the result
-//! for the caller. In `Now`, `boot` is the monotonic clock and `wall` is the Unix time.
+//! for the caller. In `Now`, `boot` is the monotonic clock and `wall` is the Unix time. A token's `TokenScopes` are the
+//! hashed IDs by which it can be revoked, not its OAuth scopes. `Voided` describes the revocation that covers a token.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -54,8 +55,9 @@ impl ProviderQuery<'_> {
 struct PreReadState {
     /// The cache key of the provider's response.
     name: EntryName,
-    /// The invalidation counters of that key and of the verdict cache as a whole.
+    /// The versions, which each invalidation increments, of that cache key and of the verdict cache as a whole.
     stamps: [Stamp; 2],
+    /// Increases with each revocation that this node applies.
     revocation_counter: u64,
 }
 
@@ -153,8 +155,9 @@ impl Verifier {
             };
             let pre_read = verifier.capture_state(&query);
             let timeout = query.upstream.rules.hard_timeout;
+            let was_active = true;
             let answer = tokio::select! {
-                answer = tokio::time::timeout(timeout, verifier.provider_answer(&query, &pre_read, Freshness::NotDueForRefresh, true)) => answer,
+                answer = tokio::time::timeout(timeout, verifier.provider_answer(&query, &pre_read, Freshness::NotDueForRefresh, was_active)) => answer,
                 () = node.tasks.shutdown.cancelled() => return,
             };
             match answer {
@@ -211,7 +214,8 @@ impl Verifier {
             .await
     }
 
-    /// Gets a response from L1, L2 or the provider. `was_active` selects the capacity reserved for valid tokens.
+    /// Gets a response from L1, L2 or the provider. With `was_active`, the call may use the part of the
+    /// provider's concurrency limit that is reserved for tokens that have been valid before.
     pub(super) async fn upstream_answer(
         &self,
         upstream: &Arc<Upstream>,
@@ -235,6 +239,7 @@ impl Verifier {
         if let Some(answer) = answer.filter(|answer| freshness.is_met_by(answer, &upstream.rules, now)) {
             return Ok((answer, Level::L1));
         }
+        // Reads L2, or else calls the provider once for the whole cluster (single-flight).
         let answer = upstream.ask_shared(request(), freshness).await?;
         match answer.is_from_provider {
             true => Ok((answer, Level::Source)),
@@ -262,15 +267,16 @@ impl Verifier {
         if let Some(iat) = claims.issued_at {
             upstream.provider.record_issued_at(iat);
         }
-        let names = &upstream.provider.claims;
-        let all_claims = if names.is_empty() {
+        // Records what the token's IDs look like, to warn about revocations that probably match no token.
+        let claim_aliases = &upstream.provider.claims;
+        let all_claims = if claim_aliases.is_empty() {
             Map::new()
         } else {
             parse_object(&json).unwrap_or_default()
         };
         self.shared
             .id_formats
-            .record(upstream.issuer(), &claims, names, &all_claims);
+            .record(upstream.issuer(), &claims, claim_aliases, &all_claims);
         let basis = Basis::Provider(Arc::clone(&upstream.provider));
         let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
         let times = answer.times(&upstream.rules, now);
@@ -329,8 +335,8 @@ impl Verifier {
 }
 
 /// The keyed hashes by which a revocation can match the token, for the issuer's URL with and without a trailing slash.
-fn provider_scopes(node: &Node, issuer: &str, token: &[u8], claims: &Claims) -> TokenScopes {
-    let scopes = |issuer: &str| token_scopes(node, issuer, token, None, claims);
+fn provider_scopes(node: &Node, issuer: &str, token_hash: &[u8], claims: &Claims) -> TokenScopes {
+    let scopes = |issuer: &str| token_scopes(node, issuer, token_hash, None, claims);
     scopes(issuer).also_of(scopes(&other_spelling(issuer)))
 }
 
@@ -448,6 +454,7 @@ fn check_answer(
     let typ = query.jws.as_ref().and_then(|jws| jws.typ.as_deref());
     let checked = claims::check(rules, typ, now.wall, &merged)?;
     node.check_lifetime(checked.issued_at, checked.expires_at, now.wall)?;
+    // `bound_as_bearer`: the policy accepts bound tokens without a proof of possession.
     let binding = if rules.bound_as_bearer {
         checked.binding
     } else {

@@ -24,7 +24,8 @@ const FRAME_BYTES: usize = 32;
 pub(super) const LENGTH_BYTES: usize = 3;
 /// The size of an element of [`Ask::confirm`].
 const MAX_CONFIRMATION_BYTES: usize = 10;
-/// After this many rounds' time, a poll counts as lost, and a member that SWIM does not reach is polled again.
+/// The timeout of a poll, and the interval for polling a member that SWIM does not reach, in multiples of the time
+/// between two rounds (`config.period`).
 const RETRY_PERIODS: u32 = 5;
 /// A calm node polls every member within this many rounds, before the member discards the changes since the last poll.
 const MAX_CALM_ROUNDS: usize = 256;
@@ -55,6 +56,7 @@ impl Gossip {
                 targets.extend(self.choose_fanout());
                 targets.extend(self.choose_unsettled());
                 targets.extend(self.choose_unreachable(now));
+                // A node that was calm until this round makes up for the polls that it skipped.
                 if was_calm || self.view.joined && self.view.needs_evidence(now, &self.config) {
                     targets.extend(self.choose_stale(now));
                 }
@@ -112,6 +114,7 @@ impl Gossip {
         let members = self.view.iter();
         let unsettled = members.filter(|(origin, member)| member.is_up && self.is_unsettled(origin, member));
         let unsettled = unsettled.map(|(origin, _)| *origin).collect();
+        // `push_to` (default: 16) bounds how many members a node contacts at once.
         self.choose_some(unsettled, self.config.push_to)
     }
 
@@ -144,7 +147,8 @@ impl Gossip {
         candidates
     }
 
-    /// The members that have not confirmed a statement for which a caller waits.
+    /// The members that have not confirmed some statement in `awaited`, which maps each statement that a caller waits
+    /// for to the members that have confirmed it.
     fn missing_confirmers(&self, now: Moment) -> BTreeSet<Origin> {
         if self.awaited.is_empty() {
             return BTreeSet::new();

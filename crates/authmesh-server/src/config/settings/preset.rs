@@ -68,7 +68,8 @@ impl Preset {
             name: name.to_owned(),
             parameters,
         };
-        match preset.provider(&[]) {
+        let no_audiences: &[String] = &[];
+        match preset.provider(no_audiences) {
             Ok(provider) => Some(Self {
                 name,
                 values: provider_values(&provider),

@@ -24,6 +24,7 @@ pub(crate) fn log(mesh: &AuthMesh, token_source: &TokenSource, head: &RequestHea
         path,
     };
     let client_address = first_header(head.headers, &["x-forwarded-for", "x-real-ip"]);
+    // Makes the client's address known to the audit trail while the line is logged.
     with_source_sync(client_address, || mesh.verifier().log_refusal(&refusal));
 }
 

@@ -1,5 +1,6 @@
 //! Injects faults into the `Members` port (the nodes' registrations in Redis). `sealed` is an encrypted record, and
-//! *figures* are a node's statistics, which get no faults.
+//! *figures* are a node's statistics, which get no faults. `announce` writes a node's registration, and `register` also
+//! returns whether it existed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -91,7 +91,7 @@ pub(super) async fn open(node: &Node) -> Option<GossipStream> {
 }
 
 /// Converts a gossip event into an input for the machine, with a response channel if the event is a request (`Asked`).
-/// Requests that an [`Extension`](super::Extension) serves yield no input.
+/// The machine's response repeats `request_id`. Requests that an [`Extension`](super::Extension) serves yield no input.
 pub(super) fn from_gossip(
     node: &Arc<Node>,
     event: GossipEvent,
@@ -157,6 +157,7 @@ impl Node {
         peers.map(|(peer, ..)| peer).collect()
     }
 
+    /// A uniform random sample of the reachable members.
     pub(crate) fn random_members(&self, max_count: usize) -> Vec<GossipPeer> {
         let peers = self.members_up();
         let peers = peers.iter().filter_map(port_peer);

@@ -1,6 +1,7 @@
 //! The state of gossip, for operators. A node's *view* is the set of members that it knows. A *lease* is the time for
 //! which a *proof*, from Redis or from gossip, shows that the node has every revocation. A member *admits* a node by
-//! adding it to its view. A *registration* is a node's entry in the member list in Redis.
+//! adding it to its view. A *registration* is a node's entry in the member list in Redis. A *run* is one process
+//! of a node, from its start to its exit.
 
 use authmesh_proto::gossip::Gossip;
 use serde::Serialize;
@@ -64,7 +65,7 @@ impl Node {
         let (redis_lease_end, gossip_lease_end) = gossip.leases(now, machine.follower().coherent_until());
         let mut waits_for: Vec<String> = gossip.waits_for().map(|peer| peer.name).collect();
         waits_for.sort();
-        let evidence: Option<Vec<_>> = gossip.members().map(|(_, _, at)| at).collect();
+        let evidence: Option<Vec<_>> = gossip.members().map(|(_, _, evidence_at)| evidence_at).collect();
         let oldest = evidence.and_then(|evidence| evidence.into_iter().min());
         Some(GossipHealth {
             joined: gossip.joined(),

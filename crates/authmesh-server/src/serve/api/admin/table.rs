@@ -33,6 +33,7 @@ const API_INFO: ApiInfo = ApiInfo {
         };
         Some(format!("Role: `{role}`."))
     },
+    // Schemas that get another name in this document.
     renamed: &[
         ("Record", "TokenRecord"),
         ("Issued", "IssuedToken"),
@@ -140,6 +141,7 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
     admin_endpoints.into_iter().chain(token_endpoints).collect()
 }
 
+/// Errors in the description of what to revoke. `REVOCATION` means that the request's revocation is invalid.
 const TARGET_PROBLEMS: [ProblemKind; 6] = [
     REVOCATION,
     BAD_VALUE,
@@ -148,6 +150,8 @@ const TARGET_PROBLEMS: [ProblemKind; 6] = [
     TOKEN_REFUSED,
     COULD_NOT_ASK,
 ];
+/// Errors in making a revocation. `ABSURD_TIME`: its cutoff is in the future. `CONFIRMATION`: it is so broad that the
+/// caller must confirm it. `UNKNOWN_KIND`: a member's version does not support it.
 const REVOKE_PROBLEMS: [ProblemKind; 8] = [
     ABSURD_TIME,
     CONFIRMATION,

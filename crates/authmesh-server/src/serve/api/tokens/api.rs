@@ -1,5 +1,8 @@
 //! The endpoints for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
 //! Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
+//!
+//! A row of `endpoints!` is `METHOD "path" as operationId, permission, handler`, followed by the handler's errors. The
+//! permission is an operator's role, a service's scopes, or both. `STORE` means that the database is unavailable.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -335,7 +338,7 @@ async fn end_all(
         None => tokens.delete_owner(owner).await,
     };
     let (owner, ended) = match (end(&owner).await?, owner_with_plus(&uri)) {
-        (first_result, Some(plus_owner)) if first_result.rows == 0 => (plus_owner.clone(), end(&plus_owner).await?),
+        (ended, Some(plus_owner)) if ended.rows == 0 => (plus_owner.clone(), end(&plus_owner).await?),
         (ended, _) => (owner, ended),
     };
     let subject = match &kind {
@@ -382,7 +385,8 @@ async fn rotate(
     Ok(audited(format!("signing key {}", rotated.replaced), rotated))
 }
 
-/// Secures a table that was restored from a backup, or revokes the API keys that the given audit trail lists.
+/// Revokes the tokens that restoring a backup has made valid again: one page of sessions, links and codes, or the API
+/// keys that the given lines of the audit trail list as revoked.
 async fn restore(
     TokenTable(tokens): TokenTable,
     JsonBody(body): JsonBody<RestoreRequest>,

@@ -54,6 +54,7 @@ pub(crate) async fn sign_in(
 ) -> Result<(CookieHeaders, Json<SessionResponse>), Problem> {
     let address = peer.map(|Extension(PeerAddr(address))| address.to_string());
     let unauthorized = |detail: &str| Problem::new(problem::ADMIN_CREDENTIAL, detail);
+    // Prevents cross-site requests.
     if !is_from_page(&headers) {
         return Err(unauthorized(
             "this endpoint only accepts sign-ins from this node's status page",

@@ -164,6 +164,7 @@ fn describe_client_request(
 const INVALID_REQUEST: &str = "the request has an invalid header, method, path or host";
 
 fn client_headers(http: &HttpRequest) -> Result<HeaderMap, &'static str> {
+    // Depending on its configuration, Envoy sends the headers in `headers` or in `header_map`.
     let raw = http.header_map.iter().flat_map(|map| &map.headers);
     let mut headers = HeaderMap::with_capacity(HEADER_CAPACITY);
     for header in http.headers.iter().chain(raw) {
@@ -222,7 +223,8 @@ fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) 
         headers_to_remove: names.collect(),
         response_headers_to_add: output.client.iter().map(HeaderValueOption::set).collect(),
     };
-    // Each removal costs the gateway time, so send the fixed list only if it may have hidden headers from authmesh.
+    // A gateway that forwards only some headers to authmesh may pass spoofed ones to the service unseen, so it gets a
+    // fixed list of all likely spellings to remove. Other gateways do not, because each removal costs them time.
     let removals = if client.is_complete {
         &[][..]
     } else {
