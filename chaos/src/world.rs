@@ -49,7 +49,7 @@ pub struct Shape {
     pub nodes: usize,
     /// How many of them, counted from the last, are services that embed the SDK. The others are servers.
     pub embedded: usize,
-    /// Whether the servers start with the previous version, if it is available ([`Program::previous`]).
+    /// Whether the servers start with the previous release, if it is available ([`Program::previous`]).
     pub previous: bool,
     /// The mechanisms that the embedded nodes disable, such as `anti-entropy`, separated by commas. Tests use this to
     /// show that the suite detects a broken node.
@@ -309,6 +309,7 @@ impl World {
             proxy.everywhere().heal();
         }
         for idp in &self.idps {
+            // `Prompt`: responds normally, without delay.
             idp.behave(MockBehavior::Prompt);
             idp.up().await;
         }
@@ -390,9 +391,11 @@ fn node_config(
         let seeds: Vec<String> = gossip.iter().take(2).map(|(_, address)| address.to_string()).collect();
         text += &format!("\n[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\nseeds = {seeds:?}\n");
         if redis.is_none() {
+            // The number of nodes that must find each other to form a new cluster.
             text += &format!("expect = {}\n", shape.nodes);
         }
     }
+    // `[marks]` is an alias of the section `[revocations]`.
     if shape.snapshot {
         text += &format!(
             "\n[marks]\nsnapshot = \"{}\"\n",

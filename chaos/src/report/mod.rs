@@ -24,6 +24,7 @@ pub struct Row {
     /// Its number in the documentation.
     pub number: String,
     pub name: String,
+    /// A description of the fault that it injects.
     pub fault: String,
     /// The expected behaviour.
     pub holds: String,

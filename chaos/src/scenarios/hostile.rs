@@ -1,5 +1,7 @@
 //! Attacks on the gossip network and in Redis. `world.mesh()` is the proxy that carries the gossip, and `world.places`
 //! are the nodes' addresses in it. A `Drill` is a running scenario, and `dice` is its random number generator.
+//! `stats` sums a counter over all nodes. `end_fault` takes evidence that the fault happened, and `figure` reports a
+//! measurement.
 
 use std::time::Duration;
 
@@ -145,6 +147,7 @@ async fn tamper_with_redis(drill: &mut Drill) {
         let mut changed = 0;
         let redis = drill.world.redis();
         for n in redis.primaries().await {
+            // Attacks every seventh key of each primary.
             let keys = redis.cli(n, &["KEYS", "*"]).await.unwrap();
             for key in keys.lines().filter(|key| !key.is_empty()).step_by(7) {
                 let reply = redis.cli(n, &["EVAL", ATTACK_SCRIPT, "1", key, attack]).await.unwrap();

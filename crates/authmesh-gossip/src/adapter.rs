@@ -1,4 +1,5 @@
-//! Implements the `Gossip` trait: turns the node's calls into commands for the driver task, or into TCP streams.
+//! Implements the `Gossip` trait: turns the node's calls into TCP streams, or into commands for the *driver*: the task
+//! that owns the sockets and runs SWIM. A request is an *ask* if it goes by UDP, and a *pull* if it goes by TCP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::packet_filter::{AllowAll, PacketFilter};
 use crate::stream::{self, Acceptor, EXCHANGE_TIMEOUT};
 use crate::swim::{Identity, MAX_NAME_BYTES};
 
-/// Limit on concurrent *pulls*: outgoing requests over TCP.
+/// Limit on concurrent outgoing requests over TCP.
 const MAX_PULLS: usize = 64;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -47,6 +48,7 @@ struct DriverHandle {
     local: SocketAddr,
     /// Encrypts and decrypts with the node's key ring.
     seal: Arc<dyn DatagramSeal>,
+    /// What is known about the *seeds*: the configured addresses through which a node joins the cluster.
     seed_status: watch::Receiver<GossipSeeds>,
 }
 
@@ -118,10 +120,12 @@ impl SwimGossip {
             }
         };
         let identity = Identity {
+            // The random ID of this run of the node.
             origin: me.origin,
             address,
             // Of two identities at one address, the higher rank wins, so a restarted node replaces its old process.
             rank: me.started,
+            // How often the node has raised its rank since.
             renewals: 0,
             name: me.name,
         };

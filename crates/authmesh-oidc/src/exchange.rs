@@ -104,7 +104,8 @@ pub(crate) async fn get(
     }
     let settings = &http.settings;
     let is_for_keys = matches!(document, Document::KeySet | Document::Discovery);
-    // `public_only` (no private IP addresses) is set if the URL may be untrusted, so send no token.
+    // Some providers require a bearer token for these documents. `public_only` (no private IP addresses) is set if
+    // the URL may be untrusted, so the token is not sent then.
     let may_send_token = is_for_keys && !settings.url_policy.public_only;
     if let Some(path) = settings.key_token_file.as_deref().filter(|_| may_send_token) {
         let token = http.jwks_bearer_token.read(path, text::token).map_err(|problem| {
@@ -136,7 +137,7 @@ pub(crate) async fn send(
     }
     let exchange = async {
         let response = match document {
-            // `execute_repeatable` may retry. The node retries JWKS fetches itself, within its rate limit.
+            // `execute_repeatable` may retry. JWKS fetches avoid it, because the node retries them within a rate limit.
             Document::KeySet => client.execute(request).await,
             _ => http.execute_repeatable(request).await,
         };
@@ -299,6 +300,7 @@ fn describe_wrong_content(content: Content, document: Document) -> Option<String
     })
 }
 
+/// `json::document` removes a byte order mark, and converts UTF-16.
 fn begins_as_json(body: &[u8]) -> bool {
     matches!(json::document(body).trim_ascii_start().first(), Some(b'{' | b'['))
 }

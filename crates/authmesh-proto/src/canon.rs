@@ -1,11 +1,12 @@
-//! Helpers for hashing the state machines. The model checker of `authmesh-sim` compares states by their hashes, so two
-//! machines with the same hash must behave the same.
+//! Helpers for the canonical hashes of the state machines. The model checker of `authmesh-sim` compares states by their
+//! hashes, so two machines with the same hash must behave the same.
 
 use core::time::Duration;
 
 use crate::time::Moment;
 
-/// The time until `at` in milliseconds, rounded up. The model checker uses nanoseconds only to order events.
+/// The time until `at` in milliseconds, rounded up. Finer differences do not matter, because the model checker
+/// adds nanoseconds only to order events.
 pub(crate) const fn ms_until(now: Moment, at: Moment) -> u64 {
     match at {
         Moment::NEVER => u64::MAX,

@@ -10,7 +10,8 @@
 //! | root digest (16) | payload length (4) | payload
 //! ```
 //!
-//! Sizes are in bytes. The pub/sub message that announces an entry (a *notification*) has exactly these bytes.
+//! Sizes are in bytes. A *position* is the entry's stream ID plus a random nonce, because two primaries may give the
+//! same ID to different entries. The pub/sub message for an entry (a *notification*) has exactly these bytes.
 
 use alloc::vec::Vec;
 

@@ -2,6 +2,7 @@
 //! of revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to
 //! *mint* is to start one. A read is *proven* if a *probe* showed that the server still accepts writes. *Sealed* means
 //! encrypted. A *log-only* entry was appended during a slot migration, so the table may lack its revocation.
+//! A *statement* is the content of a log entry. `link()` sends log reads and commits, and `values()` the rest.
 
 use std::collections::BTreeMap;
 
@@ -171,7 +172,8 @@ impl RedisAdapter {
     /// Loads the whole table with one command per key. Fails if the log has grown meanwhile, because every change of
     /// the table appends an entry.
     ///
-    /// `skips_empty_table`: count the buckets first. Counting fails while the slot migrates.
+    /// `skips_empty_table`: count the buckets first, and read none if none exists. Pass `false` while the slot
+    /// migrates, because counting then fails.
     async fn load_by_key(&self, channel: ChannelId, skips_empty_table: bool) -> Result<TableRead, PortError> {
         let (slot, keys) = (SlotId::for_channel(channel), self.keys());
         let unreadable = || unreadable(self.link().peer());
@@ -251,6 +253,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
     log_only.reverse();
     let (mut marks, mut unchanged_buckets) = (Vec::new(), Buckets::NONE);
     for (bucket, content) in parts.enumerate() {
+        // The script returns a string in place of a bucket whose digest the node already has.
         if let Value::BulkString(_) = content {
             unchanged_buckets.add(bucket);
             continue;

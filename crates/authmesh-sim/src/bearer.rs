@@ -58,6 +58,7 @@ impl Bearer {
         self.scopes.iter().map(|(_, scope)| scope).chain([self.org])
     }
 
+    /// `rules` may inject a `Defect`: a deliberate bug that the simulation's checker must find.
     pub(crate) fn is_revoked(&self, revocations: &Revocations, rules: Rules) -> bool {
         if rules.has_defect(Defect::ConditionsIgnored) {
             let covers = |mark: Mark| self.scopes.issued_at() <= Some(mark.not_before);
@@ -75,8 +76,10 @@ impl Bearer {
 /// Builds a revocation of the tokens that were issued up to the wall-clock time `wall`.
 ///
 /// `target` 0 revokes the subject, 1 the subject except the session, and 2 only the session. `variant` is a running
-/// number that mixes in rarer forms. If `variant % 8` is 3, a whole organization is revoked instead. If it is 1 or 5,
-/// targets 0 and 2 are narrowed to one client (1) or organization (5). `variant / 8` selects which one.
+/// number that mixes in rarer forms. `variant / 8` selects a client or an organization, and `variant % 8` the form:
+/// - 1: targets 0 and 2 revoke only the tokens of that client.
+/// - 3: the whole organization is revoked, whatever the target.
+/// - 5: targets 0 and 2 revoke only the tokens of that organization.
 pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u64, wall: Unix, expires: Unix) -> Mark {
     let (scope, condition, kind) = match (variant % 8, target) {
         (3, _) => (org(variant / 8), Condition::None, ScopeKind::Claim),

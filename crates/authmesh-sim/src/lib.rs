@@ -7,11 +7,11 @@
 //! | module | what it is |
 //! | --- | --- |
 //! | [`scenario`] | the cluster and the faults that a seed generates |
-//! | [`world`] | the queue of events, links, faults and callers |
-//! | [`node`] | a node: the state machines, and a thin driver like the SDK's |
-//! | [`redis`] | Redis Cluster: scripts, lagging replicas, deposed primaries, moving slots |
+//! | [`world`] | the queue of events, network links, faults and client requests |
+//! | [`node`] | a node: the state machines, and a thin event loop like the SDK's |
+//! | [`redis`] | Redis Cluster: scripts, lagging replicas, old primaries after a failover, migrating slots |
 //! | [`checker`] | the true history, and the invariants that are checked after each step |
-//! | [`rules`] | negative controls: rules that can be disabled to test the checker |
+//! | [`rules`] | safety rules that can be disabled, to show that the checker then finds a violation |
 //! | [`issuers`] | a separate, smaller simulation: a month of JWKS refreshes |
 //! | [`spread`] | gossip among up to 1,024 nodes: whether it works, and how much traffic it takes |
 //! | [`trace`] | the events of a run, as a hash and as text |
@@ -38,9 +38,10 @@ use world::{Outcome, World};
 /// Runs a seed. If an invariant is violated, runs it again to record the trace as text.
 #[must_use]
 pub fn simulate(scenario: &Scenario, rules: Rules) -> Outcome {
-    let outcome = World::new(scenario.clone(), rules, false).run();
+    let run = |keep_text| World::new(scenario.clone(), rules, keep_text).run();
+    let outcome = run(false);
     match outcome.violation {
         None => outcome,
-        Some(_) => World::new(scenario.clone(), rules, true).run(),
+        Some(_) => run(true),
     }
 }

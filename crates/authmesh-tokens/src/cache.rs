@@ -1,6 +1,6 @@
 //! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
-//! entry. L2 also holds the locks for cluster-wide jobs, and the *announcement* that some node has the database table
-//! with an issuer's records.
+//! entry. L2 also holds the locks for cluster-wide jobs, and *announcements*, which tell nodes without database access
+//! that another node has the database table with an issuer's records.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 
@@ -170,6 +170,7 @@ impl RecordCache {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (sender, mut result) = oneshot::channel();
+        // `write` runs the closure and then waits for the invalidation. The channel delivers the result before that.
         let write = self.records_by_owner.write([owner], || async move {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);

@@ -93,7 +93,7 @@ pub(crate) struct RowData {
     pub(crate) scopes: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) label: Option<String>,
-    /// The kind of tokens that are revoked when this link or code is consumed.
+    /// Consuming this link or code also revokes its owner's tokens of this kind, such as `session`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ends: Option<String>,
     #[serde(default, skip_serializing_if = "Json::is_null")]
@@ -102,7 +102,8 @@ pub(crate) struct RowData {
     /// with that column are eventually deleted, and a repeated import could then revive the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ended_at: Option<Unix>,
-    /// The settings of a session's latest access token. `None` if the Rust SDK or an older release signs its tokens.
+    /// The settings of a session's latest access token, such as its audience. `None` if the session's tokens are signed
+    /// through the Rust SDK or by an older release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<Access>,
 }

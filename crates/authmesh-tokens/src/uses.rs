@@ -53,7 +53,7 @@ impl MacKeys {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyUse {
-    /// Signing keys that sign now or later.
+    /// Signing keys that the key encrypts, and that sign now or later.
     pub signing_keys: u64,
     /// Live sessions with a refresh token that was created with the key.
     pub sessions: u64,
@@ -113,6 +113,7 @@ impl KeyUses {
                 return None;
             };
             let public: PublicKeyInfo = serde_json::from_str(&row.data).ok()?;
+            // The owner of a signing key is its issuer. `key_of` reads the ring key's ID from the ciphertext.
             Some((&row.owner, public.signs_at, key_of(Kind::KeySet, &sealed).ok()?))
         });
         let signing_keys: Vec<_> = signing_keys.collect();

@@ -2,6 +2,7 @@
 //!
 //! The verification's result (its *answer*) lives as long as the request, and is **checked again at each use**: the
 //! token may have been revoked or have expired, or the node may have become blind (it may be missing revocations).
+//! A `Kept` is an answer in the form that can be checked again; to *recall* it is to do so.
 //! A *guard* is the part of a layer that admits or rejects requests. The *caller* is the token's user or client.
 
 use std::any::{Any, TypeId};
@@ -35,6 +36,7 @@ struct Inner {
     state: Mutex<ScopeState>,
     /// Allows one verification at a time, so that waiting callers can reuse its answer.
     verify_lock: tokio::sync::Mutex<()>,
+    /// This counter and the next are the two numbers of [`RequestStats`].
     lookups: AtomicU32,
     verifications: AtomicU32,
     /// Remembers the request's DPoP proof, so that a second check does not count as a replay.
@@ -43,7 +45,7 @@ struct Inner {
 
 #[derive(Default)]
 struct ScopeState {
-    /// The first guard that admitted the request. It is separate, so that a single guard needs no allocation.
+    /// The first guard that admitted the request. It is not in the vector, so that a single guard needs no allocation.
     outermost: Option<Guard>,
     later_guards: Vec<Guard>,
     /// The answer that was used last.
@@ -54,7 +56,6 @@ struct ScopeState {
 
 #[derive(Clone)]
 struct CachedAnswer {
-    /// The answer, in a form that can be checked again.
     kept: Kept,
     /// The guard whose verifier gave the answer.
     guard: Guard,
@@ -143,7 +144,7 @@ impl RequestScope {
     /// # Errors
     /// If the token is no longer valid.
     pub fn answer(&self) -> Option<Result<Answer, Rejection>> {
-        let answer = self.recheck()?;
+        let answer = self.check_again()?;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
         Some(answer.map_err(Rejection::from))
     }
@@ -197,7 +198,7 @@ impl RequestScope {
             }
         }
         .map_err(|error| guard.reject(error))?;
-        // A provider's new answer may have fewer scopes than the one that admitted the request.
+        // A provider's new answer may have fewer OAuth scopes than the one that admitted the request.
         for guard in self.0.state.lock().guards() {
             guard.demands().check(&answer.verdict)?;
         }
@@ -318,7 +319,7 @@ impl RequestScope {
 
     /// Checks the current answer again for every guard that admitted the request, so that the strictest one decides
     /// whether a blind node may answer.
-    fn recheck(&self) -> Option<Result<Answer, VerifyError>> {
+    fn check_again(&self) -> Option<Result<Answer, VerifyError>> {
         let state = self.0.state.lock();
         let kept = &state.current.as_ref()?.kept;
         let mut last_answer = None;
@@ -330,7 +331,7 @@ impl RequestScope {
                 None => {}
             }
         }
-        // If no guard's verifier applies, check the answer by the rules under which it was given.
+        // If no guard's verifier applies, `judge` checks the answer by the rules under which it was given.
         Some(last_answer.map_or_else(|| kept.judge(), Ok))
     }
 

@@ -40,7 +40,7 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// Merging a revocation also removes the elements of its bucket that expired more than an hour ago, by both the
     /// log's clock **and** [`Commit::now`].
     ///
-    /// Where the channel has no log yet, the entry is its first, with the epoch [`Commit::birth`].
+    /// If the channel has no log yet, the entry starts one, with the epoch [`Commit::birth`].
     ///
     /// # Errors
     /// [`PortError`], whose variant says whether the commit may have happened. Committing again is harmless: statements
@@ -124,7 +124,7 @@ pub trait Log: fmt::Debug + Send + Sync {
 /// The arguments of [`Log::commit`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Commit {
-    /// The channel, which also holds everything in [`Commit::effect`].
+    /// The channel. The revocation or cache entry in [`Commit::effect`] must belong to it.
     pub channel: ChannelId,
     /// A random number that identifies the log entry. Each attempt needs a new one.
     pub nonce: Nonce,
@@ -136,7 +136,7 @@ pub struct Commit {
     pub effect: Effect,
     /// The encrypted statement, at most [`MAX_PAYLOAD`](authmesh_proto::log::MAX_PAYLOAD) bytes.
     pub statement: Vec<u8>,
-    /// Whether an earlier attempt returned [`PortError::Partly`]. If so, no second log-only entry is appended.
+    /// Whether an earlier attempt has appended a log-only entry ([`PortError::Partly`]). If so, no second one is added.
     pub bare_done: bool,
 }
 

@@ -35,7 +35,8 @@ pub enum ScopeKind {
     Issuer = 7,
     /// A cache tag, or a whole namespace of the cache. Not about tokens.
     Tag = 8,
-    /// Not about tokens: announces an issuer's newest JWKS, or [how long revocations live](crate::lifetimes).
+    /// Not about tokens: an entry of the revocation table that announces an issuer's newest JWKS, or
+    /// [how long revocations live](crate::lifetimes).
     KeySet = 9,
     /// The tokens with a given value at a JSON pointer into their claims. In an array, one matching element is enough.
     /// See [`claim_value`].
@@ -177,7 +178,8 @@ impl Namer {
         Digest(digest)
     }
 
-    /// The secret of a client that queries the nodes about tokens. It never changes, because the naming key never does.
+    /// The secret of an OAuth client that calls the nodes' introspection endpoint. It never changes, because a rotation
+    /// of the key ring keeps the naming key.
     #[must_use]
     pub fn client_secret(&self, client: &str) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(mac_parts(self.clients.clone(), &[client.as_bytes()]))

@@ -3,7 +3,8 @@
 //! after a log loses writes, and raises the *generation*, which invalidates the channel's L2 values. A *place* is an
 //! epoch with a generation. To *repair* a channel is to fetch the entries that the node has missed.
 //!
-//! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it.
+//! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it. The *driver*
+//! is the node's event loop. A *log-only* entry was appended during a slot migration, without updating the table.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -94,9 +95,9 @@ pub struct Slice {
 const RESTORED_LOG_AGE_MS: u64 = 60_000;
 
 impl Slice {
-    /// Whether this log, which has another epoch, is an old copy: its old entries end before the watermark, and no
-    /// epoch or generation has begun in it since. A new epoch or generation would already have invalidated the old L2
-    /// values.
+    /// Whether this log, whose epoch differs from the one that the node follows, was restored from a backup and may
+    /// come with outdated L2 values. That is the case if its old entries end long before the watermark, and no epoch or
+    /// generation has begun in it since. A new epoch or generation would already have invalidated those values.
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
@@ -157,7 +158,8 @@ pub enum Action {
     Apply(Statement, Epoch, Position),
     /// Invalidate all cached values of the channel.
     BumpChannel(ChannelId),
-    /// The log lost entries, which may have invalidated cached values of the channel. Revocations are unaffected.
+    /// The log lost entries that this node may have missed, and they may have been invalidations. So the channel's
+    /// cached values may be outdated. Revocations are unaffected.
     Lost(ChannelId),
     /// Report something to the operator.
     Tell(Event),

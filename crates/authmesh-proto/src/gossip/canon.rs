@@ -1,5 +1,8 @@
 //! Hashes [`Gossip`] for the model checker, the test that explores all states of a small cluster. States that will
 //! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
+//!
+//! In each *round*, a node sends *polls*: requests for the changes that other members have applied. A *pull* fetches
+//! data over TCP. A *statement* is a revocation or an invalidation. An *origin* identifies one run of a node.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -28,7 +31,7 @@ impl Gossip {
     /// ages beyond their timeout hash alike. Request IDs, the random state and the node's name are left out. So equal
     /// hashes mean equal behavior only if each round polls every member (`fanout`), which makes no random choice.
     ///
-    /// Call it when [`Gossip::poll`] has returned `None`.
+    /// Call it when no actions are left, that is, when [`Gossip::poll`] has returned `None`.
     pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
@@ -44,8 +47,8 @@ impl Gossip {
             unsent,
             flush_at,
             last_flush,
-            // These never matter in the model checker: its leases are too short for a node to slow its polls, and its
-            // clusters too small to use up the budget.
+            // These never matter in the model checker: its leases are too short for a node to slow its polls (`pace`),
+            // and its clusters are too small to reach the rate limit for broadcasts.
             push_budget: _,
             deferred_broadcasts: _,
             pace: _,
@@ -158,7 +161,7 @@ impl View {
                 address,
                 name,
                 is_up,
-                // Only `NodeMachine` uses these fields, to remove earlier runs of its node.
+                // Only `NodeMachine` uses these two fields, to remove earlier runs of its node.
                 predates_join: _,
                 heard_at: _,
                 last_active,
@@ -186,8 +189,8 @@ impl View {
             (synced_version, synced, merged_view, speaks, tcp_request.is_some()).hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
-            // After the join, `completed_at` is only compared with the start of a *gap*: a missing statement counter.
-            // Any future gap starts after it, so it matters only while there is a gap.
+            // Once this node has joined, `completed_at` is only compared with the time at which a *gap* (a missing
+            // statement) was noticed. Any future gap is later, so `completed_at` matters only while there is a gap.
             if has_gaps || !has_joined {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);

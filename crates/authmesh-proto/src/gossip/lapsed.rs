@@ -1,6 +1,9 @@
 //! Lapsed registrations. A member that stops renewing its registration in Redis is *dropped* from the *view* (the set
 //! of known members), and the same can happen to this node. A member *confirms* a node by saying that its view has it.
-//! `knows_me` records that for one member, and `is_known_to_all` for all of them.
+//! `knows_me` records that for one member, and `is_known_to_all` for all of them. `known_at` is the last time that all
+//! members had confirmed this node. A node has `joined` once they all have. `is_up` means that SWIM reaches a member.
+//! A registration lapses `registration_life` (30 s) after its last write, and its member may be dropped after
+//! `gone_after` (35 s).
 //!
 //! Two partitioned groups of nodes may drop each other: one group while it has Redis, and the other when it reaches
 //! Redis later. Both would then be coherent, because gossip alone renews the first group's leases for up to
@@ -8,8 +11,9 @@
 //! member, even one that has crashed. Instead, only the larger group continues:
 //!
 //! - A group that has dropped at least as many members as it keeps loses its gossip lease soon after it loses Redis.
-//! - So if a node whose registration lapsed is in the larger group (it and the members that have confirmed it again),
-//!   it waits only until the others' registrations lapse. A single other member has no lease without Redis anyway.
+//! - A node that returns to Redis counts its group: itself and the members that have confirmed it again. If that group
+//!   is the larger one, the node waits only until the registrations of the other group lapse. The same holds if the
+//!   other group is a single member, which has no lease without Redis anyway.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -22,15 +26,15 @@ use crate::ident::Origin;
 use crate::time::Moment;
 
 impl View {
-    /// Drops unregistered members once their leases must have ended. A member that knows this node needs its responses
-    /// to renew a lease by gossip, so a short wait is enough. Any other member can renew until `redis_limit`.
+    /// Drops unregistered members once their leases must have ended. A member that knows this node cannot renew a lease
+    /// by gossip without this node's responses, so a short wait is enough. Any other can renew until `redis_limit`.
     pub(super) fn drop_lapsed(&mut self, now: Moment, registered: &BTreeSet<Origin>, config: &GossipConfig) {
         let (grace, max_wait) = (config.gone_after, config.redis_limit.max(config.gone_after));
         let outnumbers = self.outnumbers_silent(now, config);
         let is_overdue = |member: &Member, limit: Duration, since: Moment| {
             !member.is_up && now.since(since.max(member.last_active)) > limit.saturating_add(config.lease)
         };
-        // A member that is still registered concludes that no node has dropped it, so it must stay.
+        // A member that finds its own registration in Redis assumes that no node has dropped it, so it must stay.
         let unlisted = self.members.iter().filter(|(origin, _)| !registered.contains(origin));
         let lapsed = unlisted.filter(|(_, member)| {
             let returned_at = self.reregistered_at.unwrap_or_default();
@@ -39,12 +43,13 @@ impl View {
             } else {
                 max_wait
             };
+            // `Moment::ORIGIN` is the clock's zero, so the first wait counts from the member's last activity alone.
             is_overdue(member, limit, Moment::ORIGIN) || outnumbers && is_overdue(member, grace, returned_at)
         });
         let lapsed: Vec<Origin> = lapsed.map(|(origin, _)| *origin).collect();
         for origin in lapsed {
             self.drop_member(now, origin);
-            // The member may have registered again just before its registration was removed.
+            // The member may have registered again just before its registration was removed, and so hold a lease.
             self.removed.note_lapsed(now.after_lease(config.lease));
         }
     }
@@ -58,8 +63,8 @@ impl View {
         self.dropped.insert(origin, now);
     }
 
-    /// Whether the silent members lose their leases once their own registrations lapse. A member is silent if it has
-    /// not confirmed this node since this node's registration lapsed.
+    /// Whether this node's group is the larger one, so that the silent members lose their leases once their own
+    /// registrations lapse. A member is silent if it has not confirmed this node since this node's registration lapsed.
     fn outnumbers_silent(&self, now: Moment, config: &GossipConfig) -> bool {
         // Members that dropped this node longer ago may have forgotten how many they had dropped.
         let is_recent = self.known_at.is_some_and(|at| now.since(at) <= config.redis_limit);
@@ -74,6 +79,7 @@ impl View {
             .dropped
             .values()
             .filter(|at| proof_at.since(**at) <= config.redis_limit);
+        // `members` excludes this node, so `>` means that the group has dropped at least as many as it keeps.
         match recent_drops.count() > self.members.len() {
             // The other group waits `gone_after` plus a lease from this node's last registration, and `proof_at` can be
             // up to `registration_life` after that registration.

@@ -8,6 +8,9 @@
 //! tokens it covers have expired. To compare two tables cheaply, each channel's revocations are grouped into *buckets*
 //! by expiry hour, and each bucket has a digest. A place in a channel's log is a [`Position`] and an [`Epoch`]: the
 //! log's ID, which changes when Redis loses writes.
+//!
+//! A revocation covers the tokens that were issued up to its `not_before`. Its [`MarkKey`] is its scope and an optional
+//! *condition*, such as "except this session". `now.boot` is the monotonic clock. A [`Namer`] computes keyed hashes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -89,7 +92,7 @@ pub struct StoredMark {
     pub hour: u64,
     /// Its field in the bucket's Redis hash: the encoded scope and condition ([`MarkKey::field`]).
     pub field: [u8; 33],
-    /// Of two revocations with the same field and hour, the one with the higher rank stays.
+    /// Its `not_before`. Of two revocations with the same field and hour, the one with the higher rank stays.
     pub rank: u64,
     /// The revocation's contribution to the channel's root digest.
     pub digest: Digest,
@@ -142,7 +145,7 @@ pub struct Full {
     pub cap: usize,
 }
 
-/// A part of the revocations, as [`Revocations::page`] gives it.
+/// One page of the revocations, from [`Revocations::page`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Page {
     /// The revocations.
@@ -242,12 +245,12 @@ impl Revocations {
     /// changed. A tag invalidation always counts as a change.
     ///
     /// **Afterwards** the caller raises the [`RevocationCounter`](crate::freshness::RevocationCounter), and for a tag
-    /// its [invalidation version](crate::freshness).
+    /// its [invalidation version](crate::freshness), so that cached entries are checked again.
     pub fn apply(&mut self, now: Now, mark: Mark, position: Option<(Epoch, Position)>, namer: &Namer) -> bool {
         self.apply_inner(now, mark, None, position, false, namer)
     }
 
-    /// [`Revocations::apply`] with a precomputed [`element_digest`], which is the most expensive step.
+    /// [`Revocations::apply`] with a precomputed [`element_digest`], because computing it is the most expensive step.
     pub fn apply_digested(
         &mut self,
         now: Now,

@@ -31,7 +31,7 @@ pub(super) struct PackedMark {
     not_before: u32,
     /// 0: no condition; otherwise the index of the condition, plus one.
     condition: u32,
-    /// `expires` in hours since the Unix epoch.
+    /// When all covered tokens have expired, in hours since the Unix epoch.
     expiry_hour: u32,
     /// When the revocation may be removed, in seconds of the monotonic clock, rounded up.
     keep_until: u32,
@@ -43,6 +43,7 @@ pub(super) struct PackedMark {
     extension: [u8; 3],
 }
 
+// With its four-byte prefix, a revocation takes 48 bytes.
 const _: () = assert!(size_of::<PackedMark>() == 44);
 
 /// The content of a revocation without its key.
@@ -50,6 +51,7 @@ const _: () = assert!(size_of::<PackedMark>() == 44);
 pub(super) struct MarkValue {
     pub(super) kind: ScopeKind,
     pub(super) not_before: Unix,
+    /// When all covered tokens have expired, by the wall clock.
     pub(super) expires: Unix,
     /// When the revocation may be removed, by the monotonic clock.
     pub(super) keep_until: Moment,
@@ -303,6 +305,7 @@ impl PackedMark {
     }
 }
 
+/// A scope's *slot* is its channel and stripe.
 const fn block_index(scope: ScopeId) -> usize {
     scope.slot().index() / STRIPES_PER_BLOCK
 }
@@ -327,6 +330,7 @@ fn sort_prefix(scope: ScopeId) -> u32 {
     let [a, b, c, d, e, f, ..] = scope.0;
     let stripe = u64::from(scope.slot().stripe) % STRIPES_PER_BLOCK as u64;
     let remaining_bits = u64::from(a & 3) << 34 | u64::from(b & 3) << 32 | u64::from(u32::from_be_bytes([c, d, e, f]));
+    // The stripe and the 36 remaining bits are too long together, so the lowest bits are dropped.
     ((stripe << 36 | remaining_bits) >> (4 + STRIPES_PER_BLOCK.ilog2())) as u32
 }
 

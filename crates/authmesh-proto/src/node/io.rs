@@ -1,7 +1,8 @@
 //! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes. A *statement*
 //! carries one revocation (*mark*) or invalidation. In Redis, each channel has a *log* of statements, whose last entry
 //! is its *head*, and a *table* of revocations. A new *epoch* of a log invalidates the whole channel. An *origin*
-//! identifies one run of a node, and a *member* is a node of the cluster. *Opened* means decrypted.
+//! identifies one run of a node, and a *member* is a node of the cluster. *Opened* means decrypted. A node's
+//! *registration* is its record in the list of members in Redis, which it rewrites periodically.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -71,7 +72,8 @@ pub enum Call {
     Commit {
         /// What to commit.
         statement: Statement,
-        /// The log already has the statement. While the Redis Cluster slot migrates, it is then not appended again.
+        /// Whether the log already has the statement. If so, it is not appended again while the channel's Redis Cluster
+        /// slot migrates.
         announced: bool,
     },
     /// Remove forged table entries, which no node with the key ring has written. Response: [`Answer::Done`].
@@ -159,7 +161,7 @@ pub struct Table {
     pub marks: Vec<(Mark, Digest)>,
     /// The buckets that were left out because their digests equal this node's.
     pub same: Buckets,
-    /// Revocations that may only be in the log, with their positions.
+    /// Revocations that were appended to the log during a slot migration, so the table may lack them.
     pub log_only: Vec<(Mark, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
     pub garbage: Vec<StoredMark>,
@@ -171,7 +173,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether this revocation, or a later one for the same target, is among those that may only be in the log.
+    /// Whether [`Table::log_only`] has this revocation, or a later one for the same target.
     #[must_use]
     pub fn announces(&self, mark: &Mark) -> bool {
         let mut log_only = self.log_only.iter();

@@ -7,6 +7,7 @@
 //!
 //! The *follower* reads the revocation logs. `shares_log` means that the logs are in Redis, and not in this node's
 //! memory. Each [`Rule`] is a safety rule that is always on, unless the simulator tests what breaks without it.
+//! `now.boot` is the monotonic clock. `Moment::ORIGIN` is that clock's zero, and is unrelated to a node's origin.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -37,7 +38,8 @@ struct RecordState {
     changed_at: Moment,
     /// Whether this node has seen `sequence` change. Until then, `changed_at` is when it first read the record.
     has_changed: bool,
-    /// The kinds of statements that the member supports. The list also carries numbers that announce its settings.
+    /// The type numbers of the statements that the member can read. Numbers that no type uses carry other information,
+    /// such as the member's clock and its maximum token lifetime.
     kinds: Vec<u16>,
     name: String,
     /// Whether the member has a gossip address. It may then hold a lease without Redis.
@@ -63,10 +65,12 @@ struct OwnRecord {
 
 #[derive(Debug, Clone)]
 pub(super) struct Registration {
+    /// Counts the writes of this node's record.
     sequence: u64,
     states: BTreeMap<Origin, RecordState>,
     /// When the last read of all registrations was sent. `None`: no read yet, or it did not list this node.
     listed_at: Option<Moment>,
+    /// Whether a write of this node's record is in progress.
     in_flight: bool,
     next_write: Moment,
     last_attempt: Moment,
@@ -110,6 +114,7 @@ impl Registration {
         }
     }
 
+    /// When the next write is due.
     pub(super) const fn poll_timeout(&self) -> Moment {
         if self.in_flight { Moment::NEVER } else { self.next_write }
     }
@@ -223,7 +228,8 @@ impl<S: Rules> NodeMachine<S> {
         if at < self.registration.poll_timeout() {
             return;
         }
-        // The record lists the members that this node knows by gossip: its *view*.
+        // The record lists the members that this node knows by gossip: its *view*. `vouches_for` is empty while this
+        // node has a statement that the log lacks, because a new member would miss that statement.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
         let registration = &mut self.registration;
         registration.in_flight = true;
@@ -254,6 +260,7 @@ impl<S: Rules> NodeMachine<S> {
                 } else {
                     self.on_registered_anew(now, sent_at);
                 }
+                // With the rule on, a failed write does not count as a lapse, provided that the record still existed.
                 if !existed || has_lapsed && !self.rules.on(Rule::RegisteredNodesGoOn) {
                     self.on_unregistered();
                 }
@@ -315,6 +322,7 @@ impl<S: Rules> NodeMachine<S> {
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
             return until;
         }
+        // `proven()` is the time at which the follower last showed that it was up to date in all logs.
         match self.registration.own_record {
             Some(record) if self.follower.proven() >= Some(record.since) => {
                 let record_lifetime = self.config.register_period.saturating_mul(VALID_PERIODS);
@@ -364,8 +372,8 @@ impl<S: Rules> NodeMachine<S> {
             self.work
                 .push_back(Work::Gossip(gossip::Input::Registered(sent_at, registered)));
         }
-        // `remove_old_runs` waits until this run is listed, so that an earlier run of this node that registers again
-        // finds this run's record.
+        // `remove_old_runs` removes this node's earlier runs only once `listed_at` is set. An earlier run
+        // that is still alive and registers again is then sure to find this run's record.
         self.registration.listed_at = is_listed.then_some(sent_at);
         self.require_confirmations(now, &names);
     }
@@ -379,8 +387,8 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Records registrations that were read after `sent_at`. Returns how long each has been unchanged, and whether it
-    /// lists this node as a known member.
+    /// Records registrations that were read after `sent_at`. Returns for each how long it has been unchanged, whether
+    /// it was ever seen to change, and whether it lists this node as a known member.
     pub fn see_members(&mut self, now: Now, sent_at: Moment, members: Members) -> Vec<Registered> {
         let registration = &mut self.registration;
         let lease_end = now.boot.plus(self.config.follower.lease);
@@ -424,6 +432,7 @@ impl<S: Rules> NodeMachine<S> {
         self.registration.sealed(now.boot)
     }
 
+    /// Handles a member's notice that it leaves. It may stay coherent for one more lease.
     pub(super) fn on_left(&mut self, now: Now, origin: Origin) {
         if self.registration.members().any(|member| member == origin) {
             let until = now.boot.plus(self.config.follower.lease);

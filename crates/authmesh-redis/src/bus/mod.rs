@@ -48,6 +48,7 @@ impl Bus for RedisAdapter {
         Box::pin(self.listen(Some(member)))
     }
 
+    /// Sends a direct message (a *notice*) to one node, which is identified by its `Origin`.
     fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let (id, name) = self.keys().notice_channel(&member);
@@ -90,6 +91,7 @@ struct Subscription {
     adapter: RedisAdapter,
     /// The node whose direct messages are also received.
     member: Option<Origin>,
+    /// What the connections share: the queue of notifications, and whether any were lost.
     state: Arc<SubscriptionState>,
     connections: BTreeMap<Address, SubscriberConnection>,
     /// Replaced connections. They keep delivering notifications until the new connections are subscribed.
@@ -263,6 +265,7 @@ impl Subscription {
                 let (connection, subscriber) = match existing {
                     Some(subscriber) => (None, subscriber),
                     None => {
+                        // The connection uses the key of one channel's log for its heartbeat.
                         let log = requests.first().map(|request| request.log.as_str()).unwrap_or_default();
                         let connection = SubscriberConnection::connect(&server, &state, log).await?;
                         let subscriber = connection.subscriber(&server);

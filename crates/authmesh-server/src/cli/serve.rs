@@ -73,7 +73,8 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
         }
         Err(error) => {
             output::say(error);
-            // Standard error may be blocked. Wait for it without a limit, provided that a signal can end the process.
+            // The error must not be lost, but writing to standard error may block. So wait without a limit, provided
+            // that a signal now kills the process instead of starting a graceful stop.
             if signals.disable_graceful_stop() {
                 flush_timeout = Duration::MAX;
             }

@@ -49,7 +49,7 @@ mod listener {
     pub(crate) mod wake;
 }
 
-/// Builds the node from the configuration, and signs users out.
+/// Builds the node from the configuration, and signs users out: revokes their tokens and sessions.
 mod node {
     pub(crate) mod bootstrap;
     pub(crate) mod database;

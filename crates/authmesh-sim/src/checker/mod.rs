@@ -6,7 +6,8 @@
 //!
 //! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
 //! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
-//! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce.
+//! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce. A key of type `usize` is
+//! the number of a cache key, whereas a `MarkKey` is a revocation's scope with its optional condition.
 
 mod excuses;
 
@@ -35,7 +36,8 @@ const MAX_OVERCORRECTION: Unix = 5;
 /// Identifies one *run*, the life of a node from a start to its stop: the node's index and the run's number.
 pub type RunId = (usize, u32);
 
-/// The oldest versions of a key that a caller may get. Each write to the source increments the version.
+/// The oldest versions of a key that a caller may get. Each write to the database behind the cache
+/// increments the key's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expectation {
     /// When the request arrived.
@@ -66,7 +68,7 @@ struct Copies {
     entries: BTreeMap<Nonce, (ChannelId, Nanos)>,
     /// The runs that have applied the statement.
     holders: BTreeSet<RunId>,
-    /// When the statement was first confirmed. Without gossip, that is when it first reached the log.
+    /// When its sender first learned that Redis or every member has it. Without gossip: when it first reached the log.
     confirmed_at: Option<Nanos>,
     /// When its receipt became complete, which means that every member had confirmed it.
     receipt_at: Option<Nanos>,
@@ -128,6 +130,7 @@ struct DropRecord {
 #[derive(Debug)]
 struct MarkRecord {
     kind: ScopeKind,
+    /// The number of the simulated user.
     subject: usize,
     expires: Unix,
     /// One entry for each time that a node made this revocation.
@@ -166,7 +169,7 @@ pub struct Checker {
     /// Maps the names of statements to the keys of `marks`.
     names: BTreeMap<StatementName, (MarkKey, Unix)>,
     key_count: usize,
-    /// Whether a commit is binding only once its sender has the confirmation, as in a cluster with gossip.
+    /// Whether a commit is binding only once its sender has learned that it succeeded, as in a cluster with gossip.
     needs_receipt: bool,
     /// Until when receipts may be wrong: a former Redis primary may still renew the lease of a node that the rest of
     /// the cluster does not know.
@@ -288,7 +291,8 @@ impl Checker {
         }
     }
 
-    /// Records that a deposed primary responds until `until`. Its responses can have an effect for two more leases.
+    /// Records that a Redis primary that a failover has replaced keeps responding until `until`. Its responses can have
+    /// an effect for two more leases.
     pub fn on_depose(&mut self, until: Nanos) {
         self.misled_until = self.misled_until.max(until + 2 * LEASE);
     }
@@ -458,7 +462,7 @@ impl Checker {
     ) -> Option<Excuse> {
         self.check_none_applied(node, token, now);
         match excuse {
-            Some(_) => excuse.filter(|_| self.overdue_mark(token, now).is_some()),
+            Some(_) => excuse.filter(|_| self.find_binding_mark(token, now).is_some()),
             None => {
                 self.check_none_binding(node, token, now);
                 None
@@ -577,13 +581,13 @@ impl Checker {
         token: &Token,
         since: impl Fn(&Copies) -> Option<Nanos>,
     ) -> Option<(MarkKey, Unix, Nanos)> {
-        let is_meant = |record: &MarkRecord| record.times.iter().any(|time| token.iat <= time.at + MAX_SKEW);
-        let mut candidates = self.covering_marks(token).filter(|(_, record)| is_meant(record));
+        let is_intended = |record: &MarkRecord| record.times.iter().any(|time| token.iat <= time.at + MAX_SKEW);
+        let mut candidates = self.covering_marks(token).filter(|(_, record)| is_intended(record));
         candidates.find_map(|((key, not_before), record)| Some((*key, *not_before, since(&record.copies)?)))
     }
 
     /// Finds a revocation that covers the token, and has been binding for longer than a lease.
-    fn overdue_mark(&self, token: &Token, now: Nanos) -> Option<(MarkKey, Unix, Nanos)> {
+    fn find_binding_mark(&self, token: &Token, now: Nanos) -> Option<(MarkKey, Unix, Nanos)> {
         self.find_covering_mark(token, |copies| {
             copies
                 .binding_since(self.needs_receipt)
@@ -593,7 +597,7 @@ impl Checker {
 
     /// Reports a violation if the token's revocation has been binding for longer than a lease.
     fn check_none_binding(&mut self, node: usize, token: &Token, now: Nanos) {
-        let Some((key, not_before, since)) = self.overdue_mark(token, now) else {
+        let Some((key, not_before, since)) = self.find_binding_mark(token, now) else {
             return;
         };
         let message = format!(

@@ -1,5 +1,6 @@
 //! Checks every response to a *caller* (a request with a token) and every JWKS fetch against the documented limits.
 //! An *excuse* is a documented limitation that explains a failed check, so that the run still passes.
+//! An issuer *withdraws* a key by removing it from its JWKS. A `CacheId` names one node's copy of one issuer's JWKS.
 
 use std::collections::VecDeque;
 
@@ -58,8 +59,9 @@ impl IssuerTally {
 struct IssuerHistory {
     /// The start and end of the current or last fault. Faults in quick succession count as one.
     fault: (Nanos, Nanos),
-    /// When the issuer last served a stale JWKS.
+    /// When the issuer last served an outdated JWKS, as a lagging replica or HTTP cache does.
     stale_at: Nanos,
+    /// When the issuer last published or withdrew a key.
     changed_at: Nanos,
     /// When an operator last ran `authmesh warm`.
     warmed_at: Nanos,
@@ -105,7 +107,8 @@ impl KeyChecker {
         self.history[issuer].causes.push_back(now);
     }
 
-    /// Records a fault of an issuer or of the link to it.
+    /// Records a fault of an issuer or of the link to it. `max_age` is the `Cache-Control` lifetime of its JWKS, and
+    /// `withdrawn_within` the resulting time within which every node refreshes the JWKS.
     pub(super) fn on_fault(&mut self, issuer: usize, max_age: Option<core::time::Duration>, now: Nanos, until: Nanos) {
         let (from, end) = &mut self.history[issuer].fault;
         if now > *end + RECOVERED_WITHIN + withdrawn_within(max_age) {
@@ -207,6 +210,7 @@ impl KeyWorld {
             KeyOutcome::UnknownKey => &mut tally.rejected,
             KeyOutcome::Unavailable => &mut tally.unavailable,
         } += 1;
+        // A `kid` is an index into all keys that the issuer has ever had. Any other `kid` is forged.
         let Some(key) = self.issuers[id.issuer].keys.get(usize::from(kid)).copied() else {
             if outcome == KeyOutcome::Accepted {
                 self.fail("no invented key is accepted", id, "accepted one");
@@ -324,14 +328,15 @@ impl KeyWorld {
         self.excuse_or_fail(excuse, "known keys serve while the issuer is unavailable", id, &message);
     }
 
-    pub(super) fn on_warm(&mut self, id: CacheId, is_done: bool) {
-        if is_done {
+    /// Records the end of an `authmesh warm`, with which an operator makes the cluster fetch the JWKS at once.
+    pub(super) fn on_warm(&mut self, id: CacheId, has_succeeded: bool) {
+        if has_succeeded {
             self.checker.tally.warmed += 1;
             self.checker.history[id.issuer].warmed_at = self.now;
         }
         self.checker.history[id.issuer].causes.push_back(self.now);
         self.note(id, || {
-            format!("node {}: an operator had the keys fetched: {is_done}", id.node)
+            format!("node {}: an operator had the keys fetched: {has_succeeded}", id.node)
         });
     }
 
@@ -342,7 +347,8 @@ impl KeyWorld {
         self.checker.tally.requests += 1;
         self.note(id, || format!("node {} asks: {why:?}", id.node));
         let recovered_at = self.checker.recovered_at(id.issuer);
-        // Nodes share one fetch through Redis (`is_shared`), a few through gossip, or none (`is_alone`).
+        // With Redis, one node fetches for all (`is_shared`). With only gossip, a few nodes fetch. With neither, each
+        // node fetches for itself (`is_alone`).
         let is_shared = self.has_redis && now > self.checker.disruption_until + HOUR;
         let is_alone = !is_shared && !self.has_gossip;
         let has_wrong_clock = now < self.checker.clocks_wrong_until + HOUR;

@@ -17,6 +17,7 @@ const MAX_CLOCK_DIFFERENCE: Unix = 60;
 impl Node {
     /// Returns the corrected time and the cutoff. The time is `now`, unless Redis and the issuer agree that `now` is
     /// far behind. `issuer_time` is the issuer's clock, which a node knows only if it has fetched the JWKS itself.
+    /// `now.wall` is the node's wall clock, and `now.boot` its monotonic clock.
     #[must_use]
     pub fn choose_cutoff(&self, now: Now, issuer_time: Option<Unix>) -> (Now, Unix) {
         if self.rules.has_defect(Defect::ClockUncorrected) {
@@ -29,13 +30,19 @@ impl Node {
             .map(|(issuer, redis)| issuer.max(redis))
             .filter(|agreed_time| *agreed_time > now.wall + MAX_TIME_AHEAD);
         let wall = agreed_time.unwrap_or(now.wall);
-        let latest = wall + MAX_TIME_AHEAD;
-        let is_redis_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= latest);
+        let max_cutoff = wall + MAX_TIME_AHEAD;
+        let is_redis_ahead = redis_time.is_some_and(|redis| wall < redis && redis <= max_cutoff);
         let reading = self.shared.redis_clock.get().filter(|_| is_redis_ahead);
         // An upper bound for the clock of Redis: the reading was rounded down, and may be as old as its request.
-        let by_redis = reading.map(|reading| reading.time + 1 + now.boot.since(reading.sent_at).as_secs());
-        let by_others = by_redis.max(issuer_time).map_or(0, |time| time.min(latest));
-        (Now { wall, ..now }, wall.max(self.highest_iat).max(by_others))
+        let redis_upper_bound = reading.map(|reading| reading.time + 1 + now.boot.since(reading.sent_at).as_secs());
+        let cutoff_by_other_clocks = redis_upper_bound
+            .max(issuer_time)
+            .map_or(0, |time| time.min(max_cutoff));
+        // `highest_iat` is the latest `iat` among the tokens that this node has accepted.
+        (
+            Now { wall, ..now },
+            wall.max(self.highest_iat).max(cutoff_by_other_clocks),
+        )
     }
 
     /// Whether the documented rule lets this node correct a clock that is `lag` seconds behind: a small error needs one
@@ -53,7 +60,7 @@ impl Node {
     /// The expiry of a revocation that is created now, and covers the tokens that were issued up to `not_before`.
     #[must_use]
     pub fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
-        // A node of an older version considers only its own clock and its own token lifetime.
+        // The setting is `None` on a node of an older release, which uses only its own clock and token lifetime.
         if self.machine.config().max_token_lifetime.is_none() {
             return lifetimes::expires(now.wall.max(not_before), self.max_token_hours);
         }

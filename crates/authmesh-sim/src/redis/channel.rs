@@ -7,7 +7,7 @@
 //! last entry of the log. It has an *epoch* (`Incarnation`), which changes after lost writes, a *generation*, which
 //! rises when the whole channel is invalidated, and the *root* digest of the table. An L2 value counts only if it has
 //! the head's epoch and generation. A *log-only entry* was appended during a slot migration, without updating the
-//! table or L2. An `Origin` identifies one run of a node.
+//! table or L2. An `Origin` identifies one run of a node, whose *record* is its registration as a member.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -100,8 +100,10 @@ pub enum Effect {
 #[derive(Debug, Clone, Default)]
 pub struct State {
     log: VecDeque<Rc<Entry>>,
+    /// The stream ID of the last append.
     last_id: Option<StreamId>,
     marks: BTreeMap<MarkId, Element>,
+    /// The L2 values and single-flight locks, each with its expiry.
     values: BTreeMap<EntryName, (Vec<u8>, Nanos)>,
     members: BTreeMap<Origin, Rc<MemberRecord>>,
 }
@@ -212,6 +214,7 @@ impl State {
             // This call covers all channels of a primary, so the primary handles it.
             Op::Heads => Err(CallError),
             Op::Read(_, from) => Ok((Answer::Slice(self.slice(*from)), Vec::new())),
+            // Reads an L2 value together with the head.
             Op::Look(name) => {
                 let value = self.value(name, script.elapsed).cloned();
                 Ok((Answer::Looked(self.head(), value), Vec::new()))
@@ -240,7 +243,7 @@ impl State {
             Op::List => {
                 let records = self.members.iter();
                 let members = records.map(|(origin, record)| (*origin, (**record).clone()));
-                // The primary replaces the 0 with the ID of its replication history.
+                // 0 is a placeholder for the server ID, which the simulated primary fills in.
                 Ok((Answer::Members(members.collect(), 0), Vec::new()))
             }
             Op::Load(channel) => {
@@ -332,7 +335,8 @@ impl State {
         entries
     }
 
-    /// Models `commit.lua`. `announced`: an earlier attempt has already appended a log-only entry.
+    /// Models `commit.lua`. `first_epoch` is used if there is no log yet. `announced`: an earlier attempt has already
+    /// appended a log-only entry.
     fn commit(
         &self,
         statement: &Statement,
@@ -357,6 +361,7 @@ impl State {
                 Body::Drop(name) => effects.push(Effect::Delete(*name)),
                 Body::Mark(mark) => {
                     let element = Element::new(mark, key);
+                    // `toggled` is XOR: it adds an element's digest to the root, or removes it again.
                     let (id, mut digest) = (element.id(), element.digest);
                     match self.marks.get(&id) {
                         Some(old) if old.mark.not_before >= mark.not_before => digest = old.digest,
@@ -396,7 +401,8 @@ impl State {
         Ok((Answer::Committed(entry), effects))
     }
 
-    /// The expired elements in the same bucket as `new`. A table has 32 buckets, chosen by the hour of expiry.
+    /// The elements in the bucket of `new`, including `new`, that expired over an hour ago. A table has 32 buckets,
+    /// chosen by the hour of expiry.
     fn expired(&self, new: (MarkId, Digest), wall: Unix) -> Vec<(MarkId, Digest)> {
         let (id, digest) = new;
         let cutoff = (wall / 3600).saturating_sub(1);

@@ -1,6 +1,7 @@
 //! Traps: scenarios built for one adversarial sequence of faults each, which random faults rarely produce.
 //!
-//! A *statement* is a revocation or an invalidation. Nodes *register* in Redis to show that they are alive.
+//! A *statement* is a revocation or an invalidation. Nodes *register* in Redis to show that they are alive. A node's
+//! *proof* shows that it is up to date, and renews its lease. `redis_limit` is how long gossip alone renews leases.
 
 use std::time::Duration;
 
@@ -88,7 +89,8 @@ impl Scenario {
         scenario.faults_end = FAULTS_END;
         scenario.end = RUN_END;
         let at = ATTACK_AT + rng.below(SECOND);
-        // Cuts gossip between these nodes and all others. `sides` is a bit mask of node indexes.
+        // Cuts gossip between these nodes and all others. `sides` is a bit mask of node indexes, and no node is a
+        // `bridge` that reaches both sides.
         let split = |nodes: &[usize]| Fault::Split {
             sides: nodes.iter().fold(0, |sides, node| sides | 1 << node),
             direction: Direction::Both,
@@ -138,6 +140,7 @@ impl Scenario {
                 for burst in 1..5 {
                     scenario.faults.push((at + burst * SECOND, Fault::Burst(2)));
                 }
+                // `Die` is permanent, a `Crash` ends with a restart, and with `Forget` an operator removes the node.
                 scenario.faults.push((at + 5 * SECOND, Fault::Die(2)));
                 scenario.faults.push((at + 5 * SECOND, Fault::Crash(0, SECOND / 2)));
                 scenario.faults.push((at + 7 * SECOND, Fault::Forget(2)));
@@ -199,8 +202,10 @@ impl Scenario {
                 scenario.cut_from_redis(join_at + rng.between(MS, SECOND), &[2]);
             }
             Trap::Chain => {
+                // No Redis. Two nodes may form a new cluster.
                 gossip.has_log = false;
                 gossip.expect = 2;
+                // SWIM does not probe through a third node.
                 gossip.indirect = false;
                 for (from, to) in [(0, 2), (0, 3), (1, 3)] {
                     scenario.faults.push((0, Fault::Cut(from, to, TO_THE_END)));

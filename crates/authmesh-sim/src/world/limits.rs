@@ -1,8 +1,9 @@
 //! Checks the tokens that nodes reject because their lifetime is too long.
 //!
-//! A node's *limit* is the longest token lifetime that it accepts. It may reject a shorter token only if revocations
-//! did not yet live that long when the token was issued. Nodes learn that from *lifetime guarantees*: published
-//! promises that all revocations live at least N hours. This module keeps its own history of the guarantees.
+//! A node's *limit* is the longest token lifetime that it accepts. It may reject a token within its limit only if the
+//! token could outlive a revocation, because revocations were kept for a shorter time when the token was issued. Nodes
+//! learn that from *lifetime guarantees*: published promises that all revocations are kept for at least N hours. This
+//! module keeps its own history of the guarantees.
 //! An *excuse* lets a failed check pass, because a documented limitation explains it.
 
 use authmesh_proto::lifetimes;
@@ -15,9 +16,10 @@ use crate::clock::{Nanos, SECOND};
 use crate::names;
 use crate::trace::Topic;
 
-/// How long a coherent node may take to publish its guarantee. It checks every 5 s, and may wait 10 s twice.
+/// How long a coherent node may take to publish its guarantee. The node checks every 5 s whether one is due, and may
+/// then wait up to 10 s twice.
 const PUBLISHED_WITHIN: Nanos = 30 * SECOND;
-/// For how many seconds a guarantee stays valid at least, after a node with that limit has run.
+/// A guarantee stays valid for at least this many seconds after the last time that a node with its limit was running.
 const MIN_GUARANTEE_SECS: u64 = 7 * 24 * 3600;
 /// A node publishes no guarantee that begins more than this many seconds in the future.
 const MAX_GUARANTEE_AHEAD_SECS: i64 = 330;
@@ -92,6 +94,7 @@ impl World {
     /// their lifetime yet, or if the revoking node runs an older release, which ignores guarantees.
     pub(super) fn track_revocation(&mut self, node: usize, mark: &Mark) {
         let (wall, host) = (self.wall_time(), &self.hosts[node]);
+        // The revocation (`mark`) lives for `hours`, and covers the tokens that were issued up to `cutoff`.
         let (hours, cutoff) = lifetimes::hours_of(mark);
         for (_, history) in self.lifetimes.range_mut(hours + 1..) {
             if history.guaranteed_until <= wall || host.is_older {

@@ -1,7 +1,7 @@
 //! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside.
-//! A *mark* is a revocation in a table, and a *statement* is its wire message. An `Origin` is a node's ID, and
-//! *sealed* means encrypted. A log gets a new *epoch* (generation ID) when its entries may have been lost. A `Nonce`
-//! identifies one writer, such as the holder of a lock.
+//! A *mark* (or *element*) is a revocation in a table, and a *statement* is its wire message. An `Origin` is a node's
+//! ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when its entries may have been lost. A
+//! `Nonce` identifies one writer, such as the holder of a lock. A *registration* is a node's record in Redis.
 
 use std::fmt;
 use std::time::Duration;

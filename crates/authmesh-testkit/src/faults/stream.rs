@@ -8,6 +8,7 @@ use tokio_stream::{Stream, StreamExt as _};
 
 use super::{Action, Call, Faults, apply_delays, delivery_count};
 
+/// How to inject faults into messages of type `E`.
 pub(super) struct MessageKind<E> {
     /// Describes the message in the form that fault rules match.
     pub(super) to_call: fn(&E) -> Call,
@@ -22,6 +23,7 @@ pub(super) struct MessageKind<E> {
 type Step<E> = Pin<Box<dyn Future<Output = (FaultInjector<E>, Option<Vec<E>>)> + Send>>;
 
 pub(super) struct FaultyStream<E> {
+    /// Messages that have passed the injector, and wait to be delivered.
     ready: VecDeque<E>,
     /// `None` once the inner stream has ended.
     next: Option<Step<E>>,

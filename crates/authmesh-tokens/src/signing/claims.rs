@@ -88,6 +88,7 @@ impl Claims {
     /// # Errors
     /// [`Error::Invalid`] names what is wrong.
     pub fn check(&self) -> Result<(), Error> {
+        // The subject has the same limits as the owner of a token record.
         check_owner(&self.subject)?;
         check_scopes(&self.scopes)?;
         if self.audience.is_empty() || self.audience.len() > MAX_AUDIENCE_BYTES {
@@ -114,6 +115,7 @@ impl Claims {
     pub(super) fn to_json(&self, issuer: &str, now: Unix) -> Result<Json, Error> {
         self.check()?;
         let issued_at = self.issued_at.unwrap_or(now);
+        // A `TokenId` consists of the token's expiry and random bytes.
         let id = TokenId::new(Some(issued_at + self.lifetime.as_secs()), random()?);
         let mut claims = self.constant_claims(issuer);
         claims.extend([

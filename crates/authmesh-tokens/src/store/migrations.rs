@@ -92,7 +92,8 @@ pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(),
             }
         }
     }
-    // Do this at every run, because restoring a dump applies the default privileges again.
+    // Hosted services grant new tables to the roles of their public HTTP API. Revoke that at every run, because
+    // restoring a dump applies those default privileges again.
     privileges::revoke_from_api_roles(&mut transaction).await?;
     Ok(transaction.commit().await?)
 }
@@ -142,6 +143,7 @@ pub(super) fn check(latest_version: Option<i64>) -> Result<(), StoreError> {
     }
 }
 
+/// Whether a PostgreSQL table still compares strings by the database's locale, and not bytewise.
 pub(super) fn has_locale_collation(latest_version: Option<i64>) -> bool {
     latest_version.is_some_and(|version| version < BYTEWISE_VERSION)
 }

@@ -88,7 +88,8 @@ impl fmt::Debug for Row {
 pub enum Sweep<'a> {
     /// Rows that have expired, or that were consumed or revoked long ago.
     Old {
-        /// Deletes the rows whose deletion time, the timestamp at the start of the ID, is before this time.
+        /// Deletes the rows whose lifetime ended before this time. A row's ID starts with the end of its lifetime, the
+        /// time from which the row may be deleted.
         life_before: Unix,
         /// Deletes the rows whose [`Row::ended_at`] is before this time.
         ended_before: Unix,

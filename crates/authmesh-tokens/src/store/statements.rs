@@ -122,7 +122,7 @@ impl<'c> PgSession<'c> {
 ///
 /// `$named` says whether to use named prepared statements. The arguments after it are the SQL that differs between the
 /// databases. The three sweeps delete rows by age, by `ended_at`, and by owner. An ID begins with the time from which
-/// its row may be deleted, so the first sweep compares IDs with the lowest ID for the time `life_before`.
+/// its row may be deleted, so the first sweep deletes the IDs below the lowest ID for the cutoff `life_before`.
 macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,

@@ -13,7 +13,7 @@ use crate::store::Sweep;
 
 /// How often a node checks its in-memory state for changed signing keys and new revocations.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a node rereads the signing keys even without a change.
+/// How often a node rereads the signing keys from the database even without a change.
 pub(super) const KEY_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// How often old rows are deleted. Each time, only one node of the cluster does so.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
@@ -26,6 +26,7 @@ impl Tokens {
         if let Err(error) = self.read_keys().await {
             tracing::warn!(target: "authmesh::tokens", %error, "the signing keys cannot be read; retrying in a second");
         }
+        // `boot()` reads the monotonic clock.
         let (tokens, node_started_at) = (self.clone(), self.0.table.clock.boot());
         tokio::spawn(async move {
             let mesh = tokens.0.mesh.clone();
@@ -90,7 +91,8 @@ impl Tokens {
     async fn read_keys(&self) -> Result<(), Error> {
         let (cache, signing) = (&self.0.cache, &self.0.signing);
         self.correct_clock_skew().await?;
-        // The issuer owns the rows of its signing keys. Cache them first, so that a later change invalidates them.
+        // The cache has one entry per owner of rows, and the issuer owns the signing keys. Fill its entry before
+        // loading the keys: a later change then invalidates the entry, and `run_maintenance` notices that.
         cache.by_owner(signing.issuer()).await?;
         let (_, has_changed) = signing.load().await?;
         if has_changed {
@@ -108,6 +110,7 @@ impl Tokens {
         }
     }
 
+    /// Corrects the table's clock to the median of three clocks: this node's, the database's and that of Redis.
     async fn correct_clock_skew(&self) -> Result<(), Error> {
         let Inner { table, mesh, .. } = &*self.0;
         if let (Some(database), Some(ahead_secs)) = (table.store.now().await?, mesh.stats().clock_ahead_seconds) {
@@ -125,6 +128,7 @@ impl Tokens {
         }
         let clock = &self.0.table.clock;
         let now = clock.earlier_of_local_and_database(&**self.store()).await?;
+        // Selects the rows whose lifetime is over, and those that were revoked or consumed ("ended") long ago.
         let filter = Sweep::Old {
             life_before: now,
             ended_before: now.saturating_sub(REVOKED_ROW_RETENTION.as_secs()),

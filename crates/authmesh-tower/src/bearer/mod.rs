@@ -1,6 +1,6 @@
 //! Finds the token of a request (RFC 6750 section 2).
 //!
-//! A request may have only one valid token, because a proxy, a service and this crate could each use a different one.
+//! A request may have only one valid token. If it had two, a proxy, a service and this crate could each pick another.
 //! An expired cookie beside a valid one is harmless: [`Rivals`] holds the competing tokens, and picks the valid one.
 //!
 //! | the request has | result |

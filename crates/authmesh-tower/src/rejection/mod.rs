@@ -403,6 +403,7 @@ impl From<VerifyError> for Rejection {
                     // RFC 9449 section 7.1 uses this code if the proof's key is not the one the token is bound to.
                     VerifyError::InvalidDpopProof(ProofError::WrongKey) => ("invalid_token", true),
                     VerifyError::InvalidDpopProof(_) => ("invalid_dpop_proof", true),
+                    // A key-bound token came without DPoP, or an unbound token where a bound one is required.
                     VerifyError::Bound | VerifyError::NotBound => ("invalid_token", true),
                     _ => ("invalid_token", false),
                 };
@@ -415,7 +416,7 @@ impl From<VerifyError> for Rejection {
                 rejection
             }
             Fault::Service => {
-                // The details are for the operator's log, not for the client.
+                // An error with a `headline` has a cause that is only for the operator's log, not for the client.
                 let detail = match error.headline() {
                     Some(headline) => format!("{headline}; try again"),
                     None => error.to_string(),

@@ -1,6 +1,7 @@
 //! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
 //! are committed to the cluster. In the protocol, a revocation is a `Mark`, and a key invalidation is a `Drop`. The
-//! *driver* is the node's event loop.
+//! *driver* is the node's event loop. A `StatementName` is a statement's ID, and an `EntryName` is the keyed hash
+//! of a cache key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,10 +29,10 @@ pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 /// Tracks a submitted statement. While a caller holds the ticket, other nodes are asked to confirm it.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    /// `None` if a whole channel (one of 64 shards of the cache) was invalidated instead. No progress is reported then.
+    /// `None` if all cache entries of the key's channel were invalidated instead. No progress is reported then.
     pub(crate) name: Option<StatementName>,
     progress: watch::Receiver<Progress>,
-    /// Only set for a revocation on a node with a snapshot and no Redis.
+    /// The write of the revocation to disk. Only set on a node with a snapshot and no Redis.
     snapshot_write: Option<PendingWrite>,
 }
 
@@ -194,6 +195,7 @@ impl Node {
         }
     }
 
+    /// Whether [`Node::submit_within`] would accept `count` more statements.
     pub(crate) fn has_room(&self, count: usize, max_pending: usize) -> bool {
         self.machine().waiting() + count <= max_pending
     }
@@ -237,6 +239,7 @@ impl Node {
             return Err(RevokeError::ShutDown);
         }
         let kinds: Vec<&'static str> = bodies.iter().map(kind_label).collect();
+        // `write_queue` selects the revocations that must be written to the snapshot, and writes them as one batch.
         let marks = self.write_queue.select(&bodies);
         let names = machine.submit(self.now(), bodies, self)?;
         let batch = self.write_queue.add(marks);
@@ -266,6 +269,7 @@ impl Node {
     /// This needs no room in the commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> Ticket {
         let channel = name.slot().channel;
+        // `soiled` counts these invalidations of a whole channel.
         self.counters.soiled.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);
@@ -358,7 +362,7 @@ impl PendingCommits {
         }
     }
 
-    /// Removes a statement that is committed, or was replaced by an invalidation that is.
+    /// Removes a statement that is committed, or was replaced by a committed invalidation of its whole channel.
     pub(super) fn remove(&self, name: &StatementName) {
         let mut marks = self.marks.lock();
         let Some(key) = marks.by_name.remove(name) else { return };

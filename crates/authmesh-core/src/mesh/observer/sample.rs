@@ -1,4 +1,5 @@
-//! Takes a random sample of L1 for the consistency check.
+//! Takes a random sample of L1 for the consistency check (`authmesh observe`), which compares it with the revocation
+//! table, L2 and other nodes.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ pub(super) struct Sample {
     pub(super) entries: Vec<(EntryName, Arc<Entry>)>,
 }
 
-/// Takes a uniform sample of `size` verdicts and `size` entries of the generic cache. This scans all of L1.
+/// Takes a uniform sample of `size` verdicts and `size` entries of the application's own cached data. This scans all
+/// of L1.
 pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
     let seeds = [(); 2].map(|()| u64::from_le_bytes(shared.node.random()));
     let shared = Arc::clone(shared);

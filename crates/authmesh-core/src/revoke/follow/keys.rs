@@ -15,6 +15,7 @@ use crate::verify::verifier::Verifier;
 /// The revocations of signing keys that were sent to one follower.
 #[derive(Default)]
 pub(super) struct KeyRevocations {
+    /// By `MarkKey`: the scope and an optional condition, not a signing key.
     marks: BTreeMap<MarkKey, Mark>,
     /// The sum of all issuers' JWKS change counters (editions) at the last update. `None`: an update is due.
     jwks_changes: Option<u64>,
@@ -26,7 +27,8 @@ impl KeyRevocations {
         self.jwks_changes = None;
     }
 
-    /// A message for the follower, at the start of a stream and whenever the revocations or a JWKS have changed.
+    /// A message for the follower, at the start of a stream and whenever the revocations or a JWKS have changed. In it,
+    /// `marks` has additional revocations by `kid`, and `withdrawn` the scopes of revoked keys that no JWKS has.
     pub(super) fn update(&mut self, verifier: &Verifier) -> Option<Value> {
         if self.marks.is_empty() {
             let is_first = self.jwks_changes.replace(0).is_none();
@@ -52,7 +54,7 @@ impl KeyRevocations {
                     continue;
                 };
                 published.insert(by_kid);
-                // Repeat each revocation by thumbprint as one by `kid`, which its sender may not have known.
+                // A follower can match only a `kid`, so each revocation by thumbprint is also sent as one by `kid`.
                 let marks = self.marks.values().filter(|mark| mark.key.scope == by_thumbprint);
                 rows.extend(marks.map(|mark| row(mark, by_kid)));
             }

@@ -66,7 +66,8 @@ impl Extension for Registry {
             return;
         };
         let issuer = self.issuers.read().get(&question.issuer).and_then(Weak::upgrade);
-        // `HELD` asks only for the cached JWKS. Such a request never waits for a fetch, so it has no per-issuer limit.
+        // `have` names the requester's JWKS version. The special value `HELD` asks only for this node's cached JWKS.
+        // Such a request never waits for a fetch, so it has no per-issuer limit.
         let limited_issuer = issuer.as_ref().filter(|_| question.have != KeyQuestion::HELD);
         let slots = limited_issuer.map(|issuer| Arc::clone(&issuer.request_slots));
         let issuer_permit = slots.map(Semaphore::try_acquire_owned);
@@ -80,6 +81,7 @@ impl Extension for Registry {
                 None => KeyAnswer::Nothing,
             };
             let bytes = answer.encode();
+            // `limit` is the largest response that the transport of the request can carry.
             if bytes.len() <= incoming.limit {
                 // The member may have given up.
                 let _ = incoming.answer.send(bytes);
@@ -88,7 +90,8 @@ impl Extension for Registry {
         });
     }
 
-    /// The node now knows each issuer's newest JWKS version, so it stops trusting an older JWKS from L2 or a member.
+    /// The node is about to become coherent, so it knows each issuer's newest JWKS version. If a JWKS that it
+    /// got earlier from L2 or a member (a *provisional* one) is older, the node stops trusting it.
     fn before_first_coherence(&self, node: &Node) {
         let issuers: Vec<_> = self.issuers.read().values().filter_map(Weak::upgrade).collect();
         for issuer in issuers {

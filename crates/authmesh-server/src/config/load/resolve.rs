@@ -76,7 +76,7 @@ pub(crate) fn resolve(
     for setting in catalog::settings_in(None) {
         resolver.resolve_setting(setting, 0, &Location::Missing, None);
     }
-    // Some settings must not exceed others, so a default gives way to a value that the user has set.
+    // Some settings must not exceed others. If the user has set one of such a pair, the other's default is adjusted.
     order::adjust_defaults(&mut resolver.resolved, None, 0);
     for group in GROUPS {
         let instances = inputs.instances.get(group.name).map_or(&[][..], Vec::as_slice);
@@ -92,6 +92,7 @@ pub(crate) fn resolve(
         }
         resolver.resolved.counts.insert(group.name, instances.len());
         for (index, section_location) in instances.iter().enumerate() {
+            // A *preset* supplies the settings for a known identity provider.
             let preset = match group.name {
                 "issuers" => Preset::for_issuer(index, inputs, resolver.problems),
                 _ => None,

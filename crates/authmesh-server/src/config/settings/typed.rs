@@ -68,6 +68,7 @@ impl Server {
             &headers.email,
             &headers.expires,
         ];
+        // Each item pairs a claim with the name of its header.
         let claims = self.claim_headers.iter().map(|text| parse_claim_header(text).1);
         names.into_iter().flatten().cloned().chain(claims).collect()
     }

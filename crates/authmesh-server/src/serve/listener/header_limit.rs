@@ -1,7 +1,7 @@
 //! Explains the rejection of an HTTP/1 request whose headers are too large.
 //!
-//! hyper rejects such a request before any service sees it, with an empty 431 that cannot be configured. The stream
-//! replaces that response on its way out, which avoids measuring the headers of every request a second time.
+//! hyper rejects such a request before any service sees it, with an empty 431 that cannot be configured. The wrapper
+//! around the TCP stream replaces that response when hyper writes it, so the headers need not be measured twice.
 
 use std::io;
 use std::pin::Pin;

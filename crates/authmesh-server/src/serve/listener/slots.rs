@@ -37,6 +37,7 @@ pub(crate) struct Slots {
     overflow: Arc<Semaphore>,
     /// Only half of the overflow slots may wait for a regular slot, so that a health check always finds a free one.
     waiters: Semaphore,
+    /// How long a request on an overflow slot waits for a regular one.
     overflow_wait: Duration,
 }
 
@@ -136,7 +137,7 @@ impl OverflowSlot {
     }
 }
 
-/// Middleware for connections that were accepted on an overflow slot.
+/// Middleware for connections that were accepted on an overflow slot. `F` builds the listener's rejection response.
 pub(crate) async fn serve_overflow<F: FastPath>(
     State(slots): State<Arc<Slots>>,
     request: Request,

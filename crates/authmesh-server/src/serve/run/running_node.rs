@@ -29,10 +29,12 @@ impl RunningNode {
             metrics,
             files,
         } = node;
+        // `sign_out` is the service that revokes tokens and sessions. It owns `mesh`, the SDK's handle of the node.
         let mesh = sign_out.mesh.clone();
         let stop = CancellationToken::new();
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
+        // The "fast path" is the forward-auth handler, which bypasses the router.
         let forward_state = service.fast_path();
         let forward_auth = accept::serve(
             sockets.forward,
@@ -55,6 +57,7 @@ impl RunningNode {
             )));
         };
         if let Some((socket, access)) = sockets.admin {
+            // Samples the node's counters for the charts of the status page.
             let history = History::default();
             tokio::spawn(history.clone().record(mesh.clone(), stop.clone()));
             let mut router = admin::router(sign_out.clone(), access, history, files, limits);
@@ -64,6 +67,7 @@ impl RunningNode {
             }
             serve(socket, router, limits.other_connections);
         }
+        // Back-channel logout. `budget` has the limits of its listener.
         if let Some((socket, budget)) = sockets.logout {
             let router = logout::router(sign_out.clone(), budget, limits);
             serve(socket, router, budget.connections);

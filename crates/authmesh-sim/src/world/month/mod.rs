@@ -2,6 +2,7 @@
 //! invariants are checked after each window. The time between windows is fast-forwarded. A *statement* is a revocation
 //! or an invalidation. In an *audit*, a node compares its revocations with one table in Redis. Each node belongs to one
 //! of two *services*, whose *limit* is their maximum token lifetime. A *silent* member is dead, but still listed.
+//! An operator removes (*forgets*) such a member. An *excuse* is a documented limitation that explains a failed check.
 
 mod checks;
 mod events;
@@ -28,6 +29,8 @@ const AUDITED_WITHIN: Nanos = 330 * SECOND;
 /// The minimum duration of the workload in each window.
 const MIN_WORKLOAD_TIME: Nanos = 5 * SECOND;
 const MAX_TOKEN_LIFETIME_SECS: u64 = 7 * 24 * 3600;
+/// An arbitrary number that distinguishes this module's events in the hash of the trace.
+const TRACE_CODE: u64 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct MonthState {
@@ -37,7 +40,7 @@ pub(super) struct MonthState {
     limits: [u16; 2],
     /// Whether new nodes have the setting `cluster.existing`, and so never serve without the revocations.
     pub(super) is_existing: bool,
-    /// Whether new nodes run the older version.
+    /// Whether new nodes run an older release of authmesh, as before a rolling upgrade.
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
@@ -45,7 +48,7 @@ pub(super) struct MonthState {
     max_silent: usize,
     /// The host index and the member ID of each node that died permanently.
     dead: Vec<(usize, Origin)>,
-    /// The encryption keys that backups have brought back to Redis after they were replaced.
+    /// Replaced encryption keys that Redis needs again, because it was restored from a backup.
     restored_keys: BTreeSet<SealingKey>,
     newest_key: SealingKey,
     /// Whether the cluster has been idle for so long that there must be nothing to commit.
@@ -66,7 +69,7 @@ impl World {
             host.service = node % 2;
             host.max_token_hours = month.limits[host.service];
         }
-        self.trace.record(self.now, &[Topic::World], 20, || {
+        self.trace.record(self.now, &[Topic::World], TRACE_CODE, || {
             let transports = self
                 .scenario
                 .gossip
@@ -99,7 +102,7 @@ impl World {
     /// `faults_end`, so that is `MAX` while the events play.
     fn play_window(&mut self, window: &Window) {
         self.tally.windows += 1;
-        self.trace.record(self.now, &[Topic::World], 20, || {
+        self.trace.record(self.now, &[Topic::World], TRACE_CODE, || {
             let (day, hour) = (window.at / 86_400, window.at / 3600 % 24);
             format!("== day {day}, {hour} h: {:?}", window.events)
         });
@@ -108,7 +111,8 @@ impl World {
         self.departures.lost_data = false;
         self.month.max_silent = 0;
         for event in &window.events {
-            self.play_event(*event, window.events.len() == 1);
+            let is_only_event = window.events.len() == 1;
+            self.play_event(*event, is_only_event);
         }
         self.run_for(MIN_WORKLOAD_TIME);
         self.run_until(self.month.window_end);

@@ -1,5 +1,6 @@
 //! Injects faults into the `Log` port (the revocation logs and tables in Redis). [`Log`] documents the methods.
-//! A *mark* is a revocation, `mint` gives a log a new *epoch* (generation ID), and `reseal` re-encrypts.
+//! A *mark* is a revocation, `mint` gives a log a new *epoch* (a random ID), and `reseal` re-encrypts.
+//! `incarnation` is another name for an epoch.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

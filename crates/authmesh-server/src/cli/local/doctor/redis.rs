@@ -64,6 +64,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
             return;
         }
     };
+    // `missing_keys` are the encryption keys that data in Redis uses, but that are not in this key ring.
     let (mut revocations, mut other_values) = (0, 0);
     for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;

@@ -109,6 +109,7 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         return Ok(Exit::Yes);
     }
     let mut ring = RingFile::read(file).map_err(|error| Failure::new(error.to_string()))?;
+    // The first key of a ring encrypts, and the others only decrypt.
     let place = if args.standby { Place::Last } else { Place::First };
     let id = ring.add(place).and_then(|()| {
         let ids: Vec<_> = ring.ring()?.key_ids().collect();

@@ -68,7 +68,7 @@ struct ProviderProgress {
     done: usize,
     /// Number of those entries that the provider did not find.
     unknown: usize,
-    /// The last error.
+    /// The provider's last error.
     reason: Option<String>,
     #[serde(default)]
     receipts: Vec<SignOutResult>,
@@ -305,6 +305,7 @@ impl BulkRun<'_> {
             if self.args.exact {
                 query["exact"] = true.into();
             }
+            // Looks up the revocations ("marks") of the last ID that the previous run has revoked.
             let response = admin.post("v1/marks/explain", &query)?;
             // Another cluster may not even know the issuer.
             let body: Value = match response.is_rejection() {
@@ -529,6 +530,7 @@ impl BulkRun<'_> {
 
     /// Number of entries that the provider has processed. `next_provider_index` also counts rejected entries.
     pub(super) fn processed_by_provider(&self) -> usize {
+        // `index` is `None` only in a journal of an older release, until `Journal::resume` fills it in.
         let is_skipped = |failed: &&EntryProblem| failed.index < Some(self.journal.next_provider_index);
         let skipped = self.journal.failed.iter().filter(is_skipped).count();
         self.journal.next_provider_index.saturating_sub(skipped)

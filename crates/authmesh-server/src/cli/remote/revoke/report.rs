@@ -29,7 +29,8 @@ impl BulkRun<'_> {
             effects,
             ..
         } = &self.journal;
-        // `rounded`: rows whose numeric IDs a spreadsheet has rounded.
+        // `everywhere` counts the revocations that all nodes have applied, and `missing` names the nodes that have not
+        // confirmed. `skipped` rows have no usable ID. In `rounded` rows, a spreadsheet has rounded a numeric ID.
         let damaged_rows = self.list.skipped.iter().chain(&self.list.rounded);
         let damaged_rows = damaged_rows.map(LineProblem::from);
         let mut failed: Vec<_> = damaged_rows
@@ -94,7 +95,9 @@ impl BulkRun<'_> {
         }
         let is_incomplete = effects.iter().any(|effect| effect.status == EffectStatus::Failed)
             || (self.args.confirm == "all-live" && everywhere < committed);
+        // `OTHER_ISSUERS`: an ID also has tokens at another issuer, which were not revoked.
         let is_doubtful = *doubtful > 0 || effects.iter().any(|effect| effect.name == Effect::OTHER_ISSUERS);
+        // The exit codes are 1, 2, 3 and 0, in this order.
         Ok(if !failed.is_empty() {
             Exit::No
         } else if is_incomplete {

@@ -35,7 +35,7 @@ pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -
     if is_plain(path) {
         return Ok(vec![evaluate(path)]);
     }
-    let has_only_parameters = without_parameters(path).is_some_and(|path| is_plain(&path));
+    let is_plain_but_for_parameters = without_parameters(path).is_some_and(|path| is_plain(&path));
     let mut queue = vec![Interpretation {
         path: path.to_vec(),
         decode_count: 0,
@@ -49,7 +49,7 @@ pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -
             if !results.contains(&result) {
                 results.push(result);
             }
-            if results.len() > 1 && !has_only_parameters {
+            if results.len() > 1 && !is_plain_but_for_parameters {
                 return Err(AMBIGUOUS);
             }
         }
@@ -284,7 +284,7 @@ fn decode_dots(path: &[u8]) -> Option<Vec<u8>> {
     (text.len() < path.len()).then_some(text)
 }
 
-/// URL parsers of browsers ignore extra slashes before the host.
+/// Reduces more than two leading slashes to two, because URL parsers of browsers ignore extra slashes before a host.
 fn with_two_slashes(path: &[u8]) -> Option<Vec<u8>> {
     let slash_count = path.iter().position(|byte| *byte != b'/').unwrap_or(path.len());
     (slash_count > 2).then(|| path[slash_count - 2..].to_vec())
