@@ -1,5 +1,8 @@
 //! The background traffic of a scenario: verifications, revocations, changes of cached database records and health
 //! checks. All of it is recorded in the history, which is later checked against the guarantees.
+//!
+//! An `Answer` is an HTTP response, `Dice` is a seeded random generator, and a `Scope` says which tokens a revocation
+//! covers. A `TokenId` is the history's number for a token, whose *text* is the string that a client sends.
 
 mod records;
 mod storm;
@@ -57,10 +60,11 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub async fn verify(&self, token: TokenId, encoded: &str, sensitive: bool) -> Verdict {
+    pub async fn verify(&self, token: TokenId, text: &str, sensitive: bool) -> Verdict {
+        // The nodes are configured with `/refund` as a sensitive route.
         let path = if sensitive { "/refund" } else { "/orders" };
         let began = Instant::now();
-        let answer = self.forward_auth(path, encoded).await;
+        let answer = self.forward_auth(path, text).await;
         let verdict = answer.map_or(Verdict::Unknown, |answer| parse_verdict(&answer));
         let event = EventKind::Verify {
             token,
@@ -96,7 +100,7 @@ impl Caller {
         self.forward_auth("/", token).await.map_or(0, |answer| answer.status)
     }
 
-    /// Calls the forward-auth endpoint for a request to `path`. `None` after a timeout.
+    /// Calls the forward-auth endpoint for a request to `path`. `None` without a response.
     async fn forward_auth(&self, path: &str, token: &str) -> Option<Answer> {
         let request = self.http.get(format!("http://{}/verify", self.auth_address));
         let request = request.header("X-Forwarded-Uri", path);
@@ -229,7 +233,7 @@ impl Load {
         self
     }
 
-    /// Starts all tasks. Each gets its own random generator ([`Dice`]), derived from the seed and a task number.
+    /// Starts all tasks. Each gets its own [`Dice`], derived from the seed and a task number.
     pub fn start(&mut self, seed: u64) {
         for node in 0..self.shared.callers.len() {
             let dice = Dice::new(seed, &[1, node as u64]);

@@ -29,6 +29,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "every node is replaced in turn",
             "no errors and no load spikes",
             || Shape {
+                // The servers start with the previous release, if it is available.
                 previous: true,
                 ..Shape::default()
             },
@@ -68,10 +69,12 @@ async fn rolling_restart(drill: &mut Drill) {
     let base_rate = per_second(redis_reads(drill).await - reads_before, began);
     let (began, reads_before) = (Instant::now(), redis_reads(drill).await);
     let (calls_before, nodes) = (drill.idp_calls(), drill.world.shape.nodes);
+    // The first nodes are servers, and the others are services that embed the SDK.
     let server_count = drill.world.shape.embedded_nodes().start;
     let fault = drill.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
         if node < server_count {
+            // The node's next start uses the current build.
             drill.world.fleet.install(node, Program::authmesh());
         }
         replace(drill, node).await;

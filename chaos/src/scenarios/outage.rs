@@ -3,6 +3,7 @@
 //!
 //! The `drill` is the running scenario. Its `count` and `time` record a value with its limit, and `check` asserts.
 //! `end_fault` takes a proof that the fault happened. A [`Verdict`] is a node's response about a token.
+//! A `Shape` holds the settings of the cluster, and `Network::Kernel` puts each process into a network namespace.
 
 use std::time::{Duration, Instant};
 
@@ -57,6 +58,7 @@ async fn redis_down(drill: &mut Drill) {
     let (findings, refused) = (drill.findings_since(began), drill.world.refused_by_redis());
     drill.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
     drill.time("blind during the fault", drill.blind_for(began), Some(Duration::ZERO));
+    // `propagation` has, for each revocation, the time until the last node rejected the token.
     let p99 = findings.propagation_at(0.99).unwrap_or_default();
     let limit = Duration::from_secs(1);
     drill.time("from the request to the last node, p99", p99, Some(limit));
@@ -66,8 +68,8 @@ async fn redis_down(drill: &mut Drill) {
 }
 
 async fn member_dead(drill: &mut Drill) {
-    let (victim, valid_token) = (drill.world.shape.nodes - 1, drill.load.tokens().issue_reserved());
     // The background load never revokes a reserved token.
+    let (victim, valid_token) = (drill.world.shape.nodes - 1, drill.load.tokens().issue_reserved());
     drill.load.verify_at(0, valid_token).await;
     let fault = drill.begin_fault("Redis refuses connections, and a node is killed");
     drill.world.refuse_redis();
@@ -76,7 +78,8 @@ async fn member_dead(drill: &mut Drill) {
     let wait = drill.until(goal, Duration::from_secs(20), async || {
         // A blind node returns 503 on a sensitive route.
         let text = drill.load.tokens().text(valid_token);
-        drill.load.caller(0).verify(valid_token, &text, true).await == Verdict::Unavailable
+        let is_sensitive = true;
+        drill.load.caller(0).verify(valid_token, &text, is_sensitive).await == Verdict::Unavailable
     });
     let time_to_blind = wait.await;
     let verdict = drill.load.verify_at(0, valid_token).await;
@@ -128,6 +131,7 @@ async fn all_restarted(drill: &mut Drill) {
     drill.check(served > 0, "serve", || {
         "no node accepted a token during the outage".into()
     });
+    // Removes the network faults, so that Redis is reachable again.
     drill.world.spaces().heal();
     let recovery_time = drill.world.until_healthy().await;
     drill.time("until all were coherent after Redis returned", recovery_time, None);

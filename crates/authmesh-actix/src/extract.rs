@@ -1,4 +1,5 @@
 //! The extractors that give a handler the authenticated caller. A `Head` is a request without its body.
+//! A `RequestScope` (not an OAuth scope) holds what the middlewares have verified for one request.
 
 use std::fmt;
 use std::future::Future;
@@ -81,7 +82,7 @@ async fn find_auth<C>(request: &HttpRequest, max_age: Option<Duration>) -> Resul
 where
     C: DeserializeOwned + Send + Sync + 'static,
 {
-    // The middleware has stored the caller in the `RequestScope` (not an OAuth scope), so usually no header is read.
+    // The middleware has stored the caller in the `RequestScope`, so usually no header is read.
     let scope = request.extensions().get::<RequestScope>().cloned();
     if let (None, Some(scope)) = (max_age, scope)
         && let Some(cached_auth) = authmesh_tower::Auth::known(&scope)

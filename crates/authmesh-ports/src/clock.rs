@@ -19,6 +19,7 @@ impl Clock for SystemClock {
         }
     }
 
+    /// Unlike `now`, this reads a wall clock that is slower to read, but does not lag.
     fn exactly(&self) -> Now {
         Now {
             boot: boot_time(),
@@ -61,8 +62,9 @@ fn boot_time() -> Moment {
     use std::sync::OnceLock;
     use std::time::Instant;
     // On some systems this clock stops during suspend.
-    static ORIGIN: OnceLock<Instant> = OnceLock::new();
-    Moment::ORIGIN.plus(ORIGIN.get_or_init(Instant::now).elapsed() + Duration::from_secs(1))
+    static FIRST_READING: OnceLock<Instant> = OnceLock::new();
+    // The added second keeps all readings after the clock's zero (`ORIGIN`), which callers use to mean "never".
+    Moment::ORIGIN.plus(FIRST_READING.get_or_init(Instant::now).elapsed() + Duration::from_secs(1))
 }
 
 /// A clock for tests that only moves when the test moves it.
@@ -81,7 +83,7 @@ impl ManualClock {
         Self(Mutex::new(now))
     }
 
-    /// Moves both clocks forward.
+    /// Moves the monotonic clock forward by `by`, and the wall clock by the whole seconds of `by`.
     pub fn advance(&self, by: Duration) {
         let mut now = self.0.lock();
         now.boot = now.boot.plus(by);

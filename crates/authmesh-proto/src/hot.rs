@@ -10,8 +10,8 @@ use crate::wire::{self, WireError};
 /// Maximum number of names in one response.
 pub const MAX_HOT: usize = 1000;
 
-/// Follows the version byte, and tells these messages from other gossip requests. A JWKS request has 0xff twice there.
-/// A request of the consistency check (`observe`) has 0xff and then a length, which never begins with 0xfe.
+/// Follows the version byte, and distinguishes these messages from other gossip requests. In the same place, a JWKS
+/// request has `[0xff, 0xff]`, and a consistency check has 0xff and then a length, whose first byte is never 0xfe.
 const PREFIX: [u8; 2] = [0xff, 0xfe];
 
 /// Asks another node for the names of the most used (*hot*) entries of one cache namespace.

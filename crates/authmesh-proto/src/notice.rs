@@ -12,7 +12,7 @@ use crate::wire::{self, VERSION, WireError};
 /// Maximum number of revocations that one [`Notice::Applied`] acknowledges.
 pub const MAX_APPLIED: usize = 512;
 
-/// Notices share a subscription with new log entries. Those have a channel number as second byte, which is never 0xff.
+/// Notices share a subscription with new log entries. The second byte of a log entry is its channel, and never 0xff.
 const PREFIX: [u8; 2] = [VERSION, 0xff];
 
 /// A message from one member to another.

@@ -101,7 +101,7 @@ fn next_batch(backlog: &mut VecDeque<QueuedCommit>) -> Vec<(Commit, oneshot::Sen
 }
 
 fn payload_bytes(commit: &Commit) -> usize {
-    // A revocation (`Mark`) is also written to the revocation table. An invalidation (`Drop`) needs no more data.
+    // A revocation (`Mark`) also has an encrypted (`sealed`) copy for the table. An invalidation (`Drop`) has none.
     let table_bytes = match &commit.effect {
         Effect::Mark(mark) => mark.sealed.len(),
         Effect::Drop(_) => 0,

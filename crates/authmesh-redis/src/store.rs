@@ -1,6 +1,9 @@
 //! The L2 cache: one Redis key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the
 //! lock of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is
 //! written). Each entry belongs to a channel, and shares the hash slot of that channel's revocation log.
+//!
+//! A `nonce` identifies the holder of a lease or a hold. A `replaced_value` is an outdated value that a call may
+//! overwrite. `self.values()` sends requests, and never retries one that may have been executed.
 
 use std::time::Duration;
 
@@ -156,6 +159,7 @@ impl Store for RedisAdapter {
         })
     }
 
+    /// Reads a counter, and with `delete` also removes it.
     fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
         Box::pin(async move {
             let counter = self.scripts().counter.call().key(self.keys().counter(&name));
@@ -226,6 +230,7 @@ fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
 fn parse_lease(reply: Value) -> Option<LeaseOutcome> {
     let mut parts = array(reply)?.into_iter();
     match &bytes(parts.next()?)?[..] {
+        // `Unborn`: the log does not exist yet. `Present`: the entry has a value. `Held`: another fill has the lease.
         b"U" => Some(LeaseOutcome::Unborn),
         b"P" => Some(LeaseOutcome::Present),
         b"B" => Some(LeaseOutcome::OnHold),

@@ -189,6 +189,7 @@ impl Cluster {
     fn execute(&mut self, node: usize, action: Action) {
         let by_stream = matches!(action, Action::Pull { .. });
         match action {
+            // `Ask` sends a request by datagram, and `Pull` by TCP stream.
             Action::Ask { exchange, to, request } | Action::Pull { exchange, to, request } => {
                 let Ok(to) = to.address.parse() else { return };
                 let requester = Requester {
@@ -234,6 +235,7 @@ impl Cluster {
             SpreadEvent::Request(requester, request) => {
                 self.requester = Some(requester);
                 let input = Input::Asked {
+                    // The ID that the response refers to. It is unused, because one request is handled at a time.
                     token: 0,
                     from: peer(requester.node),
                     request,
@@ -360,6 +362,7 @@ impl Cluster {
         self.input(sender, Some(Input::Made(statement)));
         self.input(sender, Some(Input::Await(statement_name)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
+        // The sender stops waiting.
         self.input(sender, Some(Input::Unawait(statement_name)));
         let mut applied_times = self.nodes.iter().map(|node| node.applied_at);
         let last_applied = applied_times.try_fold(start, |last, at| Some(last.max(at?)));
@@ -382,6 +385,7 @@ pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) ->
     let start_node = |number: usize| {
         let config = GossipConfig {
             has_log: has_redis,
+            // Without Redis (`has_log`), this many nodes must meet before they form a cluster.
             expect: nodes,
             seed: rng.next(),
             // What a real node announces, so that responses have their real size.

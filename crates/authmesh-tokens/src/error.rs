@@ -1,4 +1,4 @@
-//! Errors of token records.
+//! Errors of token records: the API keys, sessions, links and codes that authmesh issues and keeps in a database table.
 
 use std::time::Duration;
 

@@ -8,7 +8,8 @@ use parking_lot::RwLock;
 use crate::error::Error;
 use crate::value::{TokenId, constant_time_eq, random};
 
-/// [`Sealer`] binds each ciphertext to a cluster name. Token records belong to no cluster, so they use this name.
+/// [`Sealer`], which encrypts (*seals*), binds each ciphertext to a cluster name. Token records belong to no cluster,
+/// so they use this name.
 const DOMAIN: &str = "authmesh tokens";
 
 /// Creates and verifies MACs, and encrypts private keys.
@@ -68,7 +69,8 @@ impl Ring {
         keys.ring.key_ids().nth(index)
     }
 
-    /// Encrypts a private key, bound to the database row with this ID. `Kind` is a domain separator.
+    /// Encrypts a private key, bound to the database row with this ID. `Kind` is a domain separator, and
+    /// `KeySet` is reused for private keys here.
     pub(crate) fn seal(&self, id: TokenId, secret: &[u8]) -> Result<Vec<u8>, Error> {
         let context = Context::new().name(id.as_bytes());
         Ok(self.keys().sealer.seal(Kind::KeySet, &context, random()?, secret))

@@ -2,6 +2,7 @@
 //!
 //! All verifications go through [`RequestCredentials`], so that no path skips the proof of possession. Pass the same
 //! `used_proof` throughout a request. It remembers the request's DPoP proof, so that a second check is not a replay.
+//! A `Guard` is the configuration of one middleware layer, and a `RequestHead` is a request without its body.
 
 use authmesh::Verifier;
 use authmesh::possession::{Presentation, RequestProof};
@@ -44,8 +45,8 @@ impl<'a> RequestCredentials<'a> {
         Ok(candidate.map(|candidate| Self::new(head, candidate)))
     }
 
-    /// Verifies each token and chooses one, after [`RequestCredentials::find`] found several and returned `conflict`.
-    /// `scope` holds the verification results of this request.
+    /// Verifies each token and chooses one, after [`RequestCredentials::find`] found several (`Rivals`) and returned
+    /// `conflict`. `scope` holds the verification results of this request, and is not an OAuth scope.
     pub(crate) async fn choose(
         head: &RequestHead<'a>,
         guard: &Guard,

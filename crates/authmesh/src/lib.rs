@@ -29,7 +29,7 @@
 //!     format!("hello, {}", auth.subject().unwrap_or("somebody"))
 //! }
 //!
-//! /// Every token of the caller is refused from now on, by every instance.
+//! /// Every token of the caller is rejected from now on, by every instance.
 //! async fn sign_out(State(mesh): State<AuthMesh>, auth: Auth) -> Result<(), String> {
 //!     let caller = Subject::new(ISSUER, auth.subject().unwrap_or_default());
 //!     mesh.revoke(caller).why("signed out").await.map_err(|error| error.to_string())?;

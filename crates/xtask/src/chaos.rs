@@ -16,8 +16,8 @@ pub(crate) struct ChaosOptions {
     arguments: Vec<String>,
 }
 
-/// Flags with which the suite only prints information, so that it needs no server build.
-const INFO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
+/// Flags with which the suite runs no scenario, so that it needs no server build. `--from` converts an old report.
+const NO_SCENARIO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
 
 pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
     run(workspace, &ChaosOptions { arguments: Vec::new() })
@@ -28,7 +28,7 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     let runs_scenarios = !options
         .arguments
         .iter()
-        .any(|argument| INFO_FLAGS.contains(&argument.as_str()));
+        .any(|argument| NO_SCENARIO_FLAGS.contains(&argument.as_str()));
     // The suite needs the same external programs as `cargo xtask soak`.
     let tools = if runs_scenarios {
         Tools::prepare(workspace, Need::Soak)?
@@ -50,6 +50,7 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     let status = status.map_err(|error| Error(format!("could not start the chaos suite: {error}")))?;
     Ok(match status.code() {
         Some(0) => Exit::Passed,
+        // The caller must first install a tool or correct an argument.
         Some(2) => Exit::Unusable,
         _ => Exit::Failed,
     })

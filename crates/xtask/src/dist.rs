@@ -30,6 +30,7 @@ pub(crate) fn run(workspace: &Workspace, options: &DistOptions) -> Result<Exit> 
         .map_err(|error| Error(format!("could not start cargo: {error}")))?;
     Ok(match status.code() {
         Some(0) => Exit::Passed,
+        // The caller must first install a tool or correct an argument.
         Some(2) => Exit::Unusable,
         _ => Exit::Failed,
     })

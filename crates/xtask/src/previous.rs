@@ -12,8 +12,8 @@ use crate::{Error, Result};
 const FALLBACK_COMMIT: &str = "075099e8d02f79bfcc808064e1890243db9ad02e";
 
 /// The tool that compares the APIs. Its version must support the rustdoc output of current compilers.
-const TOOL: &str = "cargo-semver-checks";
-const TOOL_VERSION: &str = "0.51.0";
+const SEMVER_TOOL: &str = "cargo-semver-checks";
+const SEMVER_TOOL_VERSION: &str = "0.51.0";
 
 /// The git revision of the last release: the newest tag `v...` that is reachable from `HEAD`.
 fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {
@@ -108,6 +108,7 @@ pub(crate) fn check_api(workspace: &Workspace, tools: &Tools) -> Result<()> {
     result
 }
 
+/// Writes the rustdoc JSON of the public crates in the checkout `sources` to `folder`.
 fn write_rustdoc_json(workspace: &Workspace, sources: &Path, folder: &Path) -> Result<()> {
     let target = workspace.target().join("previous/target");
     let mut doc = shell::cargo();
@@ -128,10 +129,17 @@ fn write_rustdoc_json(workspace: &Workspace, sources: &Path, folder: &Path) -> R
 }
 
 fn install_tool(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    let root = workspace.tools().join(format!("{TOOL}-{TOOL_VERSION}"));
-    let tool = root.join("bin").join(TOOL);
+    let root = workspace.tools().join(format!("{SEMVER_TOOL}-{SEMVER_TOOL_VERSION}"));
+    let tool = root.join("bin").join(SEMVER_TOOL);
     if !tool.is_file() {
-        let install = ["install", "--quiet", "--locked", "--version", TOOL_VERSION, TOOL];
+        let install = [
+            "install",
+            "--quiet",
+            "--locked",
+            "--version",
+            SEMVER_TOOL_VERSION,
+            SEMVER_TOOL,
+        ];
         run(tools.cargo(workspace).args(install).arg("--root").arg(&root))?;
     }
     Ok(tool)

@@ -1,7 +1,8 @@
 //! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
 //!
 //! A *lease* here is the fill's single-flight lock in L2. An *epoch* is the ID of a channel's log, and changes when
-//! Redis loses writes. `lease_place` is the log's (epoch, generation) at the time when the lease was taken.
+//! Redis loses writes. `lease_place` is the log's (epoch, generation) at the time when the lease was taken. The
+//! *generation* grows whenever the whole channel is invalidated. `on_hold`: the value's source is being written.
 
 use core::hash::{Hash, Hasher};
 
@@ -25,7 +26,7 @@ impl Fill {
             actions,
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);
-        // The epoch from before the L2 read is only ever compared with that of a lease, so only the result is hashed.
+        // The epoch from before the L2 read is only compared with the lease's epoch, so hash whether they are equal.
         // `Leasing` has no lease yet, and hashes the epoch itself.
         let lease = lease_place.map(|place| (place, *captured_epoch == Some(place.0)));
         lease.hash(hasher);

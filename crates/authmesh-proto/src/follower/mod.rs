@@ -5,7 +5,8 @@
 //! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
 //! new epoch raises the *generation*, which invalidates the L2 values of the channel. To *load* is to merge the table
 //! into this node's revocations. To *recommit* is to write those that the table lacks. A *slice* is a read of a log
-//! from the watermark on, and a *notification* is a log entry that arrives by pub/sub.
+//! from the watermark on, and a *notification* is a log entry that arrives by pub/sub. A channel's
+//! `has_rejected` means that its next entry cannot be applied. `Action::Tell` reports an event to the operator.
 //!
 //! This is a pure state machine. The driver decrypts the entries, gives them to [`Follower::handle`], executes the
 //! actions of [`Follower::poll`], and calls [`Follower::tick`] at [`Follower::poll_timeout`].
@@ -51,7 +52,7 @@ pub struct Follower {
     config: FollowerConfig,
     channels: Vec<ChannelState>,
     actions: VecDeque<Action>,
-    /// When to read the heads of all logs next.
+    /// When to read the heads of all logs next. That happens once per `watermark_period`.
     next_heads: Moment,
     heads_in_flight: bool,
     awaits_logs: bool,
@@ -460,8 +461,9 @@ impl Follower {
                 self.actions.push_back(Action::StartEpoch(id, expected));
             }
             Phase::Recommitting { .. } => channel.retry_after(now, self.config.retry_period),
-            // After an adoption, the next load finds what the table still lacks. That load waits for `mint_period`,
-            // the minimum time between epochs: each load invalidates the channel, and Redis may reject writes for long.
+            // A recommit after an adoption has failed. The next load finds what the table still lacks. It waits for
+            // `mint_period`, the minimum time between epochs, because each load invalidates the channel, and Redis may
+            // reject writes for a long time.
             _ if !has_succeeded => channel.schedule_reload(now.plus(self.config.mint_period)),
             _ => {}
         }
@@ -504,6 +506,7 @@ impl Follower {
                 }
                 channel.has_rejected = true;
                 channel.retry_after(now, self.config.watermark_period);
+                // Only an entry that cannot be read at all needs a new epoch. An unknown kind needs a newer version.
                 let is_decrypted = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
                 if !is_decrypted && self.may_start_epoch(now, id) {
                     let (epoch, has_loss) = (Some(entry.head.incarnation), false);

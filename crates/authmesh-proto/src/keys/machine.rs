@@ -1,6 +1,7 @@
 //! When a newer JWKS is fetched, and what callers do until it arrives. A *kid* is a key ID. A *generation* is the
 //! cluster-wide version of a JWKS, which the node that fetched it announces to all nodes. The *budget* is the rate
-//! limit for fetches, and [`Moment::ORIGIN`] is the zero of the monotonic clock.
+//! limit for fetches, and [`Moment::ORIGIN`] is the zero of the monotonic clock. A *caller* is a request that needs a
+//! key. The *minimum interval* is the shortest allowed time between two fetches.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -58,7 +59,8 @@ pub enum Need {
     Wait {
         /// The number of the refresh.
         refresh: u64,
-        /// Whether the refresh has yet to begin. Only then does its JWKS prove that a missing kid does not exist.
+        /// Whether the refresh has yet to begin. Only then does its JWKS prove that a missing kid does not exist,
+        /// because a running refresh may have fetched the JWKS before the issuer added the key.
         proves: bool,
     },
     /// A fresh JWKS did not have this kid, so it is unknown.
@@ -127,7 +129,9 @@ pub struct KeyMachine {
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
+    /// This node's budget. A part of it is reserved for announcements (`Spender::Cluster`), not for unknown kids.
     budget: Budget,
+    /// Until when the budget that all nodes share is spent.
     cluster_budget_refills_at: Moment,
     /// The negative cache: kids that a fresh JWKS did not have, each with the expiry of its entry.
     absent_kids: BTreeMap<Box<str>, Moment>,
@@ -444,6 +448,7 @@ impl KeyMachine {
         self.generation = generation;
         self.announced_generation = self.announced_generation.max(generation);
         let lifetime = self.policy.lifetime(max_age);
+        // The refresh begins at a random time within the last `lead_time` of the lifetime.
         let lead_time = lifetime / 100 * u32::from(self.policy.refresh_ahead_percent.min(100));
         let refresh_in = lifetime.saturating_sub(fraction(lead_time, jitter));
         self.refresh_at = now.plus(refresh_in.saturating_sub(age));

@@ -1,6 +1,7 @@
 //! Whether a node that has just started has the revocations of its cluster, or may serve without them. The *follower*
 //! reads the revocation logs: from Redis if `shares_log` is set, and otherwise from the node's own memory. `standing`
-//! says whether the node has `loaded` the revocations, or is `cut_off` by an outage and so may serve without them.
+//! says whether the node has `loaded` the revocations, or is `cut_off` by an outage and so may serve without them. To
+//! *bootstrap* is to start a new cluster by gossip, with the assumption that no revocations are missing.
 
 use super::{NodeMachine, Rules};
 use crate::gossip::Gossip;
@@ -49,14 +50,17 @@ impl<S: Rules> NodeMachine<S> {
         log_is_source && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
-    /// Detects an outage at startup, after each check of the logs. `has_answered`: Redis responded, even with an error.
+    /// Detects an outage at startup, after each read of the logs' last entries (*heads*). `has_answered`: Redis
+    /// responded, even with an error.
     pub(super) fn on_heads_call_ended(&mut self, now: Now, has_answered: bool) {
         if !self.standing.loaded {
             // A log in this node's own memory shows nothing about other nodes.
             let by_log = self.config.shares_log && has_answered;
-            // A reachable member may refuse to admit this node because revocations are missing.
+            // A member that is reachable but has not acknowledged this node (*unaware*) counts as a response too: it
+            // may be blocking the bootstrap because it knows that revocations are missing.
             let by_gossip = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
             let has_response = by_log || self.gossip.as_ref().is_some_and(by_gossip);
+            // `asked` records the result, and returns whether there has been no response for long enough.
             self.standing.cut_off = self.outage.asked(now.boot, has_response);
         }
     }

@@ -31,9 +31,10 @@ impl CertificateName {
             return vec![address.host.clone()];
         }
         let cached = self.0.lock().clone();
-        let seeds = config.seeds.iter().map(|seed| &seed.host).filter(|host| !is_ip(host));
+        // The seeds are the configured addresses.
+        let hosts = config.seeds.iter().map(|seed| &seed.host).filter(|host| !is_ip(host));
         let mut names: Vec<String> = Vec::new();
-        for name in cached.into_iter().chain([address.host.clone()]).chain(seeds.cloned()) {
+        for name in cached.into_iter().chain([address.host.clone()]).chain(hosts.cloned()) {
             if !names.contains(&name) {
                 names.push(name);
             }

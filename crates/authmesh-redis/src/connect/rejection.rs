@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_millis(250);
 /// The protected-mode error has about 1,000 bytes, but its first words are enough.
 const MAX_TEXT_BYTES: usize = 512;
 
-/// Opens a new connection and only reads. Returns `None` if the server sends nothing.
+/// Opens a new connection, sends nothing, and returns the server's error. `None` if the server sends nothing.
 pub(super) async fn read(address: &Address) -> Option<PortError> {
     let reading = async {
         let mut server = TcpStream::connect((address.host.as_str(), address.port)).await.ok()?;

@@ -1,4 +1,4 @@
-//! Distinguishes a wrong scheme in `redis.url` from an outage.
+//! Distinguishes a wrong scheme in `redis.url` (`redis://` or, for TLS, `rediss://`) from an outage.
 //!
 //! A server that expects the other scheme closes the connection or stays silent, and so does a proxy whose Redis is
 //! down. Only a reply in the other protocol proves that waiting will not help. The probes send no credentials.
@@ -22,6 +22,7 @@ pub(super) async fn mismatch(address: &Address, uses_tls: bool) -> Option<PortEr
     Some(PortError::Refused(format!("Redis at {address} {advice}")))
 }
 
+/// Sends `PING` without TLS. `None` if there is no reply.
 async fn answers_in_plain_text(address: &Address) -> Option<bool> {
     let mut server = TcpStream::connect((address.host.as_str(), address.port)).await.ok()?;
     server.write_all(b"*1\r\n$4\r\nPING\r\n").await.ok()?;

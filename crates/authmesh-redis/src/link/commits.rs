@@ -29,8 +29,9 @@ pub(super) struct CommitPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Idle connections. The *shared connection* (for all other commands) gets a new number when it reconnects,
-    /// possibly to a new primary. Each idle connection has the number from its opening, and is dropped once it changes.
+    /// Idle connections, each with the number that the *shared connection* (for all other commands) had at that time.
+    /// The shared connection gets a new number when it reconnects, possibly to a new primary. Idle connections with an
+    /// older number are then dropped.
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
     replicas_counted_at: Option<Instant>,
@@ -84,6 +85,8 @@ impl CommitPool {
 impl RedisServer {
     /// Runs a script that commits, then waits until one replica has the commit, at most `replica_wait`. Returns the
     /// script's reply and how many replicas confirmed. `is_importing`: the slot is migrating to this server.
+    ///
+    /// Tries `EVALSHA` (`by_hash`) first, and `EVAL` (`by_code`) if the server has not cached the script.
     pub(super) async fn commit(&self, call: &Call<'_>, is_importing: bool) -> Result<(Value, u32), CallError> {
         match self.send_commit(call.by_hash(), is_importing).await {
             Err(CallError::NoScript) => self.send_commit(call.by_code(), is_importing).await,
@@ -122,6 +125,7 @@ impl RedisServer {
             }
             replies
         };
+        // The script's own error, such as `READONLY`, can also show that the connection must be replaced.
         if let Ok([Err(CallError::Failed(failure)), ..]) = replies.as_deref() {
             self.on_failure(&shared, failure);
         }

@@ -1,4 +1,4 @@
-//! The primary probe: checks that a server would accept a write, before a node trusts a read from it.
+//! Probes whether a server is a primary: checks that it would accept a write, before a node trusts a read from it.
 //!
 //! A demoted server keeps its clients and still serves reads, from stale data. So every read that proves that a node is
 //! up to date follows a script that declares writes but makes none. Redis runs that script only if it would accept a
@@ -53,7 +53,7 @@ pub(super) fn commands(key: &str) -> [Cmd; COMMAND_COUNT] {
     [script(key), role]
 }
 
-/// Interprets the replies to [`commands`].
+/// Interprets the replies to [`commands`]. `peer` names the server in error messages.
 pub(super) fn evaluate(
     peer: &str,
     is_cluster: bool,
@@ -69,6 +69,7 @@ pub(super) fn evaluate(
         Err(CallError::Failed(failure)) => {
             return ProbeOutcome::Refused {
                 error: failure.error,
+                // Among error replies, only `READONLY` sets this flag, and only a replica sends that.
                 demoted: failure.is_connection_broken,
             };
         }

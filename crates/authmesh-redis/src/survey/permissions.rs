@@ -12,9 +12,10 @@ const SCRATCH_TTL_SECONDS: usize = 60;
 
 /// Every command that the adapter and its scripts send, in a harmless form on the survey's own keys. This is the list
 /// in the crate's documentation, without what the survey itself needs (`hello`, `info`) and what a node can do without
-/// (`client|setinfo`).
+/// (`client|setinfo`). Each command comes with its name in an ACL.
 fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     let key = |suffix: &str| format!("{key_prefix}{suffix}");
+    // `bell` is a pub/sub channel.
     let (stream, hash, value, notification) = (key("log"), key("hash"), key("value"), key("bell"));
     let mut commands: Vec<(&'static str, Vec<&str>)> = vec![
         ("ping", vec!["PING"]),
@@ -61,6 +62,7 @@ fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     commands.collect()
 }
 
+/// `keys` builds the names of Redis keys: `survey()` is the prefix of scratch keys, and `root()` that of all keys.
 pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, is_cluster: bool) -> Result<Permissions, Silent> {
     let key_prefix = keys.survey();
     let mut whoami = redis::cmd("ACL");

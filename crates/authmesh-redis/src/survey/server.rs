@@ -69,6 +69,7 @@ pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys) -> Result<Se
         clock_ahead_millis: clock.map(|(offset, _)| offset),
         clock_uncertainty: clock.map(|(_, uncertainty)| uncertainty).unwrap_or_default(),
         permissions,
+        // Later steps of the survey fill in which calls the server rejects.
         refusal: None,
         limitations: Vec::new(),
     })

@@ -68,8 +68,9 @@ pub(crate) async fn run(
 
     let credential = format!("dev-{}", random::hex::<12>().map_err(ServeError::new)?);
     let (admin_token, operators) = admin_credentials(&credential)?;
-    let cluster = Arc::new(memory::Cluster::new());
-    let (ring, tokens_ring) = (random_key_ring()?, random_key_ring()?);
+    let in_memory_redis = Arc::new(memory::Cluster::new());
+    let (cluster_ring, tokens_ring) = (random_key_ring()?, random_key_ring()?);
+    // The database of token records: the API keys and sessions that authmesh itself issues.
     let database = TempDatabase::new().await?;
     // The tokens that authmesh itself issues have the first node's URL as their issuer. That node serves their JWKS.
     let mut tokens_issuer = None;
@@ -89,7 +90,7 @@ pub(crate) async fn run(
         let builder = builder.tokens(&table, tokens_issuer, AUDIENCE);
         let builder = match &redis {
             Some(redis) => builder.join(redis.adapter()?),
-            None => builder.join(Arc::clone(&cluster)),
+            None => builder.join(Arc::clone(&in_memory_redis)),
         };
         let adapter = if gossip { Some(gossip_adapter(&seeds)?) } else { None };
         let builder = match &adapter {
@@ -98,13 +99,14 @@ pub(crate) async fn run(
         };
         let mesh = builder
             .address(forward_url.trim_start_matches("http://"))
-            .key_ring(ring.clone())
+            .key_ring(cluster_ring.clone())
             .issuer(
                 &issuer_url,
                 Arc::new(key_source(&issuer_url)?),
                 Rules::for_audiences([AUDIENCE]).named_claim("tenant", "/tenant"),
             )
             .meter(metrics.meter())
+            // Logs up to 10 rejected requests per minute and reason.
             .log_refusals(10)
             .start()
             .await
@@ -180,8 +182,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Returns the admin token and the operators. `AUTHMESH_ADMIN_TOKEN` sets the admin token, but must not be printed.
-/// The printed commands use the credential `generated` instead, so that one is always accepted too.
+/// Returns the admin token and the operators (named users of the admin API). The printed commands use `generated`.
+/// If `AUTHMESH_ADMIN_TOKEN` sets the admin token, which must not be printed, `generated` belongs to an operator.
 fn admin_credentials(generated: &str) -> Result<(Secret, Vec<Operator>), ServeError> {
     let credential = Secret::new(generated).map_err(ServeError::new)?;
     match std::env::var("AUTHMESH_ADMIN_TOKEN") {

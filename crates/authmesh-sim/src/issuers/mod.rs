@@ -3,7 +3,9 @@
 //!
 //! This simulation is separate from the cluster simulation and far smaller, so that it can play every refresh of a
 //! month. Users arrive all the time: often in the minute after an event, and rarely in between. A
-//! *generation* is the cluster-wide version number of an issuer's JWKS, which nodes announce to each other.
+//! *generation* is the cluster-wide version number of an issuer's JWKS, which nodes announce to each other. An *action*
+//! is a request that a node's JWKS refresh sends to Redis, to the issuer or to another node. A `CacheId` is a node and
+//! an issuer. `KeyRules` are the protocol's rules, which a run can disable to show that the checks notice.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -130,7 +132,7 @@ struct KeyWorld {
 }
 
 impl KeyWorld {
-    fn new(seed: u64, plan: &KeyPlan, rules: KeyRules, keep_text: bool) -> Self {
+    fn new(seed: u64, plan: &KeyPlan, rules: KeyRules, records_trace_text: bool) -> Self {
         let mut rng = Rng::new(seed);
         let issuers: Vec<Issuer> = plan
             .issuers
@@ -155,7 +157,7 @@ impl KeyWorld {
             now: 0,
             nodes: (0..plan.nodes).map(&mut node).collect(),
             rng,
-            trace: Trace::new(keep_text),
+            trace: Trace::new(records_trace_text),
             has_redis: plan.has_redis,
             has_gossip: plan.has_gossip,
             l2: vec![L2State::default(); issuers.len()],
@@ -169,6 +171,7 @@ impl KeyWorld {
             sequence: 0,
         };
         let (nodes, issuers, has_redis, has_gossip) = (plan.nodes, &plan.issuers, plan.has_redis, plan.has_gossip);
+        // The 1 only distinguishes this kind of event in the hash of the trace.
         world.trace.record(0, &[Topic::World], 1, || {
             format!("{nodes} nodes; max-age {issuers:?}; Redis: {has_redis}, gossip: {has_gossip}")
         });
@@ -233,6 +236,7 @@ impl KeyWorld {
         }
     }
 
+    /// Schedules an event.
     fn after(&mut self, wait: Nanos, event: KeyEvent) {
         self.sequence += 1;
         self.queue.insert((self.now + wait, self.sequence), event);
@@ -271,6 +275,7 @@ impl KeyWorld {
         self.trace.record(self.now, &[Topic::Key(issuer)], id.node as u64, text);
     }
 
+    /// Sends a request to Redis.
     fn send(&mut self, action_id: ActionId, op: KeyOp) {
         let wait = self.draw_latency();
         self.after(wait, KeyEvent::Redis(action_id, op));
@@ -354,6 +359,7 @@ impl KeyWorld {
         self.announce_to_all(id.issuer);
     }
 
+    /// Gives a node an announcement, and lets it react if that is news.
     fn learn(&mut self, id: CacheId, announced: Announcement) {
         let merged = self.merge(self.cache(id).announced, announced);
         if core::mem::replace(&mut self.cache_mut(id).announced, merged) != merged {

@@ -19,7 +19,7 @@ pub enum PlanEvent {
     Withdraw(usize),
     /// An operator runs `authmesh warm` at some node, which fetches the JWKS at once.
     Warm(usize),
-    /// An issuer fails with this behavior for this long.
+    /// An issuer fails in this way (`Behavior`) for this long.
     Fault(usize, Behavior, u64),
     /// An issuer serves one stale JWKS, without the newest key.
     Lag(usize),
@@ -34,6 +34,7 @@ pub enum PlanEvent {
     /// Redis is unavailable for this long.
     RedisDown(u64),
     RedisEmptied,
+    /// A backup of Redis is taken.
     Backup,
     /// Redis is restored from the backup.
     Restored,
@@ -126,6 +127,7 @@ impl KeyPlan {
         }
     }
 
+    /// Picks a fault of one node at the time `at`. For a clock jump, it also plans the later correction.
     fn random_node_fault(&mut self, at: u64, rng: &mut Rng) -> PlanEvent {
         let node = rng.index(self.nodes);
         match rng.below(10) {

@@ -1,7 +1,8 @@
 //! Tracks the members that have stopped or were removed, and when the other nodes may rightly keep waiting for them.
 //!
 //! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. An `Excuse` is a documented
-//! limitation that explains a failed check.
+//! limitation that explains a failed check. A *host* is the simulated machine of one node, and has that node's index.
+//! A *window* is a group of planned events. `has_log` says whether the cluster has Redis.
 
 use std::collections::BTreeMap;
 
@@ -68,6 +69,7 @@ impl World {
     pub(super) fn excuse_for_waiting(&self, node: usize, member: Origin) -> Option<Excuse> {
         let ended = self.departures.ended.get(&member)?;
         let host = &self.hosts[ended.host];
+        // A new run at the same address shows the other nodes that the old run is over.
         let has_restarted = host.replacements == ended.replacements && self.is_alive((ended.host, host.run));
         let mut witnesses = self.departures.witnesses.get(&member).into_iter().flatten();
         if has_restarted || self.has_successor(ended.host) || witnesses.any(|run| self.is_alive(*run)) {
@@ -81,8 +83,8 @@ impl World {
             });
         }
         let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
-        // The waits below end after `redis_limit`, the time for which gossip alone keeps nodes coherent. A short wait
-        // is over before the simulation ends, so it excuses nothing.
+        // In the cases below, a node waits for a dead member for `redis_limit`, the time for which gossip alone keeps
+        // nodes coherent. A short wait is over before the simulation ends, so it excuses nothing.
         if self.scenario.gossip.as_ref()?.redis_limit.as_secs() < 60 {
             return None;
         }
@@ -96,8 +98,8 @@ impl World {
             .hosts
             .iter()
             .filter(|host| host.node.is_some() && host.joined.is_some());
-        let is_majority = dead_members.count() >= survivors.count().max(2);
-        (self.departures.lost_data && is_majority).then_some(Excuse::SilentMajority)
+        let are_half_dead = dead_members.count() >= survivors.count().max(2);
+        (self.departures.lost_data && are_half_dead).then_some(Excuse::SilentMajority)
     }
 
     /// When an operator removed the node that runs on this host.

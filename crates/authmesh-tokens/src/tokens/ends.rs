@@ -1,4 +1,6 @@
 //! Revokes tokens: first on all nodes (the mesh), then in the database table. To "end" a row is to set its `ended_at`.
+//!
+//! An *owner* is the user that a token belongs to. A *cutoff* is the issue time up to which a revocation covers tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,8 @@ pub struct Ended {
     pub confirmed: bool,
 }
 
-/// Logs the revocation to the audit trail. After a restore, `authmesh tokens restored` repeats logged revocations.
+/// Logs the revocation to the audit trail. After the database is restored from a backup,
+/// `authmesh tokens restored` repeats the logged revocations.
 pub(super) fn audit_key_end(id: TokenId, cause: &'static str) {
     tracing::info!(target: "authmesh::audit", %id, of = API_KEY, cause, "revoked an API key");
 }
@@ -39,7 +42,8 @@ impl Tokens {
     /// Revokes a token. From now on every node rejects the API key, or the access tokens of the session. The call is
     /// idempotent.
     ///
-    /// Cancel safety: the token is rejected for a day, but the table may not be updated yet. Repeat the call.
+    /// Cancel safety: if cancelled, the token may be rejected only for a day, because the table was not updated. Repeat
+    /// the call.
     ///
     /// # Errors
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
@@ -75,7 +79,8 @@ impl Tokens {
     /// Whether this node knows a revocation of exactly this API key or session.
     fn is_revoked_in_mesh(&self, id: TokenId) -> bool {
         let (inner, id) = (&self.0, id.to_string());
-        // With an issue time of 0, a revocation matches whatever its cutoff is.
+        // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer. With an issue
+        // time of 0, a revocation matches whatever its cutoff is.
         let is_revoked = |issuer, kind| inner.mesh.revoked_by(issuer, 0, &[(kind, id.as_bytes())]).is_some();
         is_revoked(&inner.api_key_issuer, ScopeKind::JwtId) || is_revoked(inner.signing.issuer(), ScopeKind::Session)
     }
@@ -102,6 +107,7 @@ impl Tokens {
             }
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
+        // `write` runs the change, and invalidates the owner's cached records.
         self.0.cache.write(&owner, swap).await
     }
 

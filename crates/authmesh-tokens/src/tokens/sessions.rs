@@ -15,7 +15,7 @@ use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{Brand, TokenId, Value, ValueKind, random};
 
 const MAC_PURPOSE: &str = "refresh token";
-/// A refresh token holds the session ID, its parent's tag, its own tag, and the first half of the MAC.
+/// A refresh token holds the session ID, its parent's (predecessor's) tag, its own tag, and the first half of the MAC.
 const REFRESH_TOKEN_BYTES: usize = 16 + 8 + 8 + 16;
 
 impl Tokens {
@@ -82,6 +82,7 @@ impl Tokens {
             }
             let old_access = RowData::from_row(&row).access;
             let access = match (changes.clone(), old_access.clone()) {
+                // Settings that `changes` leaves out keep their old values.
                 (Some(changes), Some(old_access)) => Some(changes.or(old_access)),
                 // Without an audience the server signs no access token, so the changes would not describe any token.
                 (changes, None) => changes.filter(|changes| changes.audience.is_some()),
@@ -96,6 +97,7 @@ impl Tokens {
             let Some(Secret::Session(chain)) = Secret::from_row(&row) else {
                 return Err(Error::unavailable("the row of a session is damaged"));
             };
+            // `None` means reuse. A token that was replaced only recently does not count as reused.
             let Some((new_chain, replaced)) = recently_replaced(&row).advance(chain, tags, now, random()?) else {
                 tracing::warn!(
                     target: "authmesh::audit",
@@ -107,7 +109,8 @@ impl Tokens {
                 return Err(Error::Refused(Refusal::Copied));
             };
             let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;
-            // A plain retry needs no write. The row lists the ring keys that its tokens' MACs depend on.
+            // The row lists the ring keys that its tokens' MACs depend on. A retry that changes neither that list, the
+            // chain nor the settings needs no write.
             let row = match new_chain == chain && access == old_access && MacKeys::contains(&row, next_mac_key) {
                 true => row,
                 false => {

@@ -11,6 +11,7 @@ use super::{AuthRejection, NoClaims};
 pub use crate::caller::Auth;
 use crate::head::RequestHead;
 
+/// Returns the caller, or rejects the request. `max_age` limits the age of a cached verdict.
 pub(super) async fn require_auth<C>(parts: &Parts, max_age: Option<Duration>) -> Result<Auth<C>, AuthRejection>
 where
     C: DeserializeOwned + Send + Sync + 'static,

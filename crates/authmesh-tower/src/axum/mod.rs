@@ -80,8 +80,9 @@ pub struct AuthRejection {
 impl AuthRejection {
     fn new(rejection: Rejection, parts: &Parts) -> Self {
         let head = RequestHead::from(parts);
+        // The `RequestScope` (not an OAuth scope) lists the guards, one for each layer that has admitted the request.
+        // The innermost guard's `MapRejection` builds the response.
         let response = match RequestScope::of(&head).and_then(RequestScope::innermost) {
-            // The guard of the innermost authmesh layer has the `MapRejection`.
             Some(guard) => guard.respond(&rejection, &head),
             None => respond::respond(&Standard, &rejection, &head),
         };

@@ -9,8 +9,8 @@
 //! let refunds = staff.and(RoutePolicy::authenticated().scopes_all(["orders:refund"]).sensitive());
 //! assert!(refunds.build().is_ok());
 //!
-//! let odd = RoutePolicy::public().scopes_all(["orders:refund"]);
-//! assert!(odd.build().is_err(), "a public route reads no token, so it cannot require a scope");
+//! let invalid = RoutePolicy::public().scopes_all(["orders:refund"]);
+//! assert!(invalid.build().is_err(), "a public route reads no token, so it cannot require a scope");
 //! ```
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ pub enum PolicyError {
     /// [`RoutePolicy::roles_at_claim`] is not followed by a role requirement.
     #[error("roles_at_claim({0:?}) applies to no roles: call it before roles_any and roles_all")]
     NoRolesFollow(String),
-    /// The fraction of requests that should use the cache is not between 0 and 1.
+    /// The fraction of requests that should use the cache is not between 0 and 1. Contains the rejected value.
     #[error("the share of the traffic must be between 0 and 1, not {0}")]
     NotAShare(String),
 }
@@ -246,6 +246,7 @@ impl RoutePolicy {
         if self.deferred_error.is_some() {
             return self.deferred_error.clone();
         }
+        // `of_the_token`: the policy requires more than a valid token.
         if self.demands.public && self.demands.of_the_token() {
             return Some(PolicyError::PublicWithDemands);
         }
@@ -363,7 +364,7 @@ impl Demands {
         }
     }
 
-    /// Checks that each required claim is a named claim of at least one issuer.
+    /// Checks that each required claim is a named claim of at least one issuer. Every issuer has `roles` by default.
     pub(crate) fn check_names(&self, verifier: &Verifier) -> Result<(), PolicyError> {
         let issuers = &verifier.policy().issuers;
         let is_known = |name: &str| {

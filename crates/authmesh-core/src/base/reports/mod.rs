@@ -73,7 +73,8 @@ impl Reports {
         self.repairs.lock().add(now, event, channel);
     }
 
-    /// Whether a line may be logged now. If not, the line is counted as omitted.
+    /// Whether a line may be logged now, with a limit of `per_minute` for each topic and reason. If not, the line is
+    /// counted as omitted.
     pub(crate) fn admits(&self, now: Moment, topic: Topic, reason: &'static str, per_minute: u32) -> bool {
         self.limiter.lock().admits(now, topic, reason, per_minute)
     }

@@ -13,7 +13,7 @@ const BULLETS: [char; 14] = ['-', '*', '+', '•', '‣', '◦', '▪', '·', '�
 const MIN_OWN_TOKEN_SUFFIX: usize = 55;
 
 /// The distinct forms of an ID that can be revoked: as given, percent-decoded, cleaned, and both. The last one is most
-/// likely what the caller meant.
+/// likely what the caller meant. Omits forms that are empty, or longer than a revoked value may be.
 #[must_use]
 pub fn forms(input: &str) -> Vec<String> {
     let cleaned = cleaned(input);

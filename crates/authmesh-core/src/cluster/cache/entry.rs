@@ -94,7 +94,8 @@ impl std::fmt::Debug for Entry {
 #[derive(Debug, Clone, Copy)]
 #[repr(C)]
 pub(crate) struct EntrySummary {
-    /// Whether the value is refreshed before it expires, so that nodes may hold different valid values.
+    /// Whether the value is refreshed before it expires, so that nodes may hold different valid values. Only the
+    /// provider's responses are. They have their own invalidation versions, which this flag also selects.
     pub(crate) renews: bool,
     /// The keyed digest of the encoded value.
     pub(crate) digest: Digest,

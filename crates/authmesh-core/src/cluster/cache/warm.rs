@@ -1,6 +1,7 @@
 //! Cache warming: reads many entries from L2 into L1. Either the caller lists the keys, or another node (a *member*)
 //! lists its most used (*hottest*) entries. A member sends only entry *names*, which are hashes of keys. The values are
-//! read from L2 like any other, so wrong names only cost some reads.
+//! read from L2 like any other, so wrong names only cost some reads. A *namespace* is one named cache of the user's
+//! data, such as `profiles`.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
@@ -70,7 +71,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             .take(MAX_KEYS)
             .map(|key| self.name(key.as_ref()))
             .collect();
-        self.warm_names(names).await.0
+        let (warm_count, _missing_names) = self.warm_names(names).await;
+        warm_count
     }
 
     /// Returns the number of entries that are in L1 now, and the names of the others.
@@ -83,7 +85,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             {
                 let cache = self.clone();
                 reads.spawn(async move {
-                    // An entry that was invalidated meanwhile is not stored in L1.
+                    // `find` reads L2 and fills L1. `holds` checks L1, because an entry that was invalidated meanwhile
+                    // is not stored there.
                     let is_cached = cache.find(&name).await.is_some() && cache.holds(&name);
                     (name, is_cached)
                 });
@@ -160,6 +163,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
 /// Requests the names of a member's hottest entries. `None` if the member fails or responds with invalid data.
 async fn request_hot_names(node: &Node, peer: &GossipPeer, query: &HotQuestion) -> Option<HotAnswer> {
+    // `pull` is a request over TCP, for responses that are too large for a datagram.
     let pull = node.gossip()?.pull(peer, query.encode());
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
     let answer = HotAnswer::decode(&answer, query);

@@ -1,8 +1,8 @@
 //! L1, the in-process cache.
 //!
-//! A hit checks its [thread's cache](`thread_cache`), then the [`index`]. mini-moka limits the size and evicts rows
-//! ([`pool`]). A *row* is one cached verdict or value. Each hit checks that its row was not invalidated. Only verified
-//! tokens are inserted, so invalid tokens cannot evict rows.
+//! A hit checks its [thread's cache](`thread_cache`), then the [`index`] that all threads share.
+//! mini-moka limits the size and evicts rows ([`pool`]). A *row* is one cached verdict or value. Each hit checks that
+//! its row was not invalidated. Only verified tokens are inserted, so invalid tokens cannot evict rows.
 
 mod digest;
 mod index;
@@ -29,7 +29,7 @@ pub(crate) const fn allocated(bytes: usize) -> usize {
     }
 }
 
-/// Uses the first 64 bits of a key as its hash, since keys are outputs of keyed pseudo-random functions.
+/// Uses the first 64 bits of a cache key as its hash, since cache keys are already hashes that clients cannot predict.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FirstWordHasher(u64);
 

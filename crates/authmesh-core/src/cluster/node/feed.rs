@@ -15,6 +15,7 @@ pub(crate) struct RevocationFeed {
     recent: Mutex<Recent>,
     /// Wakes the followers.
     added: watch::Sender<()>,
+    /// When the node started.
     pub(super) started_at: Now,
 }
 
@@ -35,8 +36,8 @@ impl RevocationFeed {
         }
     }
 
-    /// Adds new or extended revocations. Call this after changing the table, so that a new follower finds them in the
-    /// table or in the feed.
+    /// Adds revocations that are new, or now cover more tokens or last longer. Call this after changing the table, so
+    /// that a new follower finds them in the table or in the feed.
     pub(super) fn add(&self, keys: &[MarkKey]) {
         let mut recent = self.recent.lock();
         recent.end += keys.len() as u64;

@@ -5,6 +5,7 @@
 //!
 //! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster. A *scope* is
 //! the keyed hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness.
+//! An *epoch* identifies a stretch of a channel's log without lost writes. The *follower* reads those logs.
 
 mod codec;
 mod driver;
@@ -88,6 +89,7 @@ pub(crate) struct Node {
     pub(crate) feed: feed::RevocationFeed,
     /// Lock order: first the machine, then the revocations.
     machine: Mutex<NodeMachine>,
+    /// The statements that wait to be committed or confirmed.
     pub(crate) statements: statements::Statements,
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
@@ -186,6 +188,7 @@ impl Node {
             codec: Arc::new(parts.codec),
             validity: Validity::new(parts.is_alone, parts.mark_cap, now.boot),
             feed: feed::RevocationFeed::new(now),
+            // `AllOn` enables every rule of the protocol. Only tests turn rules off.
             machine: Mutex::new(NodeMachine::new(config, origin, AllOn, now.boot)),
             statements: statements::Statements::default(),
             extensions: parts.extensions,
@@ -291,6 +294,7 @@ impl Node {
     /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
     pub(crate) fn expiry_cutoff(&self) -> Unix {
         let now = self.now();
+        // `past_before` is the machine's own cutoff. `GRACE` is the hour for which expired revocations are kept.
         let cutoff = match self.machine().past_before(now) {
             // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
@@ -351,7 +355,8 @@ impl Node {
 
     /// Calls L2 with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
     ///
-    /// If L2 hangs, only the first requests wait for it. Later requests skip L2 until the log responds again.
+    /// If L2 hangs, only the first requests wait for it. Later requests skip L2 until a read of the revocation log,
+    /// which is in the same Redis, succeeds.
     pub(crate) async fn call_l2<T>(
         &self,
         operation: &'static str,
@@ -599,6 +604,7 @@ impl Node {
         self.validity.revocations.write()
     }
 
+    /// The revocation that covers the token (`Voided`), if there is one.
     pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<Voided> {
         let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
         self.revocations().check_claims(token.scopes, read_claims)
@@ -609,6 +615,7 @@ impl Node {
         let keys: Vec<MarkKey> = marks.iter().map(|mark| mark.key).collect();
         let mut revocations = self.revocations_mut();
         for mark in marks {
+            // Also applies a revocation that has recently expired, in case the clock is wrong.
             revocations.apply_kept(now, mark, &self.codec.namer);
         }
         drop(revocations);
@@ -628,6 +635,7 @@ impl SharedState for Node {
 
     fn invalidate(&self, invalidation: Invalidation) {
         let validity = &self.validity;
+        // A `slot` selects one of the version counters. `Lost` variants mean that Redis may have lost an invalidation.
         match invalidation {
             Invalidation::Entry(name) => {
                 validity.versions.bump(name.slot());
@@ -673,7 +681,7 @@ impl SharedState for Node {
             true => Standing::default(),
             false => standing,
         };
-        // Store the flags before the lease, because callers that the lease change wakes read them.
+        // Store the flags before the lease: a change of the lease wakes callers, which then read the flags.
         let lease_end = standing.coherent_until.as_nanos();
         let (loaded, lease_end) = self.joining.withhold_while_others_write(standing.loaded, lease_end);
         validity.loaded.store(loaded, Ordering::Release);

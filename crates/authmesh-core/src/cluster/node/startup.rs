@@ -35,7 +35,8 @@ pub(super) struct Startup(OnceLock<StartupHold>);
 struct StartupHold {
     /// The evidence that revocations exist, and how to start without them.
     cause: String,
-    /// The node keeps waiting even after it has loaded revocations from Redis or a member.
+    /// The node keeps waiting even after it has loaded revocations from Redis or a member. Only a
+    /// [`SnapshotState::Foreign`] snapshot causes this.
     is_permanent: bool,
 }
 
@@ -55,8 +56,8 @@ impl Node {
             (_, None) => return,
             // No other node can have revoked anything.
             (SnapshotState::Complete { .. }, Some(_)) if is_alone => return,
-            // The node may bootstrap an empty Redis from its snapshot. It waits for an unreachable Redis, which may
-            // have newer revocations.
+            // The node may *bootstrap* an empty Redis: create the logs there, with the revocations of its snapshot. It
+            // waits for an unreachable Redis, which may have newer revocations.
             (SnapshotState::Complete { is_empty }, Some(cause)) => (cause, !is_empty),
             (SnapshotState::Absent, Some(cause)) => (cause, false),
         };

@@ -1,6 +1,7 @@
 //! Reads and writes the file with a node's revocations (*marks*), in the format of [`authmesh_proto::snapshot`]. The
 //! file is replaced atomically. Between replacements, new revocations are appended as further snapshots. A snapshot
-//! consists of a header and encrypted *parts*, each with up to [`MARKS`] revocations.
+//! consists of a header and encrypted *parts*, each with up to [`MARKS`] revocations. A `Sealer` encrypts (*seals*) and
+//! decrypts (*opens*) the parts, which are bound to the snapshot's random ID and to their number.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
@@ -21,9 +22,9 @@ pub(super) fn write(
     path: &Path,
     sealer: &Sealer,
     random: impl FnMut(&mut [u8]),
-    marks: impl Iterator<Item = Vec<Mark>>,
+    groups: impl Iterator<Item = Vec<Mark>>,
 ) -> io::Result<usize> {
-    replace_file(path, ".tmp", 0o600, |file| write_snapshot(file, sealer, random, marks))
+    replace_file(path, ".tmp", 0o600, |file| write_snapshot(file, sealer, random, groups))
 }
 
 /// Adds revocations to a complete file. After an error, the file has to be replaced before anything else is appended.
@@ -111,9 +112,9 @@ fn read_snapshot(file: &mut impl Read, sealer: &Sealer, on_marks: &mut impl FnMu
         if length > MAX_PART {
             return Err(SnapshotError::Wire(WireError::Malformed).into());
         }
-        let mut envelope = vec![0; length];
-        file.read_exact(&mut envelope)?;
-        let part = Part::open(sealer, &id, number, &envelope)?;
+        let mut sealed_part = vec![0; length];
+        file.read_exact(&mut sealed_part)?;
+        let part = Part::open(sealer, &id, number, &sealed_part)?;
         on_marks(part.marks);
         if part.last {
             return Ok(());

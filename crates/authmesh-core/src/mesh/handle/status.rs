@@ -1,4 +1,5 @@
-//! A node's statistics and health. In names, *marks* are revocations, and `extended` ones use a claim or two values.
+//! A node's statistics and health. In names, *marks* are revocations. An *extended* revocation matches tokens by a
+//! claim, or by two values at once, such as a subject and a client. The *generic cache* holds the user's own data.
 
 use std::collections::BTreeMap;
 

@@ -18,14 +18,16 @@ const MAX_COUNTER_DELAY: Duration = Duration::from_secs(1);
 /// before they commit it.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(8);
 /// How many times a difference is checked again during the settle time.
-const RECHECKS: u32 = 4;
+const CHECKS_PER_SETTLE_TIME: u32 = 4;
 /// How many differences each comparison tracks.
 pub(super) const MAX_TRACKED: usize = 200;
 
 /// The differences that have not disappeared yet.
 #[derive(Default)]
 struct Suspects {
+    /// Verdicts that L1 still serves although they are revoked.
     in_l1: Vec<marks::MissedRevocation>,
+    /// Between the values in L1 and those in L2.
     in_l2: Vec<level2::L2Mismatch>,
     /// Between this node's revocation table and that in Redis.
     in_table: Vec<table::TableMismatch>,
@@ -76,11 +78,13 @@ impl Suspects {
 }
 
 impl Observer {
+    /// Runs one round. `observation` says how much to sample, and sets the settle time.
     pub(super) async fn round(&self, observation: Observation) -> Report {
         let (shared, node) = (&self.shared, &self.shared.node);
-        let (started, began) = (node.now(), Instant::now());
-        let coherent = node.coherence_at(started.boot).is_coherent();
+        let (started_at, stopwatch) = (node.now(), Instant::now());
+        let coherent = node.coherence_at(started_at.boot).is_coherent();
         let sample = sample::take(shared, observation.sample).await;
+        // `failure_count`: the requests to Redis and to other nodes that failed.
         let (mut checked, mut failure_count) = (Checked::default(), 0);
         let mut suspects = Suspects {
             in_l1: marks::compare(node, &sample.verdicts, &mut checked),
@@ -95,7 +99,7 @@ impl Observer {
         let initial_count = suspects.len();
         let (compared_at, mut findings) = (Instant::now(), Vec::new());
         while suspects.len() > 0 {
-            tokio::time::sleep((observation.settle / RECHECKS).max(MAX_COUNTER_DELAY)).await;
+            tokio::time::sleep((observation.settle / CHECKS_PER_SETTLE_TIME).max(MAX_COUNTER_DELAY)).await;
             suspects.recheck(shared).await;
             suspects.collect_lasting(node, compared_at.elapsed(), observation.settle, &mut findings);
         }
@@ -108,8 +112,8 @@ impl Observer {
         (0..in_flight).for_each(|_| node.counters.observed_in_flight.add());
         Report {
             node: node.name.clone(),
-            at: started.wall,
-            took_ms: millis(began.elapsed()),
+            at: started_at.wall,
+            took_ms: millis(stopwatch.elapsed()),
             settle_ms: millis(observation.settle),
             coherent,
             checked,

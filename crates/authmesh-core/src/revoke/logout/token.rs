@@ -21,6 +21,7 @@ pub(super) struct Logout {
     pub(super) kind: ScopeKind,
     pub(super) value: Box<str>,
     pub(super) issued_at: Unix,
+    /// Whether the token has a `sub` claim, even if only its session is revoked.
     pub(super) has_subject: bool,
     /// Whether the rules ask to revoke the whole subject ([`LogoutRules::whole_subject`]).
     pub(super) wants_subject: bool,

@@ -1,7 +1,7 @@
 //! The circuit breaker of a provider. It reads no clock: callers pass in the time and the jitter.
 //!
 //! While it is closed, all requests pass. After several failures in a row it opens: then it lets through one probe at a
-//! time, after a wait that doubles with every failure.
+//! time, after a random wait whose upper limit doubles with every failure.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Checks that the sender of a bound token has the key or certificate.
+//! Checks that the sender of a bound token has the key or certificate. A `Presentation` is the token together with
+//! the parts of the request that prove possession: the DPoP header, the method, the URI and the client certificate.
 
 use super::nonce;
 use super::presentation::{Header, Presentation, Scheme};
@@ -24,7 +25,8 @@ impl Presentation<'_> {
         dpop: &DpopRules,
         replays: &ReplayCache,
     ) -> Result<(), VerifyError> {
-        // `jkt` is the thumbprint of the token's DPoP key, and `x5t_s256` that of its client certificate.
+        // `jkt` is the thumbprint of the token's DPoP key, and `x5t_s256` that of its client certificate. A token
+        // with a key is rejected (`Bound`) if the rules turn DPoP off, or if it is sent as a bearer token.
         match binding.jkt() {
             Some(_) if !dpop.accepted || self.scheme == Scheme::Bearer => return Err(VerifyError::Bound),
             None if self.scheme == Scheme::Dpop => return Err(VerifyError::NotBound),
@@ -35,10 +37,10 @@ impl Presentation<'_> {
             result.map_err(VerifyError::CertificateMismatch)?;
         }
         let Some(jkt) = binding.jkt() else { return Ok(()) };
-        let value = match self.proofs {
+        let proof_jwt = match self.proofs {
             Header::None => return Err(ProofError::Missing.into()),
             Header::Several => return Err(ProofError::Several.into()),
-            Header::One(value) => value,
+            Header::One(proof_jwt) => proof_jwt,
         };
         let now = node.now();
         let expected = ExpectedProof {
@@ -49,7 +51,7 @@ impl Presentation<'_> {
             max_skew: node.max_skew,
             now: now.wall,
         };
-        let proof = proof::check(value, &expected)?;
+        let proof = proof::check(proof_jwt, &expected)?;
         if dpop.require_nonce {
             let nonces = node.codec.nonces();
             let is_valid = |sent_nonce: &str| nonce::is_valid(&nonces, dpop, sent_nonce, now.wall, node.max_skew);

@@ -114,14 +114,15 @@ impl InactiveMarkers {
         }
     }
 
-    /// The value of the marker in Redis, which changes whenever a node sets it. `None`: no marker, or no response.
+    /// The marker's counter in Redis, which changes whenever a node sets the marker. `None`: no marker or no response.
     pub(super) async fn read_shared(&self, token: &SignedToken<'_>) -> Option<i64> {
         let (store, delete) = (&self.node.ports.store, false);
         let read = store.counter(self.counter_name(&token.digest), delete);
         self.node.call_l2("read", read).await?
     }
 
-    /// Removes the marker from Redis. If its value is no longer `expected`, a node has set it again, so it is restored.
+    /// Removes the marker from Redis. `expected` is its counter from before the call to the provider. If the counter
+    /// has changed, a node has set the marker again meanwhile, so it is restored.
     pub(super) async fn clear_shared(&self, token: &SignedToken<'_>, expected: Option<i64>) {
         if expected.is_none() {
             return;
@@ -164,7 +165,8 @@ impl InactiveMarkers {
         };
         let is_new = self.local.lock().insert(token.digest, marker, now.wall);
         if is_new {
-            // Invalidates the token's verdicts on this node, under every policy.
+            // Increments the invalidation version of the provider's response. That invalidates the token's verdicts on
+            // this node, under every policy.
             self.node.validity.versions.bump(marker.response.slot());
         }
         Some((marker, is_new))

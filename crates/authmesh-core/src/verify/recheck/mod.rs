@@ -1,5 +1,6 @@
 //! Rechecks: the node verifies a token's signature itself, and confirms with the provider that the token is still
-//! active. This detects changes that cause no revocation, such as a disabled user.
+//! active. This detects changes that cause no revocation, such as a disabled user. An `Upstream` is the provider's
+//! introspection or userinfo endpoint, together with the cache of its responses.
 //!
 //! ```text
 //! verdict -> schedule -> upstream cache (L1, L2, single flight, breaker) -> source -> provider
@@ -43,7 +44,6 @@ const TARGET: &str = "authmesh::recheck";
 /// Rechecks the tokens of one issuer.
 #[derive(Debug)]
 pub(crate) struct Rechecker {
-    /// The provider, with the cache of its responses.
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) markers: Arc<InactiveMarkers>,
     pub(crate) lag: LagGauge,
@@ -116,7 +116,7 @@ impl Rechecker {
         self.has_result.store(true, Ordering::Relaxed);
     }
 
-    /// Counts an inactive token. Warns if it is the node's first result, because the setup may be wrong.
+    /// Counts an inactive token. Warns if no recheck had a result before, because the setup may then be wrong.
     pub(crate) fn count_inactive(&self, node: &Node, token: &[u8]) {
         node.counters.rechecks_inactive.add();
         if !self.has_result.swap(true, Ordering::Relaxed)

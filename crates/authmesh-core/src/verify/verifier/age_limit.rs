@@ -61,7 +61,7 @@ impl TemporaryLimit {
 }
 
 impl VerifierState {
-    /// Whether new verdicts are cached. They are not while the maximum age is zero.
+    /// Whether new verdicts are cached. A maximum age of zero turns caching off.
     pub(super) fn keeps_verdicts(&self) -> bool {
         self.temporary_limit.max_age_at(self.now()) != Some(Duration::ZERO)
     }

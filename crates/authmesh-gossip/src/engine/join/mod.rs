@@ -1,8 +1,8 @@
 //! Addresses where other nodes may be, and when to contact them.
 //!
-//! The node keeps an address while a seed resolves to it, while it belongs to a member, and for a while after it was
-//! *suggested*, which means found in a member's registration in Redis. Pods behind a DNS name come and go, and their
-//! old addresses must not crowd out new ones.
+//! The node keeps an address while a *seed* (a configured host name or address) resolves to it, while it belongs to a
+//! member, and for a while after it was *suggested*, which means found in a member's registration in Redis. Pods behind
+//! a DNS name come and go, and their old addresses must not crowd out new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ const JOINED_BATCH: usize = 3;
 /// Why the node keeps an address. An address without a reason is forgotten, unless it belongs to a member.
 #[derive(Debug, Default)]
 struct Reasons {
-    /// The seeds (configured host names or addresses) whose latest DNS lookup returned the address, by index.
+    /// The seeds whose latest DNS lookup returned the address, by index.
     seeds: BTreeSet<usize>,
     suggested_at: Option<Moment>,
 }
@@ -133,7 +133,7 @@ impl AddressBook {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// For each address of a seed, the node that answers there, if known.
+    /// For each address of a seed, the node that answers there, if known. `me` is the ID of this node's run.
     pub(crate) fn seed_origins(&self, me: Origin) -> Vec<Option<Origin>> {
         let seed_addresses = self.addresses.iter().filter(|(_, reasons)| !reasons.seeds.is_empty());
         let responder = |address: &SocketAddr| match *address == self.own_address || self.aliases.contains(address) {

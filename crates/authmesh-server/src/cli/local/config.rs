@@ -59,6 +59,7 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
             }
             // Without a key ring file, a node generates a key ring beside its snapshot of revocations (`marks`).
             let has_ring = loaded.config.cluster.key_ring_file.is_some() || loaded.config.marks.snapshot.is_some();
+            // The secrets of `server.clients` and `server.followers` are derived from the key ring.
             if !has_ring && loaded.config.server.has_secrets() {
                 io.note(
                     "warning: cluster.key_ring_file is not set, so server.clients and server.followers work only if \

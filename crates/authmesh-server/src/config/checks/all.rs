@@ -108,6 +108,7 @@ fn check_admin_listener(
     }
 }
 
+/// Checks the listener for OpenID Connect back-channel logout.
 fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let paths = (0..settings.count("issuers")).map(|index| format!("issuers[{index}].logout.client_ids"));
     let paths: Vec<String> = paths.collect();
@@ -125,9 +126,9 @@ fn check_logout(settings: &ValueMap, has_admin_api: bool, problems: &mut Diagnos
                        section [issuers.logout].";
         problems.report(settings, "logout.listen", message);
     }
-    let mut others = vec!["server.listen"];
-    others.extend(has_admin_api.then_some("admin.listen"));
-    check_port(settings, "logout.listen", &others, "logout tokens", problems);
+    let mut other_listeners = vec!["server.listen"];
+    other_listeners.extend(has_admin_api.then_some("admin.listen"));
+    check_port(settings, "logout.listen", &other_listeners, "logout tokens", problems);
 }
 
 /// Rejects two settings that name the same header for passing a claim to the protected service.
@@ -154,7 +155,8 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
     }
     let path = "server.claim_headers";
     for (number, text) in settings.list(path).iter().enumerate() {
-        if let Some(other) = header_owners.insert(normalize(&identity::parse_claim_header(text).1), path) {
+        let (_claim, header) = identity::parse_claim_header(text);
+        if let Some(other) = header_owners.insert(normalize(&header), path) {
             let message = format!("uses the same header as {other}: name another one, as in \"roles=X-Auth-Groups\".");
             problems.push(settings.location(path), format!("{path}[{number}]"), message);
         }
@@ -162,6 +164,7 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
 }
 
 fn check_issuers(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
+    // An invalid value has already been reported, and must not cause a further problem for each URL.
     let allow_http = settings.flag("danger.allow_http") || settings.is_invalid("danger.allow_http");
     let mut urls: BTreeMap<&str, usize> = BTreeMap::new();
     for index in 0..settings.count("issuers") {

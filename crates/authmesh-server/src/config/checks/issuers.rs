@@ -2,11 +2,12 @@
 //! the introspection or userinfo endpoint). With `recheck`, the provider also confirms tokens with a valid signature.
 //!
 //! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`. A
-//! *preset* supplies the settings for a known provider. Each message is printed after the path of its setting.
+//! *preset* supplies the settings for a known provider, and `preset.admin` is the URL of that provider's admin API.
+//! Each message is printed after the path of its setting and its *location*: the line or variable that set it.
 
 use std::path::Path;
 
-use authmesh::text::{self, bare};
+use authmesh::text::{self, bare as trim_and_unquote};
 use authmesh::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;
@@ -20,7 +21,10 @@ use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::{catalog, preset};
 
 /// An RSA key of 16,384 bits in PEM fits, with surrounding text.
-const MAX_KEY_BYTES: u64 = 64 << 10;
+const MAX_PRIVATE_KEY_BYTES: u64 = 64 << 10;
+
+/// The provider chooses its credentials, so any length is accepted except zero.
+const MIN_CREDENTIAL_BYTES: usize = 1;
 
 /// Stands in for the issuer's name in the SDK's messages, so that it can be stripped from them.
 const ISSUER_PLACEHOLDER: &str = "issuer";
@@ -111,6 +115,7 @@ pub(crate) fn has_sign_out(settings: &ValueMap, index: usize) -> bool {
     let has_credentials = ["client_id", "token_file"]
         .iter()
         .any(|key| settings.is_set(&path(key)));
+    // These settings list the HTTP requests that terminate the sessions of a user, or a single session.
     let has_requests = ["subject", "session"]
         .iter()
         .any(|key| !settings.list(&path(key)).is_empty());
@@ -124,7 +129,8 @@ pub(crate) fn has_sign_out(settings: &ValueMap, index: usize) -> bool {
 }
 
 fn preset_provider(index: usize, settings: &ValueMap) -> Option<Provider> {
-    preset::from_settings(index, settings)?.provider(&[]).ok()
+    let no_audiences = &[];
+    preset::from_settings(index, settings)?.provider(no_audiences).ok()
 }
 
 fn check_sign_out(
@@ -155,12 +161,12 @@ fn check_sign_out(
         return;
     }
     let has_secret = is_set("client_secret") || is_set("client_secret_file");
-    let has_key = is_set("private_key_file");
-    if is_set("client_id") && !has_secret && !has_key {
+    let has_private_key = is_set("private_key_file");
+    if is_set("client_id") && !has_secret && !has_private_key {
         let message = "is missing, and so is private_key_file: the client needs one of them to authenticate.";
         report_at(warnings, "client_id", "client_secret_file", message);
     }
-    if has_secret && has_key {
+    if has_secret && has_private_key {
         let message = "and a client secret are both set, and the client uses the key. Remove the other.";
         report_at(warnings, "private_key_file", "private_key_file", message);
     }
@@ -184,7 +190,7 @@ fn check_sign_out(
     }
     if !is_set("client_secret")
         && let Some(name) = settings.file(&sign_out_path("client_secret_file"))
-        && let Err(message) = read_secret(name, 1)
+        && let Err(message) = read_secret(name, MIN_CREDENTIAL_BYTES)
     {
         report_at(problems, "client_secret_file", "client_secret_file", &message);
     }
@@ -220,7 +226,7 @@ fn check_credentials(
             let message = "and a client are both set, but the node can use only one of them. Remove the other.";
             problems.report(settings, &token, message);
         } else if let Some(name) = settings.file(&token)
-            && let Err(message) = read_secret(name, 1)
+            && let Err(message) = read_secret(name, MIN_CREDENTIAL_BYTES)
         {
             problems.report(settings, &token, message);
         }
@@ -243,41 +249,45 @@ fn check_client(
     problems: &mut Diagnostics,
     warnings: &mut Diagnostics,
 ) {
-    let (client, key) = (path("upstream.client_id"), path("upstream.private_key_file"));
+    let (client, key_file) = (path("upstream.client_id"), path("upstream.private_key_file"));
     let (secret, file) = (path("upstream.client_secret"), path("upstream.client_secret_file"));
     if !settings.is_set(&client) {
         let message = "is missing: introspection endpoints require authentication. Set the client ID that you have \
                        registered there.";
         problems.push(settings.location(&mode_path(path, settings)), client, message);
     }
-    let (has_secret, has_file, has_key) = (settings.is_set(&secret), settings.is_set(&file), settings.is_set(&key));
+    let (has_secret, has_file, has_private_key) = (
+        settings.is_set(&secret),
+        settings.is_set(&file),
+        settings.is_set(&key_file),
+    );
     if has_secret && has_file {
         let message = "is ignored, because the variable with the secret takes precedence. Remove one of the two.";
         warnings.report(settings, &file, message);
     }
-    if has_key && (has_secret || has_file) {
+    if has_private_key && (has_secret || has_file) {
         let message = "and a client secret are both set, but the client can use only one of them. Remove the other.";
-        problems.report(settings, &key, message);
-    } else if !(has_key || has_secret || has_file) {
+        problems.report(settings, &key_file, message);
+    } else if !(has_private_key || has_secret || has_file) {
         let message = "is missing, and so is private_key_file: the client needs one of them to authenticate. Set one, \
                        or the variable with the secret itself.";
         problems.push(settings.location(&mode_path(path, settings)), file.as_str(), message);
     }
     if let (false, Some(name)) = (has_secret, settings.file(&file))
-        && let Err(message) = read_secret(name, 1)
+        && let Err(message) = read_secret(name, MIN_CREDENTIAL_BYTES)
     {
         problems.report(settings, &file, message);
     }
-    if let Some(name) = settings.file(&key)
+    if let Some(name) = settings.file(&key_file)
         && let Err(message) = read_key(name)
     {
-        problems.report(settings, &key, message);
+        problems.report(settings, &key_file, message);
     }
     let (endpoint, audience) = (path("upstream.endpoint"), path("upstream.assertion_audience"));
-    if has_key && settings.is_set(&endpoint) && !settings.is_set(&audience) {
+    if has_private_key && settings.is_set(&endpoint) && !settings.is_set(&audience) {
         let message = "is missing: with upstream.endpoint, also set the audience of the client assertion, usually the \
                        issuer.";
-        problems.push(settings.location(&key), audience, message);
+        problems.push(settings.location(&key_file), audience, message);
     }
 }
 
@@ -346,13 +356,14 @@ pub(crate) fn check_opaque(settings: &ValueMap, problems: &mut Diagnostics) {
 pub(crate) fn read_secret(path: &Path, min_bytes: usize) -> Result<Secret, String> {
     // Allow for whitespace around a secret of the maximum length.
     let limit = Secret::MAX_BYTES as u64 + 64;
-    Secret::with_min_length(bare(&source::read_text(path, limit)?), min_bytes)
+    Secret::with_min_length(trim_and_unquote(&source::read_text(path, limit)?), min_bytes)
         .map_err(|error| format!("names a file whose content {error}"))
 }
 
 /// Reads a private key from its file, as PEM or JWK.
 pub(crate) fn read_key(path: &Path) -> Result<SigningKey, String> {
-    let bytes = source::read_regular(path, MAX_KEY_BYTES).map_err(|error| format!("names a file that {error}"))?;
+    let bytes =
+        source::read_regular(path, MAX_PRIVATE_KEY_BYTES).map_err(|error| format!("names a file that {error}"))?;
     let is_jwk = text::decode(&bytes).is_ok_and(|text| text.trim_start().starts_with('{'));
     let key = match is_jwk {
         true => SigningKey::from_jwk(&bytes),

@@ -128,6 +128,7 @@ impl ValueMap {
     }
 
     /// Converts a value to the type of its field. `index` fills the `[]` in a `path` such as `issuers[].url`.
+    /// An error (*defect*) is a bug: the table of settings and the field disagree.
     pub(crate) fn typed<T: FromValue>(&self, path: &str, index: usize) -> Result<T, ConfigProblem> {
         let path = schema::numbered(path, index);
         let entry = self.entries.get(&path);

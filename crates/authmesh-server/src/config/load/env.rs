@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use authmesh::text::bare;
+use authmesh::text::bare as trim_and_unquote;
 
 use crate::config::base::problem::{Diagnostics, Location, printable_name};
 use crate::config::base::{rules, suggest};
@@ -53,7 +53,7 @@ impl Environment {
 
     /// The configuration file that `AUTHMESH_CONFIG` names.
     pub(crate) fn file(&self) -> Option<&Path> {
-        let path = self.vars.get(CONFIG_VARIABLE).map(|path| bare(path));
+        let path = self.vars.get(CONFIG_VARIABLE).map(|path| trim_and_unquote(path));
         path.filter(|path| !path.is_empty()).map(Path::new)
     }
 
@@ -94,7 +94,9 @@ pub fn process_environment() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// Overrides the values of the file with variables. Unknown variables are errors, or warnings if they are empty.
+/// Overrides the file's values in `inputs` with variables. Unknown variables are errors, or warnings if they are empty.
+///
+/// Each diagnostic has a location, the path of its setting (empty if there is none) and a message.
 pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     // For each repeated section (*group*), such as `issuers`: the indexes in use, each with its first variable.
     let mut indexes: BTreeMap<&'static str, BTreeMap<usize, Location>> = BTreeMap::new();
@@ -110,9 +112,9 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             continue;
         }
-        // `bare` strips surrounding white space and quotation marks.
-        let text = bare(value);
+        let text = trim_and_unquote(value);
         let (setting, index) = match match_variable(name, text) {
+            // For a few settings, an empty variable turns the feature off. `numbered` gives the path with its index.
             VariableMatch::Setting(setting, index) if text.is_empty() && !setting.is_off_when_empty() => {
                 inputs.empty_variables.insert(setting.numbered(index), location);
                 continue;
@@ -217,6 +219,7 @@ fn match_variable(name: &str, value: &str) -> VariableMatch {
     if NON_SETTING_VARIABLES.contains(&name) {
         return VariableMatch::Ignored;
     }
+    // Resolves an alias to the variable's main name. `None` selects the settings outside of repeated sections.
     let preferred = alias::preferred_variable(name);
     if let Some(setting) = catalog::settings_in(None).find(|setting| setting.variable(0) == preferred) {
         return VariableMatch::Setting(setting, 0);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use authmesh::text::{self, bare};
+use authmesh::text::{self, bare as trim_and_unquote};
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;
@@ -67,9 +67,9 @@ impl Operator {
 fn strip_punctuation(text: &str) -> &str {
     let text = text.trim();
     let Some(without_separator) = text.strip_suffix([',', ';']) else {
-        return bare(text);
+        return trim_and_unquote(text);
     };
-    let unquoted = bare(without_separator);
+    let unquoted = trim_and_unquote(without_separator);
     let is_token_char = |c: char| c.is_ascii_alphanumeric() || "-._~+/=:@".contains(c);
     let was_quoted = unquoted.len() < without_separator.trim().len();
     match was_quoted || unquoted.chars().all(is_token_char) {
@@ -80,13 +80,13 @@ fn strip_punctuation(text: &str) -> &str {
 
 /// Reads the operators from `admin.operators` or from the file. Errors give an entry's number, never its content.
 pub(crate) fn read(settings: &ValueMap, problems: &mut Diagnostics) -> Vec<Operator> {
-    let setting = "admin.operators_file";
-    let (setting, text) = match (settings.value("admin.operators"), settings.value(setting)) {
+    let file_setting = "admin.operators_file";
+    let (setting, text) = match (settings.value("admin.operators"), settings.value(file_setting)) {
         (Some(Value::Secret(list)), _) => ("admin.operators", text::list(list.expose()).join("\n")),
         (_, Some(Value::File(path))) => match source::read_text(path, MAX_FILE_BYTES) {
-            Ok(text) => (setting, text),
+            Ok(text) => (file_setting, text),
             Err(message) => {
-                problems.push(settings.location(setting), setting, message);
+                problems.push(settings.location(file_setting), file_setting, message);
                 return Vec::new();
             }
         },

@@ -39,7 +39,7 @@ pub(crate) fn unavailable(delay: Duration, description: &str) -> Response {
     with_retry_after(delay, response)
 }
 
-/// Rounds up to whole seconds.
+/// Adds a `Retry-After` header, rounded up to whole seconds.
 pub(crate) fn with_retry_after(delay: Duration, mut response: Response) -> Response {
     let seconds = delay.as_millis().div_ceil(1000).max(1);
     if let Ok(value) = HeaderValue::from_str(&seconds.to_string()) {

@@ -18,7 +18,7 @@ const JWKS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Startup {
-    /// Both tokens are used as one-time signals. This one is cancelled when requests stop waiting for the revocations.
+    /// Both fields are used as one-time signals. This one is cancelled when requests stop waiting for the revocations.
     serving: CancellationToken,
     /// Cancelled when the wait for the JWKS is over too.
     ended: CancellationToken,

@@ -28,12 +28,12 @@ pub(crate) struct NodeBuilder<'a> {
     metrics: &'a Metrics,
     files: &'a WatchedFiles,
     builder: Builder,
-    ring: Option<KeyRing>,
+    cluster_ring: Option<KeyRing>,
     /// The providers' management APIs, for signing users out.
     providers: Providers,
     /// A file that records which Redis has the revocations, so that the node notices if that Redis is replaced.
     redis_note: Option<RedisNote>,
-    /// The table of token records, with its own key ring. `ring` is the cluster's.
+    /// The table of token records, with its own key ring.
     table: Option<(Table, KeyRing)>,
 }
 
@@ -46,11 +46,11 @@ impl<'a> NodeBuilder<'a> {
         metrics: &'a Metrics,
         files: &'a WatchedFiles,
     ) -> Result<Self, ServeError> {
-        let ring = mesh::key_ring(config)?;
+        let cluster_ring = mesh::key_ring(config)?;
         let issuers = IssuerClients::for_node(config, files)?;
         let providers = Providers::new(&issuers)?;
-        let redis_note = RedisNote::new(config, ring.as_ref());
-        let mut builder = mesh::builder(config, &issuers, address, ring.as_ref(), metrics)?;
+        let redis_note = RedisNote::new(config, cluster_ring.as_ref());
+        let mut builder = mesh::builder(config, &issuers, address, cluster_ring.as_ref(), metrics)?;
         // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.
         if let Some(cause) = snapshot_error.or_else(|| redis_note::wait_reason(config, redis_note.as_ref()?)) {
             builder = builder.expect_revocations(cause);
@@ -67,18 +67,18 @@ impl<'a> NodeBuilder<'a> {
             metrics,
             files,
             builder,
-            ring,
+            cluster_ring,
             providers,
             redis_note,
             table,
         })
     }
 
-    /// Joins the cluster, and starts to watch the key ring files.
+    /// Joins the cluster without waiting for its revocations, and reloads the key ring files whenever they change.
     pub(crate) async fn start(self) -> Result<Node, ServeError> {
         let Self { config, files, .. } = self;
         let mesh = self.builder.start_without_waiting().await.map_err(ServeError::new)?;
-        if let Some((path, ring)) = config.cluster.key_ring_file.as_deref().zip(self.ring) {
+        if let Some((path, ring)) = config.cluster.key_ring_file.as_deref().zip(self.cluster_ring) {
             let mesh = mesh.clone();
             files.watch(Ring::file("cluster.key_ring_file", path, ring), move |Ring(ring)| {
                 mesh.set_key_ring(ring)
@@ -92,6 +92,7 @@ impl<'a> NodeBuilder<'a> {
         }
         let mut tokens = None;
         if let Some(((table, ring), settings)) = self.table.zip(config.tokens.as_ref()) {
+            // `on` attaches the table to the running node, and returns the API for issuing and revoking tokens.
             let table_handle = table.on(&mesh).await.map_err(ServeError::new)?;
             tokens = Some(table_handle.clone());
             let file = Ring::file("tokens.key_ring_file", &settings.key_ring_file, ring);

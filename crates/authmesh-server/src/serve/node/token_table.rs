@@ -14,6 +14,7 @@ pub(crate) async fn open(settings: &config::Tokens, ring: KeyRing) -> Result<Tab
         SigningAlgorithm::EdDsa => Signature::EdDsa,
     };
     let table = database::open(settings).await?.ring(ring).signature(signature);
+    // The brand is the prefix of every token that the table issues, such as `acme`.
     let table = table.brand(&settings.prefix).map_err(ServeError::new)?;
     // `imported`: whether API keys that were imported from another system are accepted.
     Ok(match settings.imported {

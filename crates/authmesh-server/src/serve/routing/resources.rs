@@ -63,6 +63,7 @@ impl Resources {
                 metadata.authorization_servers.push(issuer.clone());
             }
         }
+        // `scopes_all` and `scopes_any` are other names for the first two settings.
         for scopes in [&route.scopes, &route.any_scope, &route.scopes_all, &route.scopes_any] {
             metadata.scopes_supported.extend(scopes.iter().cloned());
         }
@@ -70,6 +71,7 @@ impl Resources {
 
     /// Returns the metadata for this path and host. Without a host, the path must match exactly one resource.
     pub(crate) fn lookup(&self, path: &str, host: Option<&str>) -> Option<Response<String>> {
+        // A trailing slash is ignored only for the resource at the root of a host.
         let path = path.strip_suffix('/').filter(|path| *path == PATH).unwrap_or(path);
         let host = host.map(normalize_host);
         let mut candidates = self.0.iter().filter(|resource| match &host {

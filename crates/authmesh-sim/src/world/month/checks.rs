@@ -2,7 +2,8 @@
 //!
 //! A *mark* is a revocation. A *lifetime guarantee* is a node's promise of how long revocations live, and is stored as
 //! a mark of the kind `KeySet`. An `Excuse` is a documented limitation that explains a failed check. An *origin* is the
-//! ID of one run of a node, and a node's *view* is the set of members that it knows.
+//! ID of one run of a node, and a node's *view* is the set of members that it knows. A *statement* is a revocation or
+//! a cache invalidation. `has_log` says whether the cluster has Redis. A `Topic` selects the trace lines for a failure.
 
 use std::collections::BTreeSet;
 
@@ -45,6 +46,7 @@ impl World {
                     message,
                 })
             };
+            // A channel is `settled` while the node has applied its log and is not repairing it.
             let unsettled = ChannelId::all().find(|id| node.machine.follower().settled(*id).is_none());
             if !node.is_coherent(self.local_time(n)) {
                 return problem("liveness: nodes become coherent again", "is not coherent".to_owned());
@@ -87,26 +89,29 @@ impl World {
 
     /// Lets all nodes audit all tables twice. The first pass may repair tables. The second must commit nothing.
     pub(super) fn stay_idle(&mut self) {
+        // Runs without new statements until everything is repaired.
         self.heal();
         self.stay_coherent(STEADY_PERIOD);
         // Members open a TCP stream only to exchange revocations, so an idle cluster must open none.
-        let mut baseline = self.network.streams;
+        let mut streams_before = self.network.streams;
         // A renewed lifetime guarantee causes traffic, so retry until none is renewed.
         for _ in 0..self.running().len() {
             let guarantees = self.guarantees();
-            baseline = self.network.streams;
+            streams_before = self.network.streams;
             self.stay_coherent(STEADY_PERIOD);
             if self.guarantees() == guarantees {
                 break;
             }
         }
         // With a wrong clock, nodes disagree about which revocations have expired, and keep exchanging them.
-        if self.network.streams > baseline && self.running().into_iter().any(|node| self.has_misleading_clock(node)) {
+        if self.network.streams > streams_before
+            && self.running().into_iter().any(|node| self.has_misleading_clock(node))
+        {
             self.excuse(Excuse::ExpiryWithWrongClock);
-        } else if self.network.streams > baseline {
+        } else if self.network.streams > streams_before {
             let message = format!(
                 "members exchanged {} streams, though nothing had happened",
-                self.network.streams - baseline
+                self.network.streams - streams_before
             );
             let topics = vec![Topic::Mesh];
             self.fail("gossip: without news members only ask", topics, message);
@@ -172,6 +177,7 @@ impl World {
         let excuse = match mark {
             Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
             Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
+            // The node runs an older version of authmesh.
             Some(_) if self.hosts[node].is_older => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
             _ => None,
@@ -187,8 +193,8 @@ impl World {
         }
     }
 
-    /// Checks that all nodes have the same unexpired revocations. `not_before` is not compared: nodes merge two
-    /// revocations of the same tokens, but a new node gets only the one that has not expired.
+    /// Checks that all nodes have the same unexpired revocations. Their cutoffs (`not_before`) are not compared: nodes
+    /// merge two revocations of the same tokens, but a new node gets only the one that has not expired.
     fn check_equal(&mut self) {
         let now = self.wall_time();
         let live_marks = |node: &usize| {

@@ -4,6 +4,8 @@
 //! lists it in its *view* of the cluster. An `Excuse` is a documented limitation that explains a failed check. A
 //! *window* is a group of events, after which the invariants are checked. An *origin* is the ID of one *run* of a node,
 //! from its start to its exit. Each node belongs to one of two *services*, whose maximum token lifetimes may differ.
+//! `has_log` says whether the cluster has Redis. `self.ring` lists the keys of the key ring, with the encrypting key
+//! first. The others, and those that were removed, are *former* keys.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +21,9 @@ use crate::scenario::{ClusterEvent, Direction, Fault, RedisRecovery, Rotation};
 use crate::trace::Topic;
 
 /// How often nodes check whether their key ring has changed.
-const RING_READ_WITHIN: Nanos = 5 * SECOND;
+const RING_RELOAD_PERIOD: Nanos = 5 * SECOND;
 /// The longest time that a new node needs to re-encrypt the revocations that are under former ring keys.
-const RESEALED_WITHIN: Nanos = 12 * SECOND;
+const MAX_REENCRYPTION_TIME: Nanos = 12 * SECOND;
 /// How long other nodes may enforce a revocation after its expiry, in seconds.
 const EXPIRY_GRACE: Unix = 3600;
 /// How often a node writes its snapshot, if its revocations have changed.
@@ -42,6 +44,7 @@ impl World {
             }
             ClusterEvent::FullRestart { is_quiet } => {
                 self.crash(self.running());
+                // `is_quiet`: revocations pause until a new node has joined, so it can get them only from snapshots.
                 if is_quiet {
                     self.scenario.faults_end = self.now;
                 }
@@ -55,6 +58,7 @@ impl World {
             }
             ClusterEvent::Failover(lost_writes) => self.fail_over(lost_writes),
             ClusterEvent::Partition(seconds) => {
+                // Bit `n` is the side of node `n`. No node (`bridge`) reaches both sides.
                 let sides = self.rng.next();
                 let duration = seconds * SECOND;
                 self.inject(Fault::Split {
@@ -71,6 +75,7 @@ impl World {
                 let running = self.running();
                 let node = running[self.rng.index(running.len())];
                 self.inject(Fault::ClockJump(node, error_secs));
+                // The node then submits a cache invalidation and a revocation.
                 self.inject(Fault::Burst(node));
             }
             ClusterEvent::FixClocks => {
@@ -191,6 +196,7 @@ impl World {
         let excused = excused.unwrap_or_default();
         for (origin, excuse) in &excused {
             self.excuse(*excuse);
+            // The first argument excludes a node from receiving the operator's command. Here none is excluded.
             self.forget_run(usize::MAX, *origin);
         }
         !excused.is_empty()
@@ -230,13 +236,13 @@ impl World {
     /// Returns whether that was the case.
     pub(super) fn fix_late_clock(&mut self, node: usize) -> bool {
         let wall = self.local_time(node).wall;
-        let is_held_back = wall < self.wall_time() && self.has_unknown_keys_at(wall - EXPIRY_GRACE);
-        if is_held_back {
+        let is_affected = wall < self.wall_time() && self.has_unknown_keys_at(wall - EXPIRY_GRACE);
+        if is_affected {
             self.excuse(Excuse::KeyOfBackup);
             self.play_event(ClusterEvent::FixClocks, true);
             self.restart_in_place(node);
         }
-        is_held_back
+        is_affected
     }
 
     fn stop_redis(&mut self, time: Nanos, recovery: RedisRecovery) {
@@ -260,6 +266,7 @@ impl World {
 
     fn fail_over(&mut self, lost_writes: usize) {
         for shard in 0..self.shards.len() {
+            // How long the former primary keeps responding. It accepts no `writes`.
             let linger = self.rng.between(SECOND / 100, 2 * SECOND);
             self.inject(Fault::TakeOver {
                 shard,
@@ -288,7 +295,7 @@ impl World {
                     self.excuse(Excuse::KeyOfBackup);
                     if let Some(node) = self.add_node(0) {
                         self.await_ready(node);
-                        self.run_for(RESEALED_WITHIN);
+                        self.run_for(MAX_REENCRYPTION_TIME);
                         self.remove_node(node);
                     }
                 }
@@ -298,7 +305,7 @@ impl World {
             Rotation::Stolen => {
                 for step in [Rotation::Add, Rotation::Promote] {
                     self.rotate(step);
-                    self.run_for(RING_READ_WITHIN + SECOND);
+                    self.run_for(RING_RELOAD_PERIOD + SECOND);
                 }
                 // There is no need to wait: the running nodes already have the revocations under the old key.
                 self.ring.truncate(1);
@@ -326,10 +333,10 @@ impl World {
     /// Lets each node reload the key ring after its own delay.
     fn spread_ring(&mut self) {
         for node in self.running() {
-            let delay = self.rng.below(RING_READ_WITHIN);
+            let delay = self.rng.below(RING_RELOAD_PERIOD);
             let run = (node, self.hosts[node].run);
             self.after(delay, Event::Deliver(run, Delivery::KeyRing(self.ring.clone())));
         }
-        self.extend_window(RING_READ_WITHIN);
+        self.extend_window(RING_RELOAD_PERIOD);
     }
 }

@@ -1,4 +1,5 @@
-//! Injects faults into token introspection.
+//! Injects faults into token introspection. `Faulty` wraps a `TokenSource` (the client of a provider), whose method
+//! `ask` introspects a token. `faults.request` runs a call with the faults that the test has set for it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,5 +1,6 @@
 //! The part of `authmesh doctor` that reports what the running node, if any, sees of its issuers, Redis and files.
 //! In the node's health response, `trouble` is an error message, and `open` means that a circuit breaker is open.
+//! An *upstream* is a provider's introspection or userinfo endpoint.
 
 use super::report::Findings;
 use crate::cli::common::client::AdminClient;
@@ -128,6 +129,7 @@ fn check_keys(config: &Config, issuer: &IssuerHealth, report: &mut Findings) {
         .map_or_else(String::new, |error| format!(" ({error})"));
     let issuer_config = config.issuers.iter().find(|candidate| candidate.url == *name);
     if !issuer.trusted {
+        // If the provider validates the access tokens, only back-channel logout tokens need the JWKS.
         let tokens = match issuer_config.map(|issuer| issuer.validate) {
             None | Some(Validate::Signature) => "tokens",
             Some(_) => "logout tokens",

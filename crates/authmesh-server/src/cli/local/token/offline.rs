@@ -7,8 +7,9 @@ use serde_json::{Map, Value};
 use super::rules::RuleArgs;
 use super::{key_name, print_rejection};
 use crate::cli::common::io::{Exit, Failure, Io, Token};
-use crate::cli::common::text::{format_validity, row, sanitize};
+use crate::cli::common::text::{format_validity, row as print_row, sanitize};
 
+/// `rules` are the command-line options that say which tokens to accept. Exits with 0 (`Yes`) if this one is accepted.
 pub(super) fn explain(rules: &RuleArgs, token: &Token, keys: &KeySet, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let rejection = rules.check(token, keys, io)?.err();
     let now = rules.now(io);
@@ -19,17 +20,17 @@ pub(super) fn explain(rules: &RuleArgs, token: &Token, keys: &KeySet, io: &mut I
     if let Ok(jws) = CompactJws::parse(token.as_bytes()) {
         let claims = json::parse_object(jws.payload()).unwrap_or_default();
         if let Some(issuer) = describe_issuer(rules, &claims) {
-            row(io.stdout, "issuer", &issuer)?;
+            print_row(io.stdout, "issuer", &issuer)?;
         }
-        row(io.stdout, "key", &describe_key(&jws, keys))?;
+        print_row(io.stdout, "key", &describe_key(&jws, keys))?;
         let time = format_validity(time_claim(&claims, "iat"), time_claim(&claims, "exp"), now);
-        row(io.stdout, "time", &time)?;
+        print_row(io.stdout, "time", &time)?;
         if verify_jws(token.as_bytes(), keys, rules.algorithms()).is_err() {
             let note = "the signature is invalid, so these claims are unverified";
-            row(io.stdout, "note", note)?;
+            print_row(io.stdout, "note", note)?;
         }
     }
-    row(
+    print_row(
         io.stdout,
         "revoked",
         "not checked: revocations are not available offline",

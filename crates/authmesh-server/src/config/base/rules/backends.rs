@@ -1,4 +1,5 @@
 //! Rules for the settings of gossip, Redis and the token database. Each rule is named after the string that it accepts.
+//! An error continues a sentence that begins with the name of the setting.
 
 use std::net::SocketAddr;
 
@@ -96,6 +97,7 @@ pub(crate) fn database_url(text: &str) -> RuleResult {
         "is not the URL of a database: write it as in \"postgres://auth@db.example.com/auth\" or \
          \"sqlite:///var/lib/authmesh/tokens.db\"",
     )?;
+    // As in `sqlite://:memory:`.
     if text.starts_with("sqlite://:") {
         return Err(
             "does not name a file, so the records would be lost when the process ends: write it as in \

@@ -75,6 +75,7 @@ impl ForwardState {
 struct AuthRequest<'a> {
     settings: &'a ForwardSettings,
     head: &'a RequestHead<'a>,
+    /// The client's request, as the headers of the proxy's request (`head`) describe it.
     original: OriginalRequest<'a>,
     /// Empty if the route is public.
     rules: Vec<&'a RouteRule>,
@@ -125,6 +126,7 @@ impl<'a> AuthRequest<'a> {
             Ok(headers)
         });
         headers.map_err(|rejection| {
+            // The URL of the protected resource metadata (RFC 9728), which a challenge points to.
             let metadata = self.rules.iter().find_map(|rule| rule.resource_metadata.as_deref());
             match metadata {
                 Some(url) => rejection.with_resource_metadata(url),
@@ -136,6 +138,7 @@ impl<'a> AuthRequest<'a> {
 
 impl ClientRequest for AuthRequest<'_> {
     fn target(&self) -> Option<(&str, RequestUri<'_>)> {
+        // The method and URI that the request's DPoP proof must name.
         self.original.proof_target(&self.settings.public_origins)
     }
 

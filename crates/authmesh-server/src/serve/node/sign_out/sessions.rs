@@ -1,5 +1,8 @@
 //! Terminates a revoked user's sessions at the provider. Otherwise a browser with a refresh token gets a new access
 //! token within seconds. A *second revocation* then covers the tokens that were refreshed in the meantime.
+//!
+//! An *order* (`RevocationOrder`) describes what to revoke. Its *cutoff* (`not_before`) is the issue time up to which
+//! it covers tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +47,7 @@ impl Termination {
         request.order.clone().repeat_after(self.settle_time.unwrap_or_default())
     }
 
-    /// The outcome, once the second revocation has this receipt.
+    /// Adds to the outcome when the cluster repeats the second revocation (`again_at`), given that one's `receipt`.
     fn into_outcome(self, receipt: &Receipt) -> ProviderOutcome {
         let delay = self.settle_time.filter(|delay| !delay.is_zero());
         ProviderOutcome {
@@ -100,6 +103,7 @@ impl SignOutService {
 
     /// Terminates the sessions of a batch, and then revokes again. The receipts of those second revocations replace the
     /// receipts in `results`. It runs in its own task, so that it continues if the caller disconnects.
+    /// `wait` says which confirmations the second revocations wait for.
     pub(super) async fn terminate_all_sessions(
         &self,
         requests: &Arc<[SignOutRequest]>,
@@ -192,6 +196,7 @@ impl SignOutService {
         };
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut steps = terminations.into_iter().zip(receipts);
+        // `at` is the index of a request's entry in the list.
         for entry in requests[..steps.len()].chunk_by(|a, b| a.at == b.at) {
             let (mut is_unknown_somewhere, mut is_known_somewhere) = (false, false);
             for (request, (termination, receipt)) in entry.iter().zip(&mut steps) {
@@ -212,6 +217,7 @@ impl SignOutService {
     /// Calls the provider for each spelling of the ID, and returns how long it may still issue tokens. The most likely
     /// spelling decides the result, unless the provider does not know it but knows another.
     async fn call_provider(&self, owner: &SessionOwner, deadline: Instant) -> Result<Duration, ProviderError> {
+        // `without_tokens` redacts everything that looks like a token, because these values are logged.
         let (issuer, by) = (owner.issuer.as_str(), without_tokens(&owner.by));
         let mut outcome = None;
         for id in owner.ids.iter().rev() {

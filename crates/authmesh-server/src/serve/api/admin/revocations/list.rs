@@ -1,4 +1,5 @@
 //! Lists all revocations, or those that affect one target. The API and the SDK call a stored revocation a *mark*.
+//! A *target* is what a revocation can name, such as a user, a session or a token. A *tag* is a label of cached data.
 
 use authmesh::proto::crypto::ScopeKind;
 use authmesh::{MarkInfo, MarkQuery};

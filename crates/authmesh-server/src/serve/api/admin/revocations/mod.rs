@@ -1,5 +1,6 @@
 //! `POST /v1/revocations`: one revocation, or a batch that succeeds or fails as a whole. A *sign-out* is a revocation
-//! at one issuer, with its follow-up work, such as ending the user's sessions at the provider.
+//! at one issuer, with its follow-up work, such as ending the user's sessions at the provider. The `Sender` is the
+//! operator who sent the request, and a `Wait` says which confirmations the response waits for, and for how long.
 
 pub(super) mod bulk;
 pub(super) mod list;
@@ -49,7 +50,8 @@ pub(crate) async fn revoke(
             let counts_evicted = query.is_ok_and(|Params(query)| query.count);
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
-            let requests = body.into_sign_outs(&app, &sender, None, counts_evicted).await?;
+            let batch_index = None;
+            let requests = body.into_sign_outs(&app, &sender, batch_index, counts_evicted).await?;
             let mut receipts = app.node.sign_out(requests, wait).await.map_err(|batch| batch.error)?;
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
@@ -66,7 +68,8 @@ pub(crate) async fn revoke(
             let (mut requests, mut wait) = (Vec::with_capacity(list.len()), Wait::default());
             for (index, body) in list.into_iter().enumerate() {
                 wait = wait.stricter(body.wait().map_err(|problem| problem.at(index))?);
-                let sign_outs = body.into_sign_outs(&app, &sender, Some(index), false).await;
+                let counts_evicted = false;
+                let sign_outs = body.into_sign_outs(&app, &sender, Some(index), counts_evicted).await;
                 requests.extend(sign_outs.map_err(|problem| problem.at(index))?);
                 if requests.len() > MAX_BATCH {
                     return Err(batch_too_large());
