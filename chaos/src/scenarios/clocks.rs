@@ -35,6 +35,7 @@ const WATCH_DURATION: Duration = Duration::from_secs(9);
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
+    // The cluster's settings. `issued_ago` backdates a token's `iat`, so that a node whose clock is behind accepts it.
     let shape = || Shape {
         embedded: 3,
         leeway: LEEWAY_SECS,
@@ -140,7 +141,7 @@ impl TimedToken {
 /// Tokens whose lifetime begins or ends during the test, by the clock of a node.
 fn timed_tokens(drill: &Drill, shift: Shift) -> Vec<TimedToken> {
     let now = real_time().as_secs();
-    // A jumping clock shows two times, so there are tokens for both.
+    // `shown` converts real time to the node's time. A jumping clock alternates between two times, so cover both.
     let node_times = [shift.shown(now), shift.shown(now + 1)];
     // `nbf` and `exp`, in seconds from now.
     let lifetimes = [(2, 5), (4, 7), (0, 3), (5, 600)];
@@ -178,7 +179,7 @@ async fn check_lifetimes(node: Caller, shift: Shift, tokens: Vec<TimedToken>) ->
     let (began, mut counts) = (Instant::now(), ResponseCounts::default());
     while began.elapsed() < WATCH_DURATION {
         for token in &tokens {
-            // The node's clock can lag by one kernel tick.
+            // The node reads a coarse clock, which can lag by one kernel tick.
             let sent_at = real_time() - TICK;
             let status = node.status(&token.token).await;
             // The node may have decided at any second between request and response.

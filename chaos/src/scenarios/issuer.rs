@@ -1,9 +1,11 @@
 //! The identity provider is slow, unavailable or wrong, or rotates its keys. On the mock provider (`idp`),
-//! `rotate(true)` adds a signing key and keeps the old ones.
+//! `rotate(true)` adds a signing key and keeps the old ones, and `Prompt` is its normal behavior. A `Verdict` here is a
+//! node's response: accepted, rejected or unavailable.
 //!
 //! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value
 //! with its limit. `excuse_errors` allows 503s throughout a scenario. A *reserved* token is one that the background
-//! `load` does not use. `end_fault` takes the evidence (*proof*) that the fault really happened.
+//! `load` does not use. `load.verifications` and `load.revocations` set its rates per second. `end_fault` takes
+//! the evidence (*proof*) that the fault really happened.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -110,8 +112,8 @@ async fn provider_fails(drill: &mut Drill) {
     ] {
         let (fault, fetches_before, since) = (drill.begin_fault(name), idp.jwks_requests(), Instant::now());
         idp.behave(mock_behavior);
-        // After each failure, nodes back off for longer. So the next fault begins as soon as a node has noticed this
-        // one.
+        // Move on as soon as one fetch has failed. More failures would lengthen the nodes' backoff, and no node would
+        // fetch during the next fault.
         while idp.jwks_requests() == fetches_before && since.elapsed() < Duration::from_secs(7) {
             drill.wait(Duration::from_millis(100)).await;
         }
@@ -119,6 +121,7 @@ async fn provider_fails(drill: &mut Drill) {
         let fetches = idp.jwks_requests() - fetches_before;
         drill.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
     }
+    // The keys were fetched up to 5 s before `began`, so they become too old 15 to 20 s after it.
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
     drill.wait(time_until(12)).await;
     let errors = drill.findings().errors - errors_before;
@@ -165,6 +168,7 @@ async fn cold_start(drill: &mut Drill) {
     let fault = drill.begin_fault("all nodes start, and L2 contains no keys");
     (0..nodes).for_each(|node| drill.world.kill(node));
     let redis = drill.world.redis();
+    // L2 values are Redis strings. The revocations have other types, and stay.
     let mut deletions = 0;
     for n in redis.primaries().await {
         let keys = redis.cli(n, &["KEYS", "*"]).await.unwrap();
@@ -196,11 +200,11 @@ async fn rotation(drill: &mut Drill) {
     let fault = drill.begin_fault("the provider signs with a new key");
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
-    let (began, mut requests) = (Instant::now(), JoinSet::new());
+    let (began, mut requests, is_sensitive) = (Instant::now(), JoinSet::new(), false);
     for node in 0..drill.world.shape.nodes {
         for _ in 0..8 {
             let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
-            requests.spawn(async move { caller.verify(token, &text, false).await });
+            requests.spawn(async move { caller.verify(token, &text, is_sensitive).await });
         }
     }
     let verdicts = requests.join_all().await;
@@ -268,13 +272,14 @@ async fn fetcher_killed(drill: &mut Drill) {
     idp.behave(MockBehavior::Held);
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();
-    let mut requests = JoinSet::new();
+    let (mut requests, is_sensitive) = (JoinSet::new(), false);
     for node in 0..drill.world.shape.nodes {
         let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
-        requests.spawn(async move { (node, caller.verify(token, &text, false).await, Instant::now()) });
+        requests.spawn(async move { (node, caller.verify(token, &text, is_sensitive).await, Instant::now()) });
     }
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
         .await;
+    // Each node has its own network namespace (*space*), so the source address of the last request identifies it.
     let fetcher_ip = idp.asked().last().map(|request| request.by);
     let victim =
         (0..drill.world.shape.nodes).find(|node| Some(drill.world.spaces().address(*node).into()) == fetcher_ip);

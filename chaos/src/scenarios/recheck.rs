@@ -1,5 +1,6 @@
 //! A user is disabled at the provider, which tells no one. Nodes find out by *rechecks*: they periodically confirm each
-//! JWT with the provider. A `Drill` runs one scenario on a cluster whose settings are a `Shape`.
+//! JWT with the provider. A `Drill` runs one scenario on a cluster whose settings are a `Shape`. `drill.time`
+//! reports a duration with its limit, and `end_fault` takes the evidence (*proof*) that the fault happened.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -79,14 +80,14 @@ async fn user_disabled(drill: &mut Drill) {
     drill.time("until all nodes rejected the user", time, Some(limit));
     drill.end_fault(fault, format!("{} rechecks", idp.token_checks()));
 
-    // Sensitive routes return 503 from here on.
+    // Allows 503s for the background load, because the provider is about to stop.
     drill.excuse_errors();
     let fault = drill.begin_fault("the provider stops, and a node restarts");
     idp.down().await;
     check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     drill.world.kill(0);
     drill.world.restart(0).await;
-    // This check outlasts the time for which nodes cache the provider's rejection of a token.
+    // The user must stay rejected even after the cached result of the recheck has expired.
     check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
     let failures = drill.stats("/counts/rechecks_failed").await;
     drill.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));

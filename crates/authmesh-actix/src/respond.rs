@@ -24,7 +24,8 @@ pub(crate) fn apply_changes(changes: ResponseChanges, headers: &mut HeaderMap) {
         return;
     }
     let mut new_headers = http::HeaderMap::new();
-    // Copy the WebSocket protocol that the handler chose, so that `write` can remove it if it carries the token.
+    // Copy the WebSocket protocol that the handler chose, so that `changes.write` can remove it if it is the
+    // sub-protocol in which a browser sent the access token.
     for protocol in headers.get_all(SEC_WEBSOCKET_PROTOCOL) {
         if let Ok(protocol) = http::HeaderValue::from_bytes(protocol.as_bytes()) {
             new_headers.append(http::header::SEC_WEBSOCKET_PROTOCOL, protocol);

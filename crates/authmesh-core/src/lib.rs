@@ -31,7 +31,7 @@
 //! # What a revocation covers
 //!
 //! Revoking a subject, a session, a client, a signing key or an issuer invalidates every matching token whose `iat` is
-//! at or before the revocation's `not_before`.
+//! at or before the revocation's cutoff time, `not_before`.
 //!
 //! - Both times are whole seconds in the **issuer's** time. That time is the latest of three values: this node's wall
 //!   clock, the highest `iat` accepted from the issuer, and the issuer's last `Date` header.
@@ -124,7 +124,8 @@ mod base {
     pub(crate) mod thread;
 }
 
-/// A module instead of a re-exported crate, which the documentation of `authmesh` would show despite `doc(hidden)`.
+/// The protocol crate. It is wrapped in a module, because rustdoc would show a re-exported crate in the documentation
+/// of `authmesh` despite `doc(hidden)`.
 #[doc(hidden)]
 pub mod proto {
     pub use authmesh_proto::*;

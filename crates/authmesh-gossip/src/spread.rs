@@ -49,13 +49,13 @@ pub(crate) struct Broadcaster {
     digest_order: VecDeque<[u8; 16]>,
     /// Items that wait for their first round.
     unsent_items: Vec<Arc<[u8]>>,
-    /// Ordered by due time, then by arrival.
+    /// Items that wait for a later round, ordered by due time and then by arrival.
     pending: BTreeMap<(Moment, u64), PendingItem>,
     /// Makes the keys of `pending` unique.
     schedule_count: u64,
     last_round: Moment,
-    /// Members in random order, shuffled again after each pass and each change. So the rounds of an item go to
-    /// different members, and in a small cluster to all of them.
+    /// Members in random order, shuffled again when `cursor` reaches the end or the members change. So the rounds of an
+    /// item go to different members, and in a small cluster to all of them.
     member_order: Vec<Origin>,
     /// The index of the next target in `member_order`.
     cursor: usize,
@@ -70,7 +70,7 @@ impl Broadcaster {
             unsent_items: Vec::new(),
             pending: BTreeMap::new(),
             schedule_count: 0,
-            last_round: Moment::ORIGIN,
+            last_round: Moment::ORIGIN, // Time zero.
             member_order: Vec::new(),
             cursor: 0,
         }
@@ -122,6 +122,7 @@ impl Broadcaster {
             if self.pending.len() >= MAX_PENDING {
                 self.pending.pop_first();
             }
+            // If the bodies are full, this round does not count for the item.
             let (rounds_left, due) = match bodies.try_push(&item) {
                 true => (ROUNDS - 1, now.plus(SECOND_ROUND_DELAY)),
                 false => (ROUNDS, now.plus(MIN_ROUND_GAP)),

@@ -10,7 +10,7 @@
 //! - `none`, every HMAC, and every algorithm outside [`Algorithm`] (RFC 8725 sections 3.1 and 3.2);
 //! - a key whose `kty`, `crv`, `use`, `key_ops` and `alg` do not agree with each other and with the header (RFC 7517).
 //!
-//! Key sets are read leniently: padding, plain base64, leading zeros and empty members do not change a key.
+//! Key sets are read leniently: a JWK may have padding, plain base64, leading zeros in numbers, or empty members.
 //!
 //! Verification keys come only from a [`KeySet`]: `jwk`, `jku`, `x5u` and `x5c` in a token header are ignored. Only a
 //! DPoP proof supplies its own `jwk`, because the access token is bound to that key (`authmesh::possession`).

@@ -57,7 +57,8 @@ pub(crate) fn is_cluster(info: &str) -> bool {
     field(info, "cluster_enabled") == Some("1")
 }
 
-/// `peer` names the server in errors, which say what to change. `any_eviction_policy` skips the eviction check.
+/// Checks the version, role and eviction policy. An error says what to change, and calls the server `peer`.
+/// `any_eviction_policy` skips the last check.
 pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Result<ServerFacts, String> {
     let field = |name: &str| field(info, name);
     if let Some(error) = sentinel_error(peer, info) {

@@ -1,7 +1,8 @@
 //! The `Members` port. One hash holds the registry of members, and two expiring hashes hold the members' statistics
 //! (*figures*) of this minute and of the previous one. A member is a running node, and `sealed` means encrypted.
 //!
-//! Calls that a node's coherence depends on go through `link()`, and the others through `values()`, the L2 client.
+//! Calls that a node's coherence depends on go through `link()`, the client for the revocation log. The other calls go
+//! through `values()`, the L2 client. `SlotId::MEMBERS` is the Redis Cluster slot of all three hashes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -100,7 +101,7 @@ impl Members for RedisAdapter {
     fn list_current(&self) -> BoxFuture<'_, Result<Registry, PortError>> {
         Box::pin(async move {
             let list = self.scripts().list.call().key(self.keys().members());
-            // `proven` fails unless the server is still a primary, because a former primary may have a stale list.
+            // `proven` fails unless the Redis server is still a primary. A former primary may have a stale list.
             let reply = self.link().read(SlotId::MEMBERS, &list).await?.proven()?;
             parse_registry(reply).ok_or_else(|| unreadable(self.link().peer()))
         })

@@ -45,7 +45,8 @@ impl Elsewhere {
             }
         }
         let command = |arguments: &[&str]| Some(Self::Lacks(arguments.iter().map(|&text| text.to_owned()).collect()));
-        // Without an announcement, the only sign of token records is the format of the `sid` of a cached token.
+        // No node has announced the table. The issuer may still have records, if the `sid` of any of its cached tokens
+        // looks like the ID of a record.
         let has_record_sessions = || {
             let example = mesh.example_session(issuer).and_then(|id| id.parse::<TokenId>().ok());
             example.is_some_and(|id| id.may_be_record_id(now, false))
@@ -62,7 +63,8 @@ impl Elsewhere {
 
 impl TokenId {
     /// Whether this could be the ID of a live record: a version 8 UUID that begins with the time when its row may be
-    /// deleted. IDs of other issuers are random, or have another UUID version.
+    /// deleted. That time is checked only for sessions, because an API key may never expire. IDs of other issuers are
+    /// random, or have another UUID version.
     fn may_be_record_id(self, now: Unix, is_api_key: bool) -> bool {
         let bytes = self.as_bytes();
         let is_uuid_v8 = bytes[6] >> 4 == 8 && bytes[8] >> 6 == 2;

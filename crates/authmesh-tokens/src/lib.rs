@@ -12,7 +12,7 @@
 //! let tokens = table.on(&mesh).await?;
 //!
 //! let key = tokens.create(New::api_key("alice").scopes(["read"])).await?;
-//! mesh.verifier().verify(&key.value).await?; // as any other token, from memory
+//! mesh.verifier().verify(&key.value).await?; // verified and cached like any other token
 //! tokens.end(key.id).await?; // revokes the key on every node
 //! # Ok(()) }}
 //! ```
@@ -30,7 +30,7 @@
 //! | operation | state after a crash |
 //! | --- | --- |
 //! | create | nothing, or a record whose value was never returned |
-//! | consume | the link still works, or it is consumed and has revoked the tokens that [`New::ends`] names |
+//! | consume | the link still works, or it is used up and its side effect ([`New::ends`] revokes tokens) is done |
 //! | refresh | the refresh token can be exchanged again |
 //! | revoke (`end`) | every node rejects the token, and another node marks the token's record as revoked |
 //! | replace a compromised signing key | all nodes can still sign and verify; repeat the call |

@@ -27,7 +27,7 @@ const TOUCH_INTERVAL: Duration = HOUR;
 pub(crate) struct ApiKeys {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<TableClock>,
-    /// The prefix of this table's token values.
+    /// The prefix with which this table's API keys and other tokens begin.
     pub(crate) brand: Brand,
     /// Whether to accept API keys that were imported from another system, and so may have any format.
     pub(crate) accepts_imported: bool,
@@ -64,7 +64,8 @@ impl ApiKeys {
             Some(id) => self.store.get(id).await?,
             None => None,
         };
-        // An imported key from another authmesh table has a valid format, but another prefix.
+        // A key that was imported from another authmesh table also parses, but its row's ID derives from its digest.
+        // Only a key with this table's own prefix needs no second lookup.
         let has_own_prefix = token.starts_with(&self.brand.prefix(ValueKind::Key));
         match row {
             None if self.accepts_imported && !has_own_prefix => self.store.get(imported_id(digest)).await,
@@ -99,7 +100,8 @@ impl ApiKeys {
     }
 
     /// Builds the introspection response. An API key may live for years, but the response expires within a day.
-    /// `iat` and `exp` use the node's own clock, as the verifier does. The row's times are corrected for clock skew.
+    /// `iat` and `exp` use the node's own clock, as the verifier does. The row's times and `corrected_now` use the
+    /// table's clock, which is corrected for this node's clock skew.
     fn to_active_token(&self, row: Row, corrected_now: Unix) -> ActiveToken {
         let row_data = RowData::from_row(&row);
         let remaining = row.expires_at.saturating_sub(corrected_now).min(DAY.as_secs());

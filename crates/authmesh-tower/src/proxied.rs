@@ -23,7 +23,8 @@ pub trait ClientRequest: Sync {
     /// rejected.
     fn target(&self) -> Option<(&str, RequestUri<'_>)>;
 
-    /// The client's certificate, in a format of [`Guard::client_cert_header`]. On `None`, that header is used.
+    /// The client's certificate, in a format that [`Guard::client_cert_header`] accepts. On `None`, it is read from
+    /// that header.
     fn certificate(&self) -> Option<&[u8]>;
 }
 
@@ -36,8 +37,8 @@ pub struct Admitted {
     pub finish: ResponseChanges,
 }
 
-/// Decides from the L1 cache, without waiting. The request must pass all `guards`, which must have the same token
-/// source. On `None`, call [`admit`].
+/// Decides from the L1 cache, without waiting. The request must pass all `guards`, which must look for the token
+/// in the same places. `None` means that waiting is necessary: call [`admit`].
 ///
 /// Create one `proof` for each request. It remembers the request's DPoP proof, so that several guards can check that
 /// proof without it counting as a replay.
@@ -51,7 +52,7 @@ pub fn try_admit<'g>(
     let credentials = match RequestCredentials::find(head, guards.peek()?.source()) {
         Ok(Some(credentials)) => credentials.with_client(client),
         Ok(None) => return Some(Err(Rejection::no_credential())),
-        // One of several tokens may be valid, and only `admit` can wait to verify them all.
+        // The request has several tokens, in cookies or other places. Only `admit` can wait to verify them all.
         Err(CredentialError::TwoCookies | CredentialError::TwoPlaces) => return None,
         Err(error) => return Some(Err(error.into())),
     };
@@ -80,7 +81,7 @@ pub async fn admit<'g>(
     let guards: Vec<&Guard> = guards.into_iter().collect();
     let guard = guards.first().ok_or_else(Rejection::no_credential)?;
     let credentials = match RequestCredentials::find(head, guard.source()) {
-        Ok(candidate) => candidate.ok_or_else(Rejection::no_credential)?,
+        Ok(credentials) => credentials.ok_or_else(Rejection::no_credential)?,
         Err(conflict) => {
             // The request has several tokens (*rivals*). Verify all of them, and then choose one.
             let rivals = Rivals::of(head, guard.source(), conflict)?;
@@ -129,6 +130,7 @@ impl<'g> GuardResults<'g> {
         if last_verdict.is_some_and(|verdict| !Arc::ptr_eq(verdict, &answer.verdict)) {
             self.claims = ClaimCache::default();
         }
+        // `demands` are the route's requirements on the claims, such as scopes and roles.
         guard.demands().check_with(&answer.verdict, &mut self.claims)?;
         self.last = Some((guard, answer));
         Ok(())

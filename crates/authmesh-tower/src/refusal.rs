@@ -8,6 +8,7 @@ use crate::head::RequestHead;
 use crate::rejection::Rejection;
 
 /// Logs why a request was rejected with a 4xx status. Skips 5xx, because the node already logs outages.
+/// `source` says where requests carry their token.
 pub(crate) fn log(verifier: &Verifier, source: &TokenSource, head: &RequestHead<'_>, rejection: &Rejection) {
     if !rejection.status().is_client_error() {
         return;

@@ -49,9 +49,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         || to_outcome(test::run(workspace, &test::TestOptions::with_fresh_seed())),
     );
     steps.run("searches", "every interleaving of small clusters", || {
-        let search = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
-        let mut search_all = tools.cargo(workspace);
-        run_command(search_all.args(search).env("AUTHMESH_EXPLORE", "full")).into()
+        let arguments = ["test", "--release", "--package", "authmesh-proto", "--test", "searches"];
+        let mut model_checker = tools.cargo(workspace);
+        run_command(model_checker.args(arguments).env("AUTHMESH_EXPLORE", "full")).into()
     });
     // The simulation's *controls* inject defects on purpose, to show that its checks notice them.
     steps.run(
@@ -87,6 +87,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run("rechecks", "rechecks in virtual time, 1,000 times", || {
         to_outcome(simulate::run_seeds(workspace, 1000, Scenario::Rechecks))
     });
+    // The test turns off each safety rule of the token table in turn, and expects the checks to fail.
     steps.run("rules", "each missing rule about token records is noticed", || {
         let tokens = ["--package=authmesh-tokens", "--test=tokens"];
         cargo(&[&["test", "--release"][..], &tokens, &["missing_rule"]].concat())
@@ -141,7 +142,7 @@ fn build_packages(workspace: &Workspace, tools: &Tools) -> Result<()> {
             .arg("--target-dir")
             .arg(&target),
     );
-    // Deleted to save space; what is left does no harm.
+    // This only saves space, so a failure is ignored.
     let _ = std::fs::remove_dir_all(target);
     result
 }
@@ -158,13 +159,13 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
 fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
     let targets = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
     let result = BuildArtifacts::build(workspace, tools, &targets, |_| {}).and_then(|artifacts| {
-        let previous = previous::program(workspace, tools)?;
+        let last_release = previous::program(workspace, tools)?;
         let run_options = RunOptions {
             filter: None,
             parallel_programs: 1,
             threads: suite::processors(),
             server: Some(artifacts.program("authmesh")?),
-            previous: Some(&previous),
+            previous: Some(&last_release),
             hang_timeout: 12 * suite::HANG_TIMEOUT,
             seed: None,
         };

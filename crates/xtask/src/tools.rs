@@ -186,7 +186,7 @@ impl Tools {
     /// Installs the named programs if they are missing, where possible. Fails if any are still missing, and lists them.
     pub(crate) fn require(&self, names: &[&str]) -> Result<()> {
         let missing = || -> Vec<&Tool> {
-            // `soak` needs the tools of all test commands, so its list has every name that a caller may pass.
+            // Looks the names up among the tools of `soak`, which include those of all other test commands.
             let named = required_tools(Need::Soak).filter(|tool| names.contains(&tool.name));
             named.filter(|tool| self.find(tool.name).is_none()).collect()
         };

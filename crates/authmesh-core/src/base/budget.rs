@@ -13,7 +13,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// The bucket holds `burst` tokens, and gains one per `period`.
+    /// The bucket starts full with `burst` tokens (permits, not access tokens), and gains one per `period`.
     pub(crate) const fn new(burst: u32, period: Duration, now: Moment) -> Self {
         Self {
             burst,

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 struct ThreadState {
-    /// The thread's number plus 1, or 0 before a number is assigned.
+    /// The thread's index among all threads that have called [`number`], plus 1. 0 until this thread calls it.
     number: Cell<usize>,
     /// The number of hits until [`is_sampled`] selects the next one.
     hits_to_skip: Cell<u32>,
@@ -42,6 +42,7 @@ pub(crate) fn is_sampled(interval: u32) -> bool {
             state.hits_to_skip.set(hits_to_skip - 1);
             return false;
         }
+        // Uniform from 0 to `2 * interval - 2`, so on average `interval - 1` hits are skipped.
         let gap = next_random(state) % (2 * interval - 1);
         state.hits_to_skip.set(gap);
         true

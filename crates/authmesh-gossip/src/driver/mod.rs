@@ -1,6 +1,7 @@
 //! The driver task: moves bytes between the sockets and the engine (the gossip state machine), and runs timers and DNS
 //! lookups. "The node" is the rest of authmesh in this process, which sends commands and reads events. An *origin* is
-//! the random ID of one process of a node, and an *item* is the payload of a broadcast.
+//! the random ID of one process of a node, and an *item* is the payload of a broadcast. *Seeds* are the configured host
+//! names through which a node finds its first members.
 
 mod seeds;
 mod sockets;
@@ -101,7 +102,7 @@ impl Driver {
         let mut tasks = JoinSet::new();
         let mut look_up_at = now();
         let mut is_resolving = false;
-        let mut accept_resumes_at = Moment::ORIGIN;
+        let mut accept_resumes_at = Moment::ORIGIN; // Time zero, so accepting starts at once.
         // One byte more than the limit, so that an oversized datagram can be recognized.
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES + 1];
         loop {
@@ -184,7 +185,8 @@ impl Driver {
             self.engine.update_seed(seed, addresses, now());
         }
         let is_resolved = resolved_count == self.seeds.len();
-        // Publish both fields at once. A reader that saw only one change could bootstrap a separate cluster.
+        // Publish both fields at once. With `resolved` set but an outdated list of addresses, the node could conclude
+        // that it has reached its seeds, and bootstrap a separate cluster.
         let addresses = self.engine.take_seed_origins();
         self.seed_status.send_modify(|status| {
             status.resolved = is_resolved;
@@ -227,6 +229,7 @@ impl Driver {
                 Event::Down(origin) => GossipEvent::Down(origin),
                 Event::Left(origin) => GossipEvent::Left(origin),
                 Event::Item(item) => GossipEvent::Item(item),
+                // This node's timers ran late by `lag`.
                 Event::Slow(lag) => GossipEvent::Slow(lag),
                 Event::Request { from, number, request } => {
                     if tasks.len() >= MAX_TASKS {
@@ -286,13 +289,14 @@ impl Driver {
     }
 
     fn transmit(&mut self) {
-        while let Some((to, sealed)) = self.engine.poll_transmit() {
-            if self.packet_filter.datagram(to, sealed.len()) {
+        while let Some((to, datagram)) = self.engine.poll_transmit() {
+            // `true`: the filter lets the datagram pass.
+            if self.packet_filter.datagram(to, datagram.len()) {
                 // Best effort: a full socket buffer is treated like packet loss.
                 let _ = self
                     .sockets
                     .udp
-                    .try_send_to(&sealed, sockets::to_family(to, self.sockets.local));
+                    .try_send_to(&datagram, sockets::to_family(to, self.sockets.local));
             }
         }
     }

@@ -21,7 +21,7 @@ pub(crate) struct Acceptor {
     pub(crate) events: mpsc::Sender<GossipEvent>,
 }
 
-/// Serves one stream, for at most [`EXCHANGE_TIMEOUT`].
+/// Serves one stream, for at most [`EXCHANGE_TIMEOUT`]. `permit` is its slot in the limits on concurrent streams.
 pub(crate) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     from: SocketAddr,
@@ -36,6 +36,7 @@ pub(crate) async fn serve(
     match error {
         StreamError::Undecryptable => counters.unopened.increment(),
         StreamError::Malformed => counters.malformed.increment(),
+        // The timeout is one of the limits on what a peer may use, so it counts like a rate limit.
         StreamError::TimedOut => counters.limited.increment(),
         StreamError::Io(_) | StreamError::NoResponse => {}
     }
@@ -56,10 +57,12 @@ async fn exchange(
     };
     // The peer must repeat the nonce in its encrypted frames, which proves that it has the key ring and is no replay.
     frames.stream.write_all(&nonce).await?;
-    let first = frames.read_first(Direction::Request, nonce, None);
+    let peer_nonce = None; // Not known yet: the first frame carries it.
+    let first = frames.read_first(Direction::Request, nonce, peer_nonce);
     let mut message = timeout(FIRST_FRAME_TIMEOUT, first)
         .await
         .unwrap_or(Err(StreamError::TimedOut))?;
+    // The peer is authenticated, so the stream no longer counts towards the limit on unauthenticated streams.
     permit.mark_proven();
     acceptor.counters.streams_taken.increment();
     frames.read_rest(Direction::Request, &mut message).await?;

@@ -23,7 +23,7 @@ use crate::failure::{config_error, response_error};
 /// How long to use known endpoints while the discovery document is unavailable.
 const MAX_STALE_AGE: Duration = Duration::from_secs(86_400);
 
-/// How old known endpoints may be for a request that must bypass caches.
+/// The maximum age of the cached discovery document for a request that must bypass caches.
 const NO_CACHE_MAX_AGE: Duration = Duration::from_secs(10);
 
 /// After a failed discovery, the cached endpoints are used for this long before the next attempt.
@@ -105,7 +105,7 @@ impl Discovery {
         resolve_endpoint(metadata, kind, true)
     }
 
-    /// Runs discovery again after a response from `old` suggested that it has moved. Returns `None` if it has not.
+    /// Runs discovery again after a response suggested that the endpoint `old` has moved. Returns `None` if it has not.
     async fn relocate(
         &self,
         http: &HttpClient,

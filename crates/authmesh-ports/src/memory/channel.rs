@@ -4,6 +4,7 @@
 //! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 while its source is written.
 //! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
 //! - The head's *epoch* (`incarnation`) changes when writes were lost. A `Mint` entry starts an epoch.
+//! - A commit's *effect* adds a revocation to the table (`Mark`), or deletes an L2 value (`Drop`).
 //! - A `Bare` entry is in the log without its effect on the table or L2. It increments the head's *generation*.
 //! - An L2 value is valid only while it has the head's epoch and generation.
 
@@ -158,6 +159,7 @@ impl Channel {
         }
     }
 
+    /// Simulates a failover to a replica that lacks the newest `entries` of the log.
     pub(super) fn lose_newest(&mut self, entries: usize) {
         for _ in 0..entries {
             let (Some(_), Some(undo)) = (self.log.pop_back(), self.undo.pop_back()) else {
@@ -190,7 +192,7 @@ impl Channel {
         }
     }
 
-    /// Reports that the table equals the node's own revocations, which is always true for a single node.
+    /// Reports that every bucket has the digest that the caller has (`known`), so that a single node loads nothing.
     fn single_node_table(&self, known: Option<&Digests>) -> MarkTable {
         let mut same = Buckets::NONE;
         (0..BUCKETS).for_each(|bucket| same.add(bucket));
@@ -235,28 +237,29 @@ impl Channel {
 
     /// Removes these revocations, except those that have changed since the caller read them. As in Redis, `root` is
     /// corrected only by the next epoch.
-    pub(super) fn purge(&mut self, elements: &[StoredMark]) {
-        for element in elements {
-            let id = (element.hour, element.field);
-            if self.marks.get(&id) == Some(element) {
+    pub(super) fn purge(&mut self, marks: &[StoredMark]) {
+        for mark in marks {
+            let id = (mark.hour, mark.field);
+            if self.marks.get(&id) == Some(mark) {
                 self.marks.remove(&id);
             }
         }
     }
 
     /// Replaces the ciphertext of these revocations, except those that have changed since the caller read them.
-    pub(super) fn reseal(&mut self, elements: Vec<(StoredMark, Vec<u8>)>) {
-        for (element, sealed) in elements {
-            if let Some(existing) = self.marks.get_mut(&(element.hour, element.field))
-                && *existing == element
+    pub(super) fn reseal(&mut self, marks: Vec<(StoredMark, Vec<u8>)>) {
+        for (mark, sealed) in marks {
+            if let Some(existing) = self.marks.get_mut(&(mark.hour, mark.field))
+                && *existing == mark
             {
                 existing.sealed = sealed;
             }
         }
     }
 
-    pub(super) fn insert_unchecked(&mut self, element: StoredMark) {
-        self.marks.insert((element.hour, element.field), element);
+    /// Inserts a revocation without a log entry, and without updating `root`.
+    pub(super) fn insert_unchecked(&mut self, mark: StoredMark) {
+        self.marks.insert((mark.hour, mark.field), mark);
     }
 
     /// Removes the expired revocations in the bucket of `hour`.
@@ -305,6 +308,7 @@ impl Channel {
         let is_replaceable = invalid_value.is_some() && self.value(&name, now) == invalid_value;
         match self.current_value(&name, now).map(|stored| stored.content) {
             Some(Content::Hold(_)) => return LeaseOutcome::OnHold,
+            // A `Record` is a cached value.
             Some(Content::Record { .. }) if !is_replaceable => return LeaseOutcome::Present,
             Some(Content::Lease(holder)) if holder != nonce => return LeaseOutcome::Held(holder),
             Some(_) | None => {}

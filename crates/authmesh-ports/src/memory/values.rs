@@ -11,7 +11,7 @@ use authmesh_proto::time::Moment;
 const ENTRY_OVERHEAD_BYTES: u64 = 192;
 
 /// An encoded cached value or lock, and when it expires. An `EntryName` is the keyed hash of its cache key.
-type Value = (Vec<u8>, Moment);
+type ExpiringBytes = (Vec<u8>, Moment);
 
 /// The kinds of entries. The first kind is evicted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,8 @@ enum Kind {
     Lock,
 }
 
-fn kind((value, _): &Value) -> Kind {
+fn kind((value, _): &ExpiringBytes) -> Kind {
+    // A *guard* is a lock of either kind.
     if Stored::is_guard(value) {
         Kind::Lock
     } else {
@@ -31,7 +32,7 @@ fn kind((value, _): &Value) -> Kind {
     }
 }
 
-fn cached_size(value: &Value) -> u64 {
+fn cached_size(value: &ExpiringBytes) -> u64 {
     match kind(value) {
         Kind::Cached => value.0.len() as u64 + ENTRY_OVERHEAD_BYTES,
         Kind::Counter | Kind::Lock => 0,
@@ -40,7 +41,7 @@ fn cached_size(value: &Value) -> u64 {
 
 #[derive(Default)]
 pub(super) struct Values {
-    values: HashMap<EntryName, Value>,
+    values: HashMap<EntryName, ExpiringBytes>,
     /// Each count, and when it expires.
     counters: HashMap<EntryName, (i64, Moment)>,
     eviction_order: BTreeSet<(Kind, Moment, EntryName)>,
@@ -49,18 +50,18 @@ pub(super) struct Values {
 }
 
 impl Values {
-    pub(super) fn get(&self, name: &EntryName) -> Option<&Value> {
+    pub(super) fn get(&self, name: &EntryName) -> Option<&ExpiringBytes> {
         self.values.get(name)
     }
 
-    pub(super) fn insert(&mut self, name: EntryName, value: Value) {
+    pub(super) fn insert(&mut self, name: EntryName, value: ExpiringBytes) {
         self.remove(&name);
         self.cached_bytes += cached_size(&value);
         self.eviction_order.insert((kind(&value), value.1, name));
         self.values.insert(name, value);
     }
 
-    pub(super) fn remove(&mut self, name: &EntryName) -> Option<Value> {
+    pub(super) fn remove(&mut self, name: &EntryName) -> Option<ExpiringBytes> {
         let removed = self.values.remove(name)?;
         self.cached_bytes -= cached_size(&removed);
         self.eviction_order.remove(&(kind(&removed), removed.1, *name));
@@ -116,8 +117,8 @@ impl Values {
         first.map(|first| self.remove_entry(first)).is_some()
     }
 
-    /// Removes and returns all cached values, so that the caller can drop them without holding the lock.
-    pub(super) fn take_cached(&mut self) -> HashMap<EntryName, Value> {
+    /// Removes and returns all cached values, so that the caller can drop them after it has released its mutex.
+    pub(super) fn take_cached(&mut self) -> HashMap<EntryName, ExpiringBytes> {
         let values = std::mem::take(&mut self.values);
         let (cached, locks) = values.into_iter().partition(|(_, value)| kind(value) == Kind::Cached);
         self.values = locks;

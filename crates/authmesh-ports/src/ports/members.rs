@@ -28,7 +28,7 @@ pub trait Members: fmt::Debug + Send + Sync {
         Box::pin(async move { Ok((self.announce(id, sealed).await?, true)) })
     }
 
-    /// Whether a member has a record. The server must be a writable primary. Default: `true`.
+    /// Whether a member has a record. Only a writable primary may answer, as others may be stale. Default: `true`.
     ///
     /// # Errors
     /// When the server could not be queried, or rejects writes.

@@ -7,13 +7,13 @@
 //!
 //! | port | in Redis it is | in memory |
 //! | --- | --- | --- |
-//! | [`Log`] | one capped stream and 32 buckets of revocations per channel | [`memory::Cluster`](crate::memory::Cluster) |
+//! | [`Log`] | a capped stream and 32 expiry buckets of revocations per channel | [`memory::Cluster`](crate::memory::Cluster) |
 //! | [`Bus`] | sharded pub/sub | the same |
 //! | [`Store`] | the L2 entries of a channel | the same |
 //! | [`Members`] | one hash | the same |
 //! | [`Gossip`] | - (UDP and TCP: `authmesh-gossip`) | [`memory::Hub`](crate::memory::Hub) |
 //! | [`KeySource`] | - (HTTP: `authmesh-oidc`) | a fixed document: [`crate::memory::FixedKeys`] |
-//! | [`KeyStore`] | one string for each key | [`memory::MemoryKeys`](crate::memory::MemoryKeys) |
+//! | [`KeyStore`] | one string for each signing key | [`memory::MemoryKeys`](crate::memory::MemoryKeys) |
 //! | [`TokenSource`] | - (HTTP: `authmesh-oidc`) | - |
 //! | [`Clock`], [`Entropy`] | - | [`crate::clock`] |
 //!

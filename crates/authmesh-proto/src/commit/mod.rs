@@ -3,6 +3,9 @@
 //! log of its *channel* (shard). The *follower* applies the logs, and its *watermark* is the last applied entry. It
 //! *adopts* a new *epoch* (a new ID of a log) after Redis has lost writes. A *tag* names a group of cache entries.
 //!
+//! A commit appends the statement to the log and applies its *effect*: it updates the revocation table in Redis, or
+//! deletes the L2 entry. A statement's `name` is its ID, and a *foreign* or *held* statement is another node's.
+//!
 //! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's follower has *passed*
 //! (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone does not
 //! show how many replicas have the statement. Until then the node retries with exponential backoff. It never gives up:
@@ -34,7 +37,7 @@ use crate::queue::take_first;
 use crate::statement::{Body, Statement};
 use crate::time::Moment;
 
-mod canon;
+mod canon; // Hashes the state, for the model checker.
 #[cfg(test)]
 mod tests;
 
@@ -53,7 +56,7 @@ pub struct CommitConfig {
     pub backoff_floor: Duration,
     /// The longest wait between two attempts. Default: 2 s.
     pub backoff_ceiling: Duration,
-    /// How long a completed key or tag invalidation is remembered, in case its log turns out to be lost. Longer than
+    /// How long a completed key or tag invalidation is remembered, in case Redis turns out to have lost it. Longer than
     /// Redis takes to depose a primary. Default: 60 s.
     pub remember: Duration,
     /// How many completed invalidations are remembered. If evicted ones may have been lost, their whole channel is
@@ -113,7 +116,7 @@ pub enum Input {
         /// node started less than [`CommitConfig::past`] ago.
         behind: bool,
     },
-    /// This node no longer keeps a statement of another node, and invalidates the whole channel instead of committing.
+    /// Stop committing this statement of another node. This node has dropped it, and invalidates the channel instead.
     Forgotten(StatementName),
     /// An attempt to commit a statement ended.
     Answered(StatementName, Attempt),
@@ -137,7 +140,7 @@ pub enum Action {
     Commit {
         /// What to commit.
         statement: Statement,
-        /// Whether the statement is already in the log. If so, do not append it again while its slot migrates.
+        /// Whether an attempt ended with [`Attempt::Announced`]. If so, do not append again while the slot migrates.
         announced: bool,
     },
     /// Read this channel's log from [`Commits::past`] on, and give [`Input::Passed`] for each statement that
@@ -147,7 +150,7 @@ pub enum Action {
     Unpositioned(Voids),
     /// More statements of this channel may be lost than are remembered: invalidate the channel.
     InvalidateChannel(ChannelId),
-    /// An invalidation of this entry or tag now has its position, so L2 values can be compared with it.
+    /// An invalidation of this entry or tag now has its position, which tells whether an L2 value is older.
     Positioned(Voids),
     /// The statement is done, with the number of replicas that confirmed that they hold it.
     Done(StatementName, u32),
@@ -365,6 +368,7 @@ impl Commits {
             },
             ..last
         });
+        // `incarnation` is the epoch.
         let in_range = entries
             .into_iter()
             .filter(|entry| entry.head.incarnation == watermark.incarnation && entry.head.position.id <= end);
@@ -415,6 +419,7 @@ impl Commits {
 
     fn forget_foreign(&mut self, name: StatementName) {
         if let Some(commit) = self.pending.get(&name).filter(|commit| commit.foreign) {
+            // The statement will never get a position here, so stop blocking L2 reads for its entry or tag.
             if !commit.passed {
                 let target = Voids::of(&commit.statement.body);
                 self.actions.extend(target.map(Action::Positioned));
@@ -566,8 +571,8 @@ impl Commits {
             return;
         };
         self.actions.push_back(Action::Done(name, replicas));
-        // Remember this node's invalidations, because the revocation table would not show their loss: it has no keys,
-        // and does not distinguish repeated invalidations of a tag.
+        // Remember this node's invalidations, because the revocation table would not show their loss: it does not store
+        // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
             foreign: false,
@@ -610,6 +615,7 @@ impl Voids {
     /// `None`: the statement invalidates nothing in L2.
     #[must_use]
     pub fn of(body: &Body) -> Option<Self> {
+        // `Drop` is a key invalidation. `Mark` is a revocation, or a tag invalidation.
         match body {
             Body::Drop(name) => Some(Self::Entry(*name)),
             Body::Mark(mark) => (mark.kind == ScopeKind::Tag).then_some(Self::Tag(mark.key.scope)),

@@ -67,6 +67,7 @@ const KINDS: [Kind; 9] = [
 ];
 
 impl Kind {
+    /// `VERSION` is wire version 1. `EXTENDED` is version 2, for revocations by a claim or with a condition.
     const fn supports_version(self, version: u8) -> bool {
         version == VERSION || (version == EXTENDED && matches!(self, Self::Mark | Self::Snapshot))
     }
@@ -104,7 +105,8 @@ impl Context {
         self.field(2, name.as_bytes())
     }
 
-    /// Binds the epoch and generation of a channel's log. A change of either outdates all L2 values of the channel.
+    /// Binds the epoch of a channel's log, which changes when Redis loses writes, and its generation, which rises when
+    /// the channel is invalidated. A change of either outdates all L2 values of the channel.
     #[must_use]
     pub fn incarnation(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
@@ -130,7 +132,7 @@ impl Context {
 }
 
 /// Why an envelope did not open. A cached value that does not open is a miss. If a *log entry* does not open, the node
-/// may have missed a revocation, so that log cannot keep it coherent.
+/// may have missed a revocation, so reading that log no longer proves that the node is coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OpenError {

@@ -1,7 +1,7 @@
 //! Single-flight fills: one node of the cluster loads a key, and the others wait for the value.
 //!
-//! A pure state machine for one fill of one key. Its caller reads L2 (a *look*), takes the *lease* (a short lock in L2,
-//! identified by a random nonce), runs the loader and stores the value. This machine decides what comes next.
+//! A pure state machine for one fill of one key. Its caller reads L2 (a *look*), takes the *lease* (a short lock in L2
+//! with a random nonce, not the coherence lease), runs the loader and stores the value. The machine decides each step.
 //!
 //! ```text
 //! look -> (L2 has a valid value) done
@@ -15,8 +15,8 @@
 //! Every wait is bounded: a fill waits for at most [`FillConfig::patience`] holders, for each at most
 //! [`FillConfig::wait`]. It never fails because of L2: without L2 it loads the key itself.
 //!
-//! A key whose source is being written is *on hold*. A fill loads and returns its value but does not cache it, because
-//! the loader may have read the source before or after the write.
+//! A key is *on hold* while the application writes its source (such as a database row). A fill loads and returns its
+//! value but does not cache it, because the loader may have read the source before or after the write.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ use core::time::Duration;
 use crate::ident::{Epoch, Nonce};
 use crate::time::Moment;
 
-mod canon;
+mod canon; // Hashes the state, for the model checker.
 #[cfg(test)]
 mod tests;
 
@@ -64,7 +64,7 @@ pub type Place = (Epoch, u64);
 pub enum LeaseOutcome {
     /// This node has the lease. The value must be stored with this epoch and generation (see [`Place`]).
     Taken(Epoch, u64),
-    /// Another fill holds the lease, under this nonce.
+    /// Another fill has the lease, under this nonce. This is unrelated to [`LeaseOutcome::OnHold`].
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
@@ -77,13 +77,13 @@ pub enum LeaseOutcome {
 /// The result of a writer's attempt to put a key on hold in L2. A nonce identifies the writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HoldOutcome {
-    /// The key is on hold now. This nonce did not hold it before.
+    /// The key is on hold now. This writer had no hold on it before.
     Taken,
-    /// This nonce held the key without a break, and goes on holding it.
+    /// This writer's hold had not expired, and is extended.
     Renewed,
     /// The channel has no log yet.
     Unborn,
-    /// The key already has the maximum number of holders.
+    /// The maximum number of writers already have a hold on the key.
     Crowded,
 }
 
@@ -107,8 +107,7 @@ pub enum Input {
     Looked {
         /// What was found.
         look: Look,
-        /// The epoch of the entry's channel as this node knew it before the read, when it captured the *invalidation
-        /// versions*: the [counters](crate::freshness) that reveal later invalidations. `None`: the node knew no epoch.
+        /// The epoch of the entry's channel, as this node knew it just before the read. `None`: the node knew no epoch.
         captured: Option<Epoch>,
         /// Whether the node is coherent. A blind node takes no lease, because it could not store a valid value.
         coherent: bool,
@@ -124,7 +123,8 @@ pub enum Input {
 /// Actions of a fill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Capture the invalidation versions, then read L2; respond with [`Input::Looked`].
+    /// Capture the epoch and the *invalidation versions*, the [counters](crate::freshness) that reveal later
+    /// invalidations. Then read L2, and respond with [`Input::Looked`].
     Look,
     /// Take the lease; respond with [`Input::Leased`]. `Some`: the outdated value that the lease may overwrite.
     Lease(Option<Vec<u8>>),

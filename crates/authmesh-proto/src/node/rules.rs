@@ -10,7 +10,7 @@ pub enum Rule {
     PositionBeforeRead,
     /// [`Rule::PositionBeforeRead`] is checked before the read is sent, not only after its response.
     PositionBeforeRequest,
-    /// An L2 value is only valid if this node has applied its log up to the head that was read with the value.
+    /// An L2 value is valid only if this node has applied the channel's log up to the head read along with the value.
     HeadBesideValue,
     /// An L2 value is only valid if this node is not resynchronizing the channel of any of its tags.
     SettledTags,
@@ -20,24 +20,26 @@ pub enum Rule {
     RetryCommits,
     /// Statements from gossip are applied again when the log has them.
     ApplyAgainFromLog,
-    /// Statements from gossip are kept and committed until the log has them.
+    /// A node keeps other nodes' statements from gossip until the log has them, and commits them itself if necessary.
     HoldUnpositioned,
-    /// The gossip state machine receives the log's statements before the proof that covers them.
+    /// The gossip state machine gets the log's statements before the proof that covers them, because it relays both.
     ChangesBeforeProof,
     /// Redis proofs are valid only while this node is registered, and only if they are newer than its registration.
     ProofsOfMembers,
     /// A node whose registration was removed gets no lease from Redis until every member has confirmed that it knows
     /// the node.
     RemovedNodesAsk,
-    /// [`Rule::RemovedNodesAsk`] does not apply if the registration still existed when it was written again.
+    /// [`Rule::RemovedNodesAsk`] does not apply to a node that renews its registration and finds that it still existed.
     RegisteredNodesGoOn,
     /// A revocation is reported as being on every node only after every member has confirmed it.
     AwaitMembers,
     /// The list of members that must confirm a revocation is read from Redis after the revocation's commit.
     MembersAfterCommit,
-    /// After registrations were lost, one lease must pass before a revocation counts as being on every node.
+    /// After Redis has lost registrations, unlisted nodes may still be coherent. So one lease (3 s) must pass before a
+    /// revocation is reported as being on every node.
     DoubtLostRegistry,
-    /// After the log has lost statements, cached entries stay only if every member has since answered a gossip poll.
+    /// After the log has lost statements, a node keeps its cached entries only if every member has since answered a
+    /// gossip poll, and so supplied the lost invalidations.
     AnswersAfterLoss,
     /// A revocation is neither applied nor written back to Redis once it has expired by this node's clock and by the
     /// clock of Redis or of other members.

@@ -34,6 +34,7 @@ pub enum Body {
     /// A key invalidation: removes one cache entry.
     Drop(EntryName),
     /// A revocation or a tag invalidation: invalidates all tokens or cache entries in a scope, such as a user or a tag.
+    /// A *tag* labels a group of cache entries.
     Mark(Mark),
 }
 
@@ -47,8 +48,8 @@ impl Body {
         }
     }
 
-    /// The hash slot of its key or scope. The slot selects a channel, and a version counter within that channel, whose
-    /// increment invalidates the affected L1 entries. It is unrelated to the slots of Redis Cluster.
+    /// The hash bucket (*slot*) of its key or scope, which is unrelated to the slots of Redis Cluster. A slot belongs
+    /// to one channel, and has a version counter. Incrementing that counter invalidates the slot's L1 entries.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {
@@ -70,9 +71,11 @@ struct WireStatement {
 
 const KIND_DROP: u16 = 1;
 const KIND_MARK: u16 = 2;
-/// Announces a new JWKS ([`ScopeKind::KeySet`]). A separate kind lets a sender check that all nodes support it.
+/// A [`Mark`] that revokes nothing, but announces a new JWKS ([`ScopeKind::KeySet`]).
+/// A separate kind lets a sender check that all nodes support it.
 pub const KIND_KEY_SET: u16 = 3;
-/// A revocation that wire version 1 cannot express: one by a claim, or limited as in "only this client".
+/// A revocation that needs wire version 2 (`EXTENDED`): one by a claim, or one with a condition such as "only this
+/// client".
 pub const KIND_EXTENDED: u16 = 4;
 
 /// The statement kinds that this release knows. Each node announces this list to the other nodes.
@@ -88,8 +91,8 @@ const fn mark_kind(mark: &Mark) -> u16 {
     }
 }
 
-/// Why this node cannot apply a statement. It may have missed a revocation, so the log of the statement's channel
-/// cannot keep it coherent.
+/// Why this node cannot apply a statement. The statement may be a revocation, so reading that channel's log no longer
+/// proves that the node is coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StatementError {

@@ -1,4 +1,4 @@
-//! Inspects a Redis for an operator, before nodes use it. The result is plain data, and the caller evaluates it.
+//! Inspects a Redis for an operator, before authmesh nodes use it. The result is plain data for the caller to judge.
 //!
 //! Unlike [`RedisAdapter::connect`](crate::RedisAdapter::connect), the survey also covers a Redis that nodes reject. It
 //! runs the adapter's own scripts on scratch keys, which it then deletes. If there is no other way to test the user's
@@ -41,7 +41,7 @@ pub struct Survey {
     /// How many of the [`SLOTS`] have a primary, according to the configured address that reports the most. `None` for
     /// a single server, and if the cluster did not report its slots.
     pub slots: Option<u32>,
-    /// The error, if the nodes of the cluster could not be listed.
+    /// The error, if the servers of the Redis Cluster could not be listed.
     pub topology: Option<String>,
 }
 
@@ -88,7 +88,7 @@ pub struct Server {
     pub loading: bool,
     /// The number of its replicas that are online.
     pub replicas: u32,
-    /// Whether it persists its data, by an append-only file or snapshots. `None` if the user may not read the setting.
+    /// Whether it persists its data, by AOF or RDB. `None` if the Redis user may not read the setting.
     pub persistent: Option<bool>,
     /// Memory limit in bytes; 0 means none.
     pub maxmemory: u64,
@@ -148,7 +148,7 @@ pub enum Missing {
 }
 
 impl Missing {
-    /// What nodes lose without this permission, as a clause. `None` if they cannot work without it.
+    /// What nodes lose without this permission, as part of a sentence. `None` if they cannot work without it.
     #[must_use]
     pub fn limitation(&self) -> Option<&'static str> {
         match self {
@@ -184,6 +184,7 @@ pub async fn survey(config: &RedisConfig) -> Result<Survey, ConnectError> {
         slots: None,
         topology: None,
     };
+    // The address whose topology covers the most slots.
     let mut best: Option<(SurveyClient, Topology)> = None;
     // Try every address, because nodes may need any of them while the others are unavailable.
     for seed in &config.seeds {
@@ -210,6 +211,7 @@ pub async fn survey(config: &RedisConfig) -> Result<Survey, ConnectError> {
             }
         }
     }
+    // Makes a node's real calls on the scratch keys, and notes on each server what failed.
     trial::run(config, &keys, &mut report.servers).await?;
     Ok(report)
 }

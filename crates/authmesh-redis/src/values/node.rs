@@ -2,7 +2,8 @@
 //!
 //! The library's own connections never reload passwords and certificates, and accept only one name in a certificate.
 //! The library also keeps querying a hung node after a failover. So [`NodeConnection`] wraps a [`RedisServer`], which
-//! connects lazily, and serves the library's topology queries from the slot map of the [`Link`].
+//! connects lazily. It answers the library's topology queries from the slot map of the [`Link`], which is this crate's
+//! own router for Redis requests. In this file, a *node* is a Redis server.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,8 +21,7 @@ use crate::address::Address;
 use crate::link::map::SlotMap;
 use crate::link::{Link, RedisServer, RouteError, SlotId};
 
-/// The link of each Redis adapter, which routes its requests to the servers. Keyed by the number of
-/// its [`LinkRegistration`].
+/// The link of each Redis adapter, keyed by the number of its [`LinkRegistration`].
 static LINKS: Mutex<BTreeMap<i64, Link>> = Mutex::new(BTreeMap::new());
 
 /// Makes a link available to [`NodeConnection::connect_with_config`], which receives only the cluster client's
@@ -103,7 +103,8 @@ impl ConnectionLike for NodeConnection {
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
         Box::pin(async move {
-            // The dummy request of the parent module, which must never finish.
+            // An empty pipeline is a dummy that must never finish. While it is pending, the library's task skips a
+            // needless wake-up after each request, which makes L2 hits faster.
             if pipeline.is_empty() {
                 return std::future::pending().await;
             }
@@ -137,7 +138,7 @@ fn final_error(route_error: RouteError) -> RedisError {
     io::Error::new(io::ErrorKind::Unsupported, route_error).into()
 }
 
-/// The map as the reply to `CLUSTER SLOTS`, with a range for each slot in use.
+/// The map as the reply to `CLUSTER SLOTS`, with a one-slot range for each of the few slots that authmesh uses.
 fn slots_reply(map: &SlotMap) -> Value {
     let range = |slot: SlotId| {
         let primary = map.primary(slot)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Delay before retrying a write to a full non-blocking stream.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// After a partial write, the next line starts with a line break, so that the two lines do not merge.
+/// A line writer. After a partial write, the next line starts with a line break, so that the two lines do not merge.
 #[derive(Debug)]
 pub(crate) struct Appender<W> {
     writer: W,
@@ -27,7 +27,7 @@ impl<W: Write> Appender<W> {
         &self.writer
     }
 
-    /// Writes a line, which ends with a line break.
+    /// Writes a line, which must already end with a line break.
     pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
         let line = match self.has_partial_line {
             true => Cow::Owned([b"\n", line].concat()),

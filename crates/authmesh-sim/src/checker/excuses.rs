@@ -23,22 +23,22 @@ pub enum Excuse {
     ClockBehind,
     /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
     ClockAhead,
-    /// A node applied the former lifetime limit to a token, because a short-lived revocation from a node whose clock
-    /// was ahead covers the token's time of issue.
+    /// After `max_token_lifetime` was raised, a node still applied the old limit to a newer token. A node whose clock
+    /// was ahead had made a revocation under the old limit, and its cutoff covers the token's time of issue.
     LimitAfterClockAhead,
-    /// A node applied the former lifetime limit to a token that was issued before the limit was raised.
+    /// A node applied the old `max_token_lifetime` to a token that was issued before the limit was raised.
     RaisedLimit,
     /// A node kept, compared or recommitted an expired revocation, because a clock is wrong or was just corrected.
     ExpiryWithWrongClock,
     /// A starting node recommitted an expired revocation before it had compared its clock with Redis or a member.
     NoSecondClock,
-    /// A node recommitted a revocation that expired in skipped idle time, after it had decided to recommit it.
+    /// A node decided to recommit a revocation, and the revocation expired in a fast-forward before the commit.
     FastForward,
     /// A node of an older version kept or recommitted an expired revocation.
     OlderVersion,
     /// An idle cluster wrote to Redis: it merged two revocations of the same tokens, after one of them had expired.
     MergedRevocation,
-    /// An idle cluster renewed a *lifetime guarantee*, a node's promise of how long all revocations live at least.
+    /// An idle cluster wrote to Redis to renew a *lifetime guarantee*: the announced minimum lifetime of revocations.
     GuaranteeRenewal,
     /// A backup restored revocations under a former encryption key, which delayed a node or required a restart.
     KeyOfBackup,
@@ -83,9 +83,9 @@ pub enum Period {
 
 /// For each excuse, in the order of the enum: in how many seconds, windows and hours one run may need it.
 ///
-/// Waits for members are checked once, at the end of a short run, so their limit is 1. Scenarios set a clock as far as
-/// 11.6 days ahead, which affects tokens for that long plus a week, so those limits are high. The other limits leave
-/// room for the worst of 10,000 seeds.
+/// Whether nodes still wait for a member is checked only at the end of a short run, so those excuses have the limit 1.
+/// Scenarios set a clock up to 11.6 days ahead, which affects tokens for that long plus a week, so the excuses for a
+/// clock that is ahead have high limits. The other limits leave room for the worst of 10,000 seeds.
 const LIMITS: [(Excuse, [u64; 3]); 27] = [
     (Excuse::BlindNode, [45, 30, 0]),
     (Excuse::StartInOutage, [40, 60, 0]),

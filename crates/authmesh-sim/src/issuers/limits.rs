@@ -16,8 +16,8 @@ pub(super) const MAX_SKEW: Duration = Duration::from_secs(30);
 /// *lease*). Source: [`KeyPolicy::deadline`], and `LEASE_WAIT` in the SDK's issuer.
 pub(super) const MAX_CALLER_WAIT: Nanos = nanos(POLICY.deadline) + 3 * SECOND / 2;
 
-/// How long nodes may wait after a fault before they fetch again: the longest back-off, an eighth more for a node that
-/// learned of the failure late, and one refresh. Source: [`KeyPolicy::backoff_ceiling`], and "the remaining back-off"
+/// How long nodes may wait after a fault before they fetch again: the longest back-off, plus an eighth for a node that
+/// learned of the failure late, plus one refresh. Source: [`KeyPolicy::backoff_ceiling`], and "the remaining back-off"
 /// in docs/protocol/keys.md.
 pub(super) const RECOVERED_WITHIN: Nanos = nanos(POLICY.backoff_ceiling) / 8 * 9 + MAX_CALLER_WAIT;
 
@@ -29,7 +29,7 @@ pub(super) const MAX_TRUST_AGE: Nanos = nanos(POLICY.max_trust_age) + nanos(MAX_
 /// new JWKS triggers. Source: "fetches the JWKS immediately" in docs/providers.md.
 pub(super) const WARMED_WITHIN: Nanos = 2 * SECOND;
 
-/// How long a key ID stays unknown if it was used before its publication. Source: [`KeyPolicy::absent_lifetime`].
+/// How long a node remembers that a key ID is missing from the JWKS. Source: [`KeyPolicy::absent_lifetime`].
 pub(super) const ABSENT_KID_TTL: Nanos = nanos(POLICY.absent_lifetime);
 
 /// How long a withdrawn key may be accepted while the issuer is available, given the `max_age` of its JWKS. Source:

@@ -1,5 +1,5 @@
 //! The state that a simulated node's state machine writes and its lookups read. A `Mark` is a revocation, and a
-//! `Statement` is the message for a revocation or a cache invalidation.
+//! `Statement` is the message for a revocation or a cache invalidation. A *tag* labels a group of cache entries.
 
 use std::cell::{Cell, RefCell};
 
@@ -15,7 +15,8 @@ use super::Output;
 use crate::names;
 use crate::rng::Rng;
 
-/// A reading of the clock of Redis, taken when the node registered there as a member.
+/// A reading of the clock of Redis, taken when the node registered there as a member. `sent_at` and `received_at` are
+/// the times of that request and its response, by the node's monotonic clock (`Now::boot`).
 #[derive(Clone, Copy)]
 pub(super) struct ClockReading {
     pub(super) time: Unix,
@@ -24,7 +25,7 @@ pub(super) struct ClockReading {
 }
 
 pub(super) struct NodeState {
-    /// Counters that rise when cached entries are invalidated.
+    /// Counters that rise when cached entries are invalidated. Each key or tag hashes to one of them, its *slot*.
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<Revocations>,
@@ -80,21 +81,25 @@ impl SharedState for NodeState {
         self.standing.set(standing);
     }
 
+    /// Called before a statement takes effect on this node.
     fn applies(&self, statement: &Statement, _from: StatementSource) {
         self.outputs.borrow_mut().push(Output::Applied(statement.name));
     }
 
+    /// Called for each revocation that this node applies. `not_before` is its cutoff time.
     fn enforced(&self, mark: &Mark) {
         self.outputs
             .borrow_mut()
             .push(Output::RevocationApplied(mark.key, mark.not_before));
     }
 
+    /// A lower bound on the current time of Redis.
     fn other_clock(&self, now: Now) -> Option<Unix> {
         let reading = self.redis_clock.get()?;
         Some(reading.time + now.boot.since(reading.received_at).as_secs())
     }
 
+    /// The keyed hash that derives the IDs of revoked users, sessions and tags.
     fn namer(&self) -> &Namer {
         names::namer()
     }

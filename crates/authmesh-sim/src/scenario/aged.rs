@@ -6,8 +6,8 @@ use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, SECOND};
 use crate::rng::Rng;
 
-/// The number of 5 s fast-forwards. Each triggers an *audit*: a node compares its revocations with one of the 64 tables
-/// in Redis.
+/// The number of 5 s fast-forwards. Each triggers an *audit*: a node compares its revocations with the table of one
+/// channel in Redis. This is enough for all 64 channels.
 const AUDITS: u64 = 70;
 
 impl Scenario {
@@ -16,6 +16,7 @@ impl Scenario {
     pub fn aged(seed: u64, transports: Transports) -> Self {
         let mut rng = Rng::new(seed ^ 0x0a9ed);
         let nodes = rng.between(3, 4) as usize;
+        // Two more nodes start only at their `Join`. Fault times are in nanoseconds, and clock changes in seconds.
         let mut scenario = Self::with_nodes(seed, nodes + 2);
         scenario.clear_faults();
         scenario.call_interval = 15 * MS;
@@ -31,7 +32,8 @@ impl Scenario {
         let first_hours = rng.between(12, 22);
         let join_at = scenario.add_skip(FIRST_SKIP_AT, first_hours);
         scenario.faults.push((join_at - RECOVERY_TIME / 2, Fault::Join(nodes)));
-        // A table has 32 hourly buckets, so a commit 32 hours later deletes the first revocations, which have expired.
+        // Redis stores revocations in a ring of 32 buckets, by expiry hour. After 32 hours, commits reuse the buckets
+        // of the first revocations, and delete those revocations because they have expired.
         let mut audit_at = scenario.add_skip(join_at, 32 - first_hours);
         for _ in 0..AUDITS {
             scenario.faults.push((audit_at, Fault::FastForward(5)));
@@ -39,11 +41,11 @@ impl Scenario {
         }
         // A node that joins now copies all revocations from a node that may still have expired ones.
         scenario.faults.push((audit_at, Fault::Join(nodes + 1)));
-        // Nodes of an older version recommit expired revocations for as long as they run, so they must leave.
+        // The first `older_nodes` nodes run an older version, which keeps recommitting expired revocations. They leave.
         scenario.older_nodes = rng.index(nodes);
         let departures = (0..scenario.older_nodes).map(|node| (audit_at + RECOVERY_TIME / 2, Fault::Leave(node)));
         scenario.faults.extend(departures);
-        // By now, the last joiner has read from the log what it had received by gossip.
+        // Gives the last node that joined time to find in the log all revocations that it received by gossip.
         scenario.faults_end = audit_at + 8 * SECOND;
         let last_skip = Fault::FastForward(*pick(&mut rng, &[2, 5]) * HOUR);
         scenario.faults.push((scenario.faults_end, last_skip));

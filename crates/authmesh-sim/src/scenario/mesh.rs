@@ -16,8 +16,8 @@ use crate::rng::Rng;
 const REGISTER_PERIOD: Duration = Duration::from_secs(3);
 const REGISTRATION_LIFE: (Duration, Duration) = (Duration::from_secs(9), Duration::from_secs(12));
 /// How long nodes may still list a dead member. Its registration must be unchanged for `STALE_AFTER` plus a 3 s lease.
-/// Three reads of the registrations follow: one sees the last write, one removes the record, and one informs the other
-/// nodes.
+/// Nodes read the registrations once per `REGISTER_PERIOD`, and three reads are needed: to see the member's last write,
+/// to remove its registration, and for the other nodes to notice that.
 const DROPPED_WITHIN: Nanos = (STALE_AFTER.as_secs() + 3 + 3 * REGISTER_PERIOD.as_secs()) * SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +113,7 @@ impl GossipScenario {
             redis_limit: self.redis_limit,
             registration_life: self.registration_life.0,
             gone_after: self.registration_life.1,
+            // The wire versions and message kinds that the nodes support.
             speaks: Speaks {
                 versions: VERSIONS.to_vec(),
                 kinds: KINDS.to_vec(),
@@ -124,7 +125,8 @@ impl GossipScenario {
 
 impl Scenario {
     /// The scenario for a random seed, which also chooses the transports. A few seeds choose a special scenario:
-    /// revocations that arrive late (`receipts`), a replaced node that keeps running, or planned Redis failovers.
+    /// revocations that arrive late (`receipts`), a replaced node that keeps running, or planned Redis failovers
+    /// (`demoted`).
     #[must_use]
     pub fn mixed(seed: u64) -> Self {
         let transports = match Rng::new(seed ^ 0x0020_0ad5).below(20) {
@@ -207,7 +209,7 @@ impl Scenario {
 
     fn add_gossip_faults(&mut self, gossip: &GossipScenario, rng: &mut Rng) {
         if !gossip.has_log {
-            // Without Redis, only the faults of nodes matter.
+            // Without Redis, only the faults of nodes matter. A `Burst` submits a revocation and an invalidation.
             let is_node_fault = |fault: &Fault| {
                 matches!(
                     fault,
@@ -215,6 +217,7 @@ impl Scenario {
                 )
             };
             self.faults.retain(|(_, fault)| is_node_fault(fault));
+            // A cluster that needs every node to bootstrap cannot wait for one that joins late.
             if gossip.expect == self.nodes {
                 self.faults.retain(|(_, fault)| !matches!(fault, Fault::Join(_)));
             }
@@ -243,6 +246,7 @@ impl Scenario {
         for _ in 0..rng.below(5) {
             let at = rng.between(3 * SECOND, FAULTS_END - SECOND);
             let node = rng.index(self.nodes);
+            // A node restarts after `Crash`, but not after `Die`. `Leave` is graceful, and `Forget` is by an operator.
             let fault = match rng.below(12) {
                 0..=5 => Fault::Split {
                     sides: match rng.per_mille(500) {

@@ -24,15 +24,16 @@ impl Scenario {
         gossip.expect = 2; // Nodes that are needed to bootstrap a cluster without Redis.
         gossip.latency = *pick(&mut rng, &[(MS / 5, MS), (MS, 20 * MS), (MS, 150 * MS)]);
         gossip.loss = *pick(&mut rng, &[0, 0, 50, 200]); // Per mille.
+        // How long gossip alone keeps nodes coherent after they have lost Redis.
         gossip.redis_limit = Duration::from_secs(*pick(&mut rng, &[3600, 14]));
         gossip.replaced = Some((old_node, new_node));
         scenario.clear_faults();
-        // With few writes, an outdated value stays outdated for long.
+        // Per mille. With few writes, no later write hides a cached value that has missed its invalidation.
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
         scenario.faults_end = FAULTS_END;
         scenario.end = RUN_END;
 
-        let at = rng.between(6 * SECOND, 8 * SECOND);
+        let isolate_at = rng.between(6 * SECOND, 8 * SECOND);
         // The old node is cut off from the other nodes: from some at once, and from some later. A few links stay up.
         for other in 0..=new_node {
             if other == old_node {
@@ -42,18 +43,18 @@ impl Scenario {
             let stays_connected = other != new_node && rng.per_mille(100);
             if !stays_connected {
                 let cut = Fault::Cut(old_node, other, FAULTS_END);
-                scenario.faults.push((at + delay, cut));
+                scenario.faults.push((isolate_at + delay, cut));
             }
         }
         match rng.below(10) {
             0..=2 => {
                 let duration = rng.between(SECOND, 12 * SECOND);
-                scenario.faults.push((at, Fault::Suspend(old_node, duration)));
+                scenario.faults.push((isolate_at, Fault::Suspend(old_node, duration)));
             }
-            3 | 4 => scenario.faults.push((at, Fault::Die(old_node))),
+            3 | 4 => scenario.faults.push((isolate_at, Fault::Die(old_node))),
             _ => {}
         }
-        let join_at = at + rng.below(3 * SECOND);
+        let join_at = isolate_at + rng.below(3 * SECOND);
         scenario.faults.push((join_at, Fault::Join(new_node)));
         if rng.per_mille(300) {
             let forget_at = join_at + rng.below(8 * SECOND);
@@ -76,6 +77,7 @@ impl Scenario {
         let mut revoke_at = join_at;
         while revoke_at < FAULTS_END {
             revoke_at += rng.below(500 * MS);
+            // Any node but the old one.
             let revoker = rng.index(bystanders + 1);
             let revoker = if revoker == old_node { new_node } else { revoker };
             scenario.faults.push((revoke_at, Fault::Burst(revoker)));

@@ -3,6 +3,8 @@
 //!
 //! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A `RunId` is the node's index and
 //! the run's number. A *statement* carries a revocation or an invalidation. A *stream* is a TCP connection.
+//! A *host* is a node's machine, and a *view* is a node's list of members. A `Defect` is a bug that is injected on
+//! purpose, to show that the checker notices it.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +33,10 @@ const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
 
 /// For the defect `ViewsNotCompared`: the digest of an empty list of members.
 const EMPTY_VIEW: u64 = 0;
+
+// Arbitrary numbers that distinguish kinds of events in the hash of the trace.
+const TRACE_CONFIRMED: u64 = 15;
+const TRACE_GOSSIP_EVENT: u64 = 16;
 
 /// A gossip event for one node. An `exchange` is the number by which the requester recognizes the response.
 #[derive(Debug, Clone)]
@@ -114,6 +120,7 @@ impl World {
         let gossip = self.gossip()?;
         let mut config = gossip.config();
         if self.has_defect(Defect::DroppedEarly) {
+            // Nodes drop an unreachable member too soon, while it can still be coherent.
             config.gone_after = std::time::Duration::from_millis(500);
         }
         Some(GossipSetup {
@@ -125,6 +132,7 @@ impl World {
         })
     }
 
+    /// A node's name is its address, except that a replacement takes the name of the node that it replaces.
     fn node_name(&self, node: usize) -> String {
         match self.gossip().and_then(|gossip| gossip.replaced) {
             Some((old_node, new_node)) if node == new_node => self.node_address(old_node),
@@ -149,6 +157,7 @@ impl World {
         !self.network.cuts.iter().any(cut)
     }
 
+    /// Decides at random whether a datagram is lost.
     fn draw_loss(&mut self) -> bool {
         let loss = self.gossip().map_or(0, |gossip| gossip.loss);
         self.now < self.scenario.faults_end && self.rng.per_mille(loss)
@@ -168,7 +177,10 @@ impl World {
                 request,
                 by_stream,
             } => self.send_request(run, exchange, &to, request, by_stream),
-            Message::Answer { token, answer } => self.send_response(run, token, answer),
+            Message::Answer {
+                token: request_id,
+                answer,
+            } => self.send_response(run, request_id, answer),
         }
     }
 
@@ -176,7 +188,7 @@ impl World {
     pub(super) fn on_confirmed(&mut self, node: usize, name: StatementName, by_all: bool) {
         let mut topics = vec![Topic::Node(node), Topic::Channel(name.channel)];
         topics.extend(self.checker.invalidated_keys(&name).map(Topic::Key));
-        self.trace.record(self.now, &topics, 15, || {
+        self.trace.record(self.now, &topics, TRACE_CONFIRMED, || {
             let by = if by_all { "by the whole view" } else { "by the log" };
             format!("{:?} {} of node {node} is confirmed {by}", name.channel, name.counter)
         });
@@ -194,9 +206,10 @@ impl World {
         if matches!(event, GossipEvent::TakenIn) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }
-        self.trace.record(self.now, &[Topic::Node(run.0), Topic::Mesh], 16, || {
-            format!("node {} reports {event:?}", run.0)
-        });
+        self.trace
+            .record(self.now, &[Topic::Node(run.0), Topic::Mesh], TRACE_GOSSIP_EVENT, || {
+                format!("node {} reports {event:?}", run.0)
+            });
     }
 
     fn node_origin(&self, node: usize) -> Option<Origin> {
@@ -304,6 +317,7 @@ impl World {
                     by_stream,
                 };
                 self.network.pending.insert(request_id, pending);
+                // The size limit of the response.
                 let limit = if by_stream {
                     MAX_STREAM_BYTES
                 } else {
@@ -366,7 +380,8 @@ impl World {
         }
     }
 
-    /// Tells a node which nodes respond at the addresses of its seeds.
+    /// Tells a node which nodes respond at the addresses of its seeds. With the defect `FoundedByFew`, it is not told,
+    /// and so may bootstrap a cluster although it has reached few seeds.
     pub(super) fn update_seeds(&mut self, prober: usize) {
         if !self.gossip().is_some_and(|gossip| gossip.seeds) || self.has_defect(Defect::FoundedByFew) {
             return;
@@ -388,7 +403,7 @@ impl World {
         }
     }
 
-    /// Every host is a seed, except in the 30-day scenario, where it needs a running or restarting node.
+    /// Every host is a seed, except that the 30-day scenario counts only hosts with a running or restarting node.
     fn is_seed(&self, host: usize) -> bool {
         let host = &self.hosts[host];
         !self.month.is_active || host.will_restart || host.node.is_some() && !host.is_leaving
@@ -562,6 +577,7 @@ fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
     };
     match (defect, &mut answer) {
         (Some(Defect::AgesLost), Response::Tell(tell)) => {
+            // The member claims that its news of other members and of Redis has the age 0.
             tell.state.evidence.fill(0);
             tell.state.redis_age = tell.state.redis_age.map(|_| 0);
         }

@@ -24,22 +24,23 @@ pub(super) enum Step<'a> {
     Remove(&'a Key),
 }
 
-/// The keys that are in the JWKS.
+/// The keys that are in the JWKS. Removing a key sets `ended_at` in its database row.
 pub(super) fn live(keys: &[Key]) -> impl Iterator<Item = &Key> + Clone {
     keys.iter().filter(|key| key.row.ended_at.is_none())
 }
 
 pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
     if !live(keys).any(|key| key.is_decryptable) {
-        // There is no key yet, or the key ring decrypts none. A new key signs immediately, unless this node still has a
-        // private key in memory: then it keeps signing with that key until verifiers know the new one.
+        // There is no signing key yet, or the key ring cannot decrypt any stored private key. A new key signs at once,
+        // unless this node still has an old one in memory (`is_in_use`). It then uses that until verifiers know the new
+        // key.
         let is_in_use = live(keys).any(|key| key.is_in_use);
         let signs_at = if is_in_use { earliest_start(now, now) } else { now };
         return Some(Step::Add { signs_at });
     }
-    let latest = live(keys).filter(|key| !is_future_dated(key, now));
-    let latest = latest.map(|key| key.public.signs_at).max();
-    if latest.is_none_or(|latest| now >= latest.saturating_add(SIGNING_PERIOD.as_secs())) {
+    let plausible_keys = live(keys).filter(|key| !is_future_dated(key, now));
+    let latest_start = plausible_keys.map(|key| key.public.signs_at).max();
+    if latest_start.is_none_or(|start| now >= start.saturating_add(SIGNING_PERIOD.as_secs())) {
         return Some(Step::Add {
             signs_at: now + PUBLISH_LEAD_TIME.as_secs(),
         });

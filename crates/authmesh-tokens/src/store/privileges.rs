@@ -25,8 +25,8 @@ const LIST_REVOKES: &str = concat!(
 );
 
 /// Lists the roles that can write to the table and probably serve an API: `PUBLIC`, the known API roles, and roles that
-/// cannot log in and that this connection does not use. Of the latter, it omits roles that bypass row-level security,
-/// which are meant to have full access.
+/// cannot log in and that this connection does not use. A role without login is omitted if it bypasses row-level
+/// security, because it is then meant to have full access.
 pub(super) const LIST_OTHER_WRITERS: &str = concat!(
     "SELECT string_agg(DISTINCT coalesce(r.rolname::text, 'PUBLIC'), ', ') \
      FROM pg_class c CROSS JOIN aclexplode(c.relacl) a LEFT JOIN pg_roles r ON r.oid = a.grantee \

@@ -17,7 +17,7 @@ use crate::source::imported_id;
 use crate::store::{NEVER, Row};
 use crate::value::TokenId;
 
-/// The end of the year 9999. This limit catches timestamps in milliseconds, unless they are before 1979.
+/// The end of the year 9999. Any time since 1979 that is mistakenly given in milliseconds exceeds it.
 const MAX_TIMESTAMP: Unix = 253_402_300_799;
 
 /// The start of the year 2000. This limit catches 0 for "never", durations, and dates written as 20991231.
@@ -98,6 +98,7 @@ impl Tokens {
         let row = key.into_row(now)?;
         let (store, new_row) = (Arc::clone(self.store()), row.clone());
         let insert = async move { store.insert(&new_row).await };
+        // `write` runs the insert and invalidates the owner's cached records. `false`: the row already exists.
         if self.0.cache.write(&row.owner, insert).await? {
             let is_expired = !row.is_live(now);
             return Ok(ImportOutcome::New { is_expired });
@@ -116,8 +117,9 @@ impl Tokens {
 
     /// Turns revoked imported keys into tombstones, so that repeating an import does not revive them.
     ///
-    /// A row is deleted 35 days after its `ended_at` (revocation), or at the deletion time that its ID starts with. A
-    /// tombstone is an expired row without `ended_at`, and an imported key's ID has no deletion time, so it stays.
+    /// A row is deleted 35 days after its `ended_at`, the time of its revocation. Most IDs also encode a time at which
+    /// their row is deleted, but the ID of an imported key does not. So a tombstone, which is an expired row without
+    /// `ended_at`, is never deleted.
     pub(super) async fn tombstone_ended_imports(&self) -> Result<(), Error> {
         let store = self.store();
         let now = self.now();
@@ -130,7 +132,7 @@ impl Tokens {
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
             for row in rows {
                 if row.ended_at.is_some_and(|at| at < cutoff) && is_imported(&row) {
-                    // If the swap loses a race, the next daily run finds the row again.
+                    // A compare-and-swap on the row's `version`. If it loses a race, the next daily run tries again.
                     store.swap(&tombstone(row, now)).await?;
                 }
             }

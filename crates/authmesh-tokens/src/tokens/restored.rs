@@ -1,4 +1,5 @@
 //! Recovery after the table was restored from a backup. A restore revives the tokens that were revoked since then.
+//! In names, to *end* a token is to revoke it and record that in its row.
 
 use authmesh::{RevocationOrder, SigningKey, WholeIssuer};
 use authmesh_proto::time::Unix;
@@ -38,9 +39,10 @@ pub enum EndedEarlier {
 
 impl Tokens {
     /// Secures a table that was restored from a backup. All signing keys are replaced, because one may have been
-    /// compromised since. All sessions are revoked, without an alert about token reuse. Links and codes are revoked
-    /// too, because they may have been consumed. Call this with `None` first, then with [`Restored::next`] until that
-    /// is `None`. Only then are all rows updated.
+    /// compromised since. All sessions are revoked, and refreshing one raises no alert about a reused refresh
+    /// token. Single-use links and codes are revoked too, because they may have been consumed.
+    ///
+    /// Call this with `None` first, then with [`Restored::next`] until that is `None`. Only then are all rows updated.
     ///
     /// API keys stay valid: see [`Tokens::end_again`].
     ///
@@ -52,6 +54,7 @@ impl Tokens {
             Some(after) => after,
             None => {
                 self.replace_signing_keys().await?;
+                // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
                 TokenId::lower_bound(self.now())
             }
         };
@@ -62,7 +65,7 @@ impl Tokens {
         self.check_clock()?;
         let issuer = self.0.signing.issuer();
         let old_kids = self.0.signing.replace_all().await?;
-        // The `kid` of each signing key is its thumbprint.
+        // The `kid` of each signing key is its thumbprint. `not_before` is the latest `iat` that is revoked.
         let keys = old_kids.iter().map(|kid| {
             let key = RevocationOrder::new(SigningKey::thumbprint(issuer, kid));
             key.not_before(self.revocation_cutoff())
@@ -110,6 +113,7 @@ impl Tokens {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {
                 let rows = self.list_all_api_keys(owner).await?;
+                // If the owner has no newer key, one revocation covers all keys. `.rows` counts the revoked ones.
                 if rows.iter().all(|row| row.created_at <= *at) {
                     return Ok(self.end_kind(owner, API_KEY).await?.rows);
                 }

@@ -2,6 +2,7 @@
 //!
 //! A *record* is a row of the token table in the database. It has every value that a revocation can match. So each node
 //! with that table scans for rows that a revocation covers, and needs no message from the node that revoked them.
+//! A `ScopeKind` is the kind of ID that a revocation names, such as a subject. It is unrelated to OAuth scopes.
 
 use std::fmt;
 use std::time::Duration;
@@ -120,7 +121,7 @@ impl Tokens {
         self.read_refresh_token(refresh_token).ok().map(|(id, ..)| id)
     }
 
-    /// If an active revocation covers this live row, returns the kind of ID that was revoked, such as a subject.
+    /// If an active revocation covers this row, returns the kind of ID that was revoked. `None` if the row is not live.
     pub(crate) fn covering_revocation(&self, row: &Row) -> Option<ScopeKind> {
         if !row.is_live(self.now()) {
             return None;
@@ -148,8 +149,8 @@ impl Tokens {
         inner.mesh.revoked_by_claims(issuer, row.created_at, &values, &claims)
     }
 
-    /// If a revocation covers the session, returns its kind. Tests the claims that an access token with the settings
-    /// `access` would have if it had been issued when the session was created.
+    /// If a revocation covers the session, returns its kind. The test uses the claims of an imaginary access token,
+    /// issued when the session was created. `access` has the session's settings for access tokens, if its row has them.
     pub(super) fn session_revocation(&self, row: &Row, access: Option<&Access>) -> Option<ScopeKind> {
         let (issuer, id) = (self.issuer(), row.id.to_string());
         let audience = access.and_then(|access| access.audience.as_deref());
@@ -184,6 +185,7 @@ impl Tokens {
         }
         // The `iat` of a cached API key is the time of its database query. A node that received the revocation late may
         // have cached the key after the revocation's cutoff, so also revoke the key by its ID, which ignores `iat`.
+        // `compares_time` is true for the kinds of revocation that have a cutoff.
         let keys_to_revoke_by_id: Vec<_> = covered_rows
             .iter()
             .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())

@@ -108,7 +108,7 @@ pub enum VerifyError {
         /// The limit.
         limit: Duration,
     },
-    /// The token was revoked.
+    /// The token was revoked. Holds what the revocation named, such as a subject or a session.
     #[error("the token is revoked ({0})")]
     Revoked(ScopeKind),
     /// The provider says that the token is not active (RFC 7662 section 2.2).
@@ -232,7 +232,7 @@ pub struct BuildError {
 }
 
 impl BuildError {
-    /// An error for a step of [`Builder::at_start`](crate::Builder::at_start).
+    /// An error for a start-up hook to return; see [`Builder::at_start`](crate::Builder::at_start).
     #[must_use]
     pub fn new(setting: &'static str, problem: impl Into<String>) -> Self {
         Self {
@@ -258,7 +258,8 @@ pub enum RevokeError {
     /// The token to revoke, or to exempt from the revocation, is not valid.
     #[error("only a valid token can be revoked or excluded: {0}")]
     Token(#[from] VerifyError),
-    /// The revocation table is full. No revocation is dropped to make room: raise the cap, or revoke a wider scope.
+    /// The revocation table is full. No revocation is dropped to make room: raise the cap, or revoke a wider scope,
+    /// such as a client instead of its users.
     #[error("the limit of {cap} revocations is reached; raise the cap, or revoke a wider scope")]
     Full {
         /// The maximum number of revocations.
@@ -267,7 +268,7 @@ pub enum RevokeError {
     /// Too many revocations and invalidations are waiting to be committed.
     #[error("too many revocations and invalidations are waiting to be committed; try again")]
     Busy,
-    /// The `not_before` that the caller gave is more than `max_skew` in the future.
+    /// The cutoff time (`not_before`) that the caller gave is more than `max_skew` in the future.
     #[error(
         "the issuer's clock is more than {max_skew:?} ahead, so a revocation at the issuer's time would also cover future tokens"
     )]
@@ -287,7 +288,7 @@ pub enum RevokeError {
         "a member of the cluster does not support statements of kind {kind} yet: upgrade that member first, or forget it"
     )]
     UnknownKind {
-        /// The number of that kind in the wire format.
+        /// The number of that kind in the wire format, where a revocation is called a *statement*.
         kind: u16,
     },
 }
@@ -351,7 +352,7 @@ pub enum CacheError<E> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// There was no key, or too many. The write has not run.
+    /// The call named no cache key, or too many. The write has not run.
     #[error("a write must have 1 to {most} keys")]
     Keys {
         /// The maximum number of keys.
@@ -360,8 +361,8 @@ pub enum WriteError {
     /// The node is shutting down. The write has not run.
     #[error("the node is shutting down; the write has not run")]
     ShutDown,
-    /// The node shut down during the write, which continues as long as the runtime does. Its keys were invalidated, and
-    /// are not cached until [`WriteRules::hold`](crate::WriteRules::hold) has passed.
+    /// The node shut down during the write, which continues as long as the runtime does. The write's cache keys were
+    /// invalidated, and are not cached for the duration [`WriteRules::hold`](crate::WriteRules::hold).
     #[error("the node shut down before the write ended")]
     StillRunning,
     /// The write panicked, or the runtime is shutting down. It may have taken effect; its keys were invalidated.

@@ -5,7 +5,7 @@ use super::decode;
 const CERTIFICATE: &str = "CERTIFICATE";
 
 /// Normalizes a PEM file that has at least one certificate. In the input, blocks may be indented, be on one line, or
-/// have `\n` in place of line breaks.
+/// have a literal backslash and `n` in place of line breaks.
 ///
 /// # Errors
 /// A description of the problem, worded to follow the file name.
@@ -42,16 +42,16 @@ fn normalize_blocks(bytes: &[u8], label: &str, description: &str, command: &str)
     let mut rest = text.as_str();
     let mut labels = Vec::new();
     while let Some((_, after)) = rest.split_once("-----BEGIN ") {
-        let Some((label, after)) = after.split_once("-----") else {
+        let Some((block_label, after)) = after.split_once("-----") else {
             break;
         };
-        let end = format!("-----END {label}-----");
+        let end = format!("-----END {block_label}-----");
         let Some((body, after)) = after.split_once(&end) else {
             return Err(format!("is truncated: a block has no \"{end}\""));
         };
         rest = after;
-        labels.push(label);
-        out.push_str(&format!("-----BEGIN {label}-----\n"));
+        labels.push(block_label);
+        out.push_str(&format!("-----BEGIN {block_label}-----\n"));
         if body.contains(':') {
             // A legacy encrypted key has headers such as `Proc-Type:`, whose line breaks must stay.
             let lines = body.lines().map(str::trim).filter(|line| !line.is_empty());

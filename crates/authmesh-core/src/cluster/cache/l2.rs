@@ -1,5 +1,8 @@
 //! Reads and writes cache entries in L2. Every failure counts as a miss. A *record* is an entry as L2 stores it.
 //! To *seal* is to encrypt, and to *open* is to decrypt. An entry's *name* is the keyed hash of its key.
+//!
+//! A *tag* labels entries that can be invalidated together. A *place* is the (epoch, generation) of a channel's log. It
+//! changes when Redis loses writes or the whole channel is invalidated, which outdates all records of the channel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +23,7 @@ use crate::ports::{LeaseOutcome, PortError, StoreRead};
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Returns the value in L2 if it is valid and `is_sufficient`, and also stores it in L1. `stamp` returns the
-    /// invalidation versions that were captured before this call.
+    /// invalidation counters of a `Slot` (the hash bucket of a key or tag), as they were before this call.
     pub(super) async fn read_l2(
         &self,
         name: &EntryName,
@@ -71,12 +74,13 @@ pub(super) enum L2Lookup<T> {
 
 impl CacheState {
     /// Reads a record, with its remaining lifetime and stored bytes. It is valid if the node has applied the whole
-    /// revocation log, and the record has the log's current *place*, can be decrypted, has not expired, and has no
-    /// invalidated tag. The place is a version that changes whenever all L2 values of a channel become invalid.
+    /// revocation log, and the record has the log's current place, can be decrypted, has not expired, and has no
+    /// invalidated tag.
     pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Duration, Vec<u8>)> {
         let node = &*self.node;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Nothing };
+        // `head` is the current state of the channel's log, including its place.
         let Some(StoreRead {
             head: Some(head),
             value: Some(value),
@@ -86,6 +90,7 @@ impl CacheState {
         };
         let open = |place, expires, sealed: &[u8]| {
             Record::open(&node.codec.sealer(), name, place, expires, sealed).map_err(|error| {
+                // The encryption key was removed from the key ring on purpose, so the value may be replaced.
                 if let RecordError::Sealed(OpenError::UnknownKey(key)) = error
                     && node.has_removed(key)
                 {
@@ -102,6 +107,7 @@ impl CacheState {
         };
         let now = node.now();
         let machine = || node.machine();
+        // `judge` applies the rules above with the node's state machine. `Counts` means that the record is valid.
         match node::judge(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
             Judgement::Counts(record, expires) => {
                 let ttl = Duration::from_secs(expires.saturating_sub(now.wall));
@@ -127,7 +133,7 @@ impl CacheState {
         self.node.take_lease(*name, nonce, stale, FILL_CONFIG.lease).await
     }
 
-    /// Stores a loaded value, if the lease is still ours.
+    /// Stores a loaded value, if the lease is still ours. `captured` has the log positions from before the load.
     pub(super) async fn store(
         &self,
         name: &EntryName,
@@ -172,8 +178,8 @@ impl CacheState {
         store.insert_if_absent(*name, sealed, stale, value.lifetime).await
     }
 
-    /// `applied` returns the log position that this node had applied for a tag, so readers can spot later
-    /// invalidations.
+    /// Encrypts a value as a record. `applied` returns how far this node had applied the log of a tag's channel. The
+    /// record keeps that position, so that readers can tell whether the tag was invalidated later.
     fn seal(
         &self,
         name: &EntryName,

@@ -67,6 +67,7 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
         let resize = move || {
             pool.resize(new_size);
             if new_size < size {
+                // A node without a cluster also has L2 in its own memory. This empties that L2.
                 store.free_memory();
             }
         };
@@ -76,7 +77,8 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
 }
 
 /// The next cache size, given that the caches hold `cached` of `size` bytes and the container uses `used` of `limit`
-/// bytes. The gap between 90 % and 75 % prevents oscillation.
+/// bytes. Above 90 % of `limit`, the caches shrink to half of their content. They double only if usage would then stay
+/// within 75 %, which prevents oscillation.
 fn next_size(size: u64, max_size: u64, cached: u64, used: u64, limit: u64) -> u64 {
     if used > limit / 100 * 90 {
         return (cached / 2).clamp(MIN_CACHE_BYTES.min(size), size);

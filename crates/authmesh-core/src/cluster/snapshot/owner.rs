@@ -28,7 +28,8 @@ impl Owner {
             Ok(file) => file,
             Err(error) => return Self::Unknown(error),
         };
-        // Any user who can open the file could hold its lock. The call fails if another user owns the file.
+        // Any user who can open the file could hold its lock, so restrict an existing file too. This is best effort,
+        // because it fails if another user owns the file.
         #[cfg(unix)]
         let _ = file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600));
         match file.try_lock() {

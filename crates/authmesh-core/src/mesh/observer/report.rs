@@ -1,4 +1,5 @@
-//! The report of one round of consistency checks. In its names, *marks* are revocations, and a *peer* is another node.
+//! The report of one round of consistency checks. In its names, *marks* are revocations, and a *peer* or *member* is
+//! another node. A *scope* is what a revocation names, such as a user. *Generic* entries are your own cached data.
 
 use std::fmt;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use crate::verify::policy::ClaimNames;
 
 /// If a claim has more formats than this, any value is considered plausible.
 const MAX_FORMATS: usize = 8;
-/// Bounds the memory, since issuer templates can match any number of issuers.
+/// Bounds the memory, since one configured URL pattern can match any number of issuers.
 const MAX_ISSUERS: usize = 4096;
 /// Long enough for `google-oauth2|`.
 const MAX_PREFIX_BYTES: usize = 24;
@@ -103,6 +103,8 @@ impl IdFormat {
         };
         let (prefix, rest) = value.split_at(prefix_end);
         let kind = FormatKind::classify(rest);
+        // Split off the prefix only if the rest looks like a generated ID, or the prefix like a namespace. Otherwise
+        // `john_doe` would have the prefix `john_`.
         let is_id = ![FormatKind::PlainName, FormatKind::WithSpaces, FormatKind::LdapName].contains(&kind);
         let is_namespace = prefix.ends_with('|') || (prefix.ends_with(':') && rest.contains(':'));
         let (prefix, kind, text) = match FormatKind::classify(value) {
@@ -129,7 +131,7 @@ impl IdFormat {
             return false;
         };
         let (min, max) = self.length;
-        // Sequential IDs get longer over time.
+        // Numbers of varying length are probably sequential, and get longer over time, so allow one more digit.
         let max = max + usize::from(self.kind == FormatKind::Digits && min < max);
         let consists_of = |test: fn(u8) -> bool| (min..=max).contains(&rest.chars().count()) && rest.bytes().all(test);
         match self.kind {
@@ -144,6 +146,7 @@ impl IdFormat {
     /// but some databases print UUIDs in upper case, and people capitalize addresses.
     fn unusual_case(&self, value: &str) -> Option<LetterCase> {
         let case = LetterCase::classify(value.strip_prefix(&*self.prefix)?)?;
+        // Whether the case could occur by chance, although it has not been seen yet.
         let is_plausible = match case {
             LetterCase::Lower => self.cases.contains(&LetterCase::Mixed),
             LetterCase::Upper => false,
@@ -180,7 +183,7 @@ impl FormatKind {
     fn classify(value: &str) -> Self {
         let bytes = value.as_bytes();
         let all = |test: fn(&u8) -> bool| !bytes.is_empty() && bytes.iter().all(test);
-        // People put digits at the end of a name, not between its letters.
+        // Counts changes between digits and other characters. Random IDs have many, and names such as `ann42` have few.
         let digit_switches = bytes
             .windows(2)
             .filter(|pair| matches!(pair, [a, b] if a.is_ascii_digit() != b.is_ascii_digit()))
@@ -280,6 +283,7 @@ impl IdFormats {
             (ScopeKind::Client, &token.client),
         ];
         let values = values.iter().filter_map(|(kind, id)| Some((*kind, id.as_deref()?)));
+        // More IDs of these kinds, for issuers that are configured to take them from further claims.
         let other_ids = token.other_ids.iter().map(|(kind, value)| (*kind, &**value));
         let standard_ids = values
             .chain(other_ids)
@@ -327,7 +331,8 @@ impl IdFormats {
         issuers.get(issuer).is_some_and(|claims| !claims.contains_key("sid"))
     }
 
-    /// Returns a warning if the issuer's tokens probably never have `value`. `pointer` locates a non-standard claim.
+    /// Returns a warning if the issuer's tokens probably never have `value` as the `kind` of ID to revoke, such as a
+    /// subject. For a non-standard claim, `pointer` is its JSON pointer.
     pub(crate) fn doubt(&self, issuer: &str, kind: ScopeKind, pointer: Option<&str>, value: &str) -> Option<Doubt> {
         let claim = pointer.or_else(|| standard_claim(kind))?;
         let issuers = self.by_issuer.lock();

@@ -18,7 +18,7 @@ use crate::ports::ActiveToken;
 #[serde(from = "StoredAnswer")]
 pub(crate) struct ProviderAnswer {
     content: AnswerContent,
-    /// When the provider was called, by this node's monotonic clock. Computed on first use for a response from L2.
+    /// `asked_at` by this node's monotonic clock (`Now::boot`). Computed on first use for a response from L2.
     called_at: OnceLock<Moment>,
     /// Whether this node called the provider itself, rather than reading the response from L2.
     pub(crate) is_from_provider: bool,
@@ -51,7 +51,7 @@ pub(crate) struct AnswerContent {
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredAnswer {
-    /// Only the time and the claims. Used if all other fields can be derived from the claims.
+    /// Only `asked_at` and the claims, as a compact string. Used if all other fields can be derived from the claims.
     Packed(PackedAnswer),
     Whole(AnswerContent),
 }
@@ -181,6 +181,7 @@ impl ProviderAnswer {
     pub(crate) fn called_at(&self, now: Now) -> Moment {
         *self.called_at.get_or_init(|| {
             let age = Duration::from_secs(now.wall.saturating_sub(self.asked_at));
+            // `now.boot - age`, but not below zero.
             Moment::from_nanos(now.boot.as_nanos().saturating_sub(Moment::ORIGIN.plus(age).as_nanos()))
         })
     }
@@ -212,8 +213,8 @@ impl ProviderAnswer {
         now.boot < times.fresh_until && now.boot.since(times.called_at) < max_age && self.fits_wall_clock(rules, now)
     }
 
-    /// Returns `false` if the wall clock has jumped to before the call, or past `exp`. The provider's clock may have
-    /// jumped too, so the cached timestamps could get a valid token rejected.
+    /// Returns `false` if the wall clock has jumped to before the call, or past `exp`. The response must then be
+    /// fetched again: if the provider's clock has jumped too, the cached timestamps could get a valid token rejected.
     fn fits_wall_clock(&self, rules: &UpstreamRules, now: Now) -> bool {
         let earliest = self.asked_at.saturating_sub(rules.tokens.leeway.as_secs());
         now.wall >= earliest && self.expires_at.is_none_or(|exp| now.wall < exp)

@@ -42,6 +42,7 @@ pub(crate) struct ReplayCache {
 struct ProofShard {
     young: Generation,
     old: Generation,
+    /// When `young` began, by the monotonic clock (`Now::boot`).
     young_since: Moment,
     /// The highest `iat` of the dropped proofs.
     newest_dropped: Option<Unix>,
@@ -49,7 +50,7 @@ struct ProofShard {
 
 #[derive(Debug, Default)]
 struct Generation {
-    /// The IDs of the proofs, by the first half of the thumbprint of the client's key.
+    /// The IDs of the proofs, by the first 16 bytes of the thumbprint of the client's public key.
     by_key: HashMap<[u8; 16], HashSet<[u8; 16]>>,
     proof_count: usize,
     newest_iat: Option<Unix>,
@@ -74,8 +75,8 @@ impl ReplayCache {
     /// Records the proof with the ID `proof`, or fails if it was already used. `jkt` is the client key's thumbprint.
     pub(super) fn add(&self, jkt: &[u8; 32], proof: [u8; 16], issued_at: Unix, now: Now) -> Result<(), ReplayError> {
         let retention = Duration::from_nanos(self.retention.load(Ordering::Acquire));
-        let mut key_id = [0; 16];
-        key_id.copy_from_slice(&jkt[..16]);
+        let mut client_key = [0; 16];
+        client_key.copy_from_slice(&jkt[..16]);
         if self.total.load(Ordering::Acquire) >= self.limits.proofs {
             // A shard rotates only when it is used, so idle shards may still count expired proofs.
             for shard in &self.shards {
@@ -85,13 +86,13 @@ impl ReplayCache {
         let mut shard = self.shards[usize::from(jkt[31]) % SHARDS].lock();
         self.rotate(&mut shard, retention, now.boot);
         let is_too_old = shard.newest_dropped.is_some_and(|dropped| issued_at <= dropped);
-        if is_too_old || shard.contains(&key_id, &proof) {
+        if is_too_old || shard.contains(&client_key, &proof) {
             return Err(ReplayError::Replayed);
         }
         let time_left = retention.saturating_sub(now.boot.since(shard.young_since));
         let retry_after = time_left.max(Duration::from_secs(1));
         let full_error = ReplayError::Full { retry_after };
-        if shard.count_for_key(&key_id) >= self.limits.of_one_key {
+        if shard.count_for_key(&client_key) >= self.limits.of_one_key {
             return Err(full_error);
         }
         // Counted first, so that the shards together never exceed the limit.
@@ -99,7 +100,7 @@ impl ReplayCache {
         let reservation = self.total.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one);
         reservation.map_err(|_| full_error)?;
         let young = &mut shard.young;
-        young.by_key.entry(key_id).or_default().insert(proof);
+        young.by_key.entry(client_key).or_default().insert(proof);
         young.proof_count += 1;
         young.newest_iat = young.newest_iat.max(Some(issued_at));
         Ok(())
@@ -114,7 +115,8 @@ impl ReplayCache {
         shard.young_since = now;
         let young = std::mem::take(&mut shard.young);
         self.drop_all(std::mem::replace(&mut shard.old, young), &mut shard.newest_dropped);
-        // The former young generation got all its proofs within the first `retention`, so they have expired too.
+        // The shard was idle, or it would have rotated earlier. So the proofs of the former young generation were all
+        // added in its first `retention`, and have expired too.
         if age >= retention.saturating_mul(2) {
             self.drop_all(std::mem::take(&mut shard.old), &mut shard.newest_dropped);
         }

@@ -1,6 +1,7 @@
 //! Inputs and actions of a JWKS refresh. Here, a *lease* is the single-flight lock in L2, not the coherence lease. Its
 //! holder calls the issuer, and then replaces the lease with a *ticket* that records the outcome for the other nodes
 //! (*members*). The *machine* is the [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh.
+//! A *generation* is the cluster-wide version of a JWKS. A node that fetches a changed JWKS *announces* the new one.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -44,7 +45,7 @@ impl RefreshConfig {
 /// is within `max_trust_age`, and its generation is not older than the announced one or that of the current JWKS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedSet {
-    /// The cluster-wide version of the JWKS, which rises whenever its content changes.
+    /// The generation, which rises whenever the content of the JWKS changes.
     pub generation: u64,
     /// How long ago the JWKS was fetched.
     pub age: Duration,
@@ -54,7 +55,8 @@ pub struct SharedSet {
     pub newer: bool,
     /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed.
     pub holds: bool,
-    /// Whether the JWKS was fetched after this refresh began. Counts only in the response of a member.
+    /// Whether the JWKS was fetched after this refresh began, which proves that a kid missing from it does not exist.
+    /// Ignored for a JWKS from L2, where the ticket shows this instead.
     pub proof: bool,
 }
 
@@ -67,7 +69,7 @@ pub enum TicketState {
     Nothing(Option<Vec<u8>>),
     /// A node is fetching. The nonce identifies its lease.
     By(Nonce),
-    /// A node has fetched, under this lease. `Some`: the fetch failed, and how long to wait before asking again.
+    /// The fetch under the lease with this nonce has ended. `None`: it succeeded. `Some`: it failed; wait this long.
     Ticket(Nonce, Option<Duration>),
 }
 
@@ -93,8 +95,8 @@ pub enum FetchEnd {
         asked: Moment,
         /// How long the issuer allows the JWKS to be used, if it says so.
         max_age: Option<Duration>,
-        /// Whether the JWKS needs a new generation. It does if it differs from the current JWKS or the cluster has
-        /// announced a newer generation, unless another node has already given this content an up-to-date generation.
+        /// Whether the JWKS needs a new generation: it differs from the current JWKS, or the cluster has announced a
+        /// newer generation. False if another node has already published this content under an up-to-date generation.
         changed: bool,
         /// Whether a second fetch must confirm the JWKS, because an HTTP cache may have served an old one: current keys
         /// are missing or have changed, or the cluster has announced a newer generation since the request was sent.
@@ -124,7 +126,7 @@ pub enum Input {
     },
     /// The response to [`Action::Lease`].
     Leased(LeaseEnd),
-    /// The response to [`Action::Draw`]. `Some`: the budget is spent, and how long to wait.
+    /// The response to [`Action::Draw`]. `None`: the fetch is allowed. `Some`: rate-limited for this long.
     Drawn(Option<Duration>),
     /// The lease that [`Action::Wait`] named has ended, or L2 does not answer.
     Gone,
@@ -200,7 +202,7 @@ pub enum Action {
         /// Whether the generation is new.
         changed: bool,
     },
-    /// Replace the lease by a ticket. After a success it lasts for
+    /// Replace the lease by a ticket. After a success the ticket lasts for
     /// [`KeyPolicy::min_interval`](crate::keys::KeyPolicy::min_interval), after a failure until the machine allows the
     /// next refresh.
     Settle {

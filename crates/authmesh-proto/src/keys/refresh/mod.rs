@@ -8,7 +8,7 @@
 //!   -> no other node: take the lease -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lease
 //!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
 //!        -> this node still has the lease: use the set, announce its version, store it, leave a ticket
-//!        -> the lease is lost: look. Wait if another node is fetching, else use L2's set or its own; leave no ticket
+//!        -> the lease is lost: look, and wait if another node is fetching. Use L2's set or the fetched one; no ticket
 //! no L2 -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
 //! no trusted set -> before the fetch and after its failure, ask any other nodes (members) for the set that they hold
 //! ```
@@ -18,8 +18,8 @@
 //! not replace the last good JWKS, and the whole cluster observes the minimum interval and the backoff.
 //!
 //! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
-//! exist. No clock is needed to recognize such a fetch, because its lease was absent at the first look. For the proof
-//! to hold, a fetch under a lease bypasses HTTP caches, and leaves a success ticket only after its JWKS is stored.
+//! exist. A node recognizes such a fetch without a clock: its lease did not exist at the first look. For the proof to
+//! be sound, a fetch under a lease bypasses HTTP caches, and leaves a success ticket only after its JWKS is stored.
 
 mod io;
 
@@ -73,6 +73,7 @@ struct FetchedSet {
     /// When the request to the issuer was sent.
     asked: Moment,
     max_age: Option<Duration>,
+    /// Whether the JWKS needs a new *generation*, its cluster-wide version.
     changed: bool,
 }
 
@@ -128,6 +129,7 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
+        // A refresh that another node (`Asked`) or an operator requested needs a new fetch, not a member's copy.
         let may_search = can_search && !matches!(request.why, Why::Asked | Why::Operator);
         let mut refresh = Self {
             config,
@@ -222,6 +224,7 @@ impl KeyRefresh {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::Looked { set, ticket }) => self.on_l2_read(now, set, ticket),
             (RefreshState::Leasing, Input::Leased(end)) => self.on_lease(now, end),
+            // `Drawn` is the rate limit's response: `None` allows the fetch.
             (RefreshState::CheckingRateLimit, Input::Drawn(None)) => self.search_or_fetch(now),
             (RefreshState::CheckingRateLimit, Input::Drawn(Some(retry_after))) => {
                 let by_budget = true;
@@ -238,6 +241,7 @@ impl KeyRefresh {
             }
             (RefreshState::AskingAnyMember(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
+            // `Holds` says whether this node still has the lease.
             (RefreshState::CheckingLease, Input::Holds(true)) => self.use_fetched(),
             (RefreshState::CheckingLease, Input::Holds(false)) => {
                 // Another node may have taken over. A node that wakes up late must not replace newer results.
@@ -274,9 +278,11 @@ impl KeyRefresh {
             return self.use_shared_set(now, Source::L2, &set, proof);
         }
         match ticket {
+            // Another node is fetching.
             TicketState::By(lease_nonce) => self.wait_for_lease(now, lease_nonce),
             // This node has already fetched, but lost its lease meanwhile.
             _ if self.fetched.is_some() => self.use_fetched(),
+            // L2 is unavailable.
             TicketState::Unknown => self.ask_owner(now, 0),
             TicketState::Nothing(stale_bytes) => {
                 self.state = RefreshState::Leasing;
@@ -360,7 +366,9 @@ impl KeyRefresh {
     /// node requested the refresh.
     fn is_sufficient(&self, set: &SharedSet, proof: bool) -> bool {
         match self.request.why {
+            // This node has no trusted JWKS, so any will do.
             Why::Cold => true,
+            // A periodic refresh, or a check of an old JWKS that came from another node.
             Why::Due | Why::Confirm => set.newer,
             Why::UnknownKid => set.holds || proof,
             Why::Newer(generation) => set.generation >= generation,
@@ -384,6 +392,7 @@ impl KeyRefresh {
         self.end(end, proof);
     }
 
+    /// Reports the result. `proof` is explained in the module's documentation.
     fn end(&mut self, end: End, proof: bool) {
         self.state = RefreshState::Over;
         self.actions.push_back(Action::End { end, proof });

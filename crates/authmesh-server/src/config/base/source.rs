@@ -120,7 +120,7 @@ pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String, String> {
     Ok(text.into_owned())
 }
 
-/// Why a file could not be read. The text continues "the file ...".
+/// Why a file could not be read. Each message completes a sentence that begins with "the file".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error("does not exist")]

@@ -16,6 +16,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     let Some(bind) = settings.address("gossip.bind") else {
         let message = "is set, but gossip is disabled because gossip.bind is not set: set gossip.bind, for example \
                        to \"0.0.0.0:7946\", or remove this setting.";
+        // Reports every other setting of the section that the user has set.
         reject_if_set(settings, "gossip.bind", message, problems);
         return;
     };
@@ -45,6 +46,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         ),
         _ => {}
     }
+    // `gossip.expect` is the initial number of nodes.
     let is_alone = matches!(settings.value("gossip.expect"), Some(Value::Count(1)));
     if !has_redis && !is_alone && settings.list("gossip.seeds").is_empty() && !settings.is_invalid("gossip.seeds") {
         let message = "is empty, and there is no Redis: this node cannot find others, and waits until a node that has \
@@ -79,7 +81,8 @@ fn check_listener(settings: &ValueMap, problems: &mut Diagnostics) {
     check_port(settings, "gossip.bind", &others, "gossip", problems);
 }
 
-/// Requires `probe_rtt` < `probe_period` <= `suspicion`, and blames a setting that the user has set, not a default.
+/// Requires the SWIM timers to satisfy `probe_rtt` < `probe_period` <= `suspicion`. Reports the error for a setting
+/// that the user has set, not for a default.
 fn check_durations(settings: &ValueMap, problems: &mut Diagnostics) {
     for (lesser, greater, may_be_equal) in [
         ("gossip.probe_rtt", "gossip.probe_period", false),

@@ -72,7 +72,7 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// Converts a value to a type of the configuration. `None` if the types do not match.
+/// Converts a value, which is `None` for an unset setting, to a field's type. Returns `None` if the types do not match.
 pub(crate) trait FromValue: Sized {
     fn from_value(value: Option<Value>) -> Option<Self>;
 }
@@ -107,7 +107,7 @@ from_value! {
     Secret: Value::Secret(value) => Some(value);
 }
 
-/// An empty string, a disabled listener and a missing value all become `None`.
+/// An empty string, a disabled listener and a missing value all become `Some(None)`: a valid field without a value.
 impl<T: FromValue> FromValue for Option<T> {
     fn from_value(value: Option<Value>) -> Option<Self> {
         match value {

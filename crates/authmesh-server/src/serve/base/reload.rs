@@ -223,7 +223,7 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
                 if is_sighup || self.last_error.as_ref() != Some(&error) {
                     tracing::error!(target: "authmesh::audit", %file, "{error}. Keeping the current {label}");
                 }
-                // The cause may go away although the file stays the same.
+                // Forget the hash, so that the next check retries: the error may go away without a change to the file.
                 self.content_hash = None;
                 self.last_error = Some(error);
                 return;

@@ -13,14 +13,14 @@ use tower::ServiceExt as _;
 use super::startup::{Startup, while_starting};
 use crate::serve::base::replies::respond;
 
-/// Handles the most frequent requests directly, because the router would add a tenth to their time. The router must
+/// Handles the most frequent requests directly, because the router would make them 10 % slower. The router must
 /// serve these requests too.
 pub(crate) trait FastPath: Send + Sync + 'static {
     fn accepts(request: &Request<Incoming>) -> bool;
 
     fn call(&self, request: Request<Incoming>) -> impl Future<Output = Response> + Send;
 
-    /// Builds the response for a request that the listener rejects, in the protocol of its path.
+    /// Builds the response for a request that the listener rejects, as HTTP or gRPC depending on its path.
     fn reject(_path: &str, rejection: Rejection) -> Response {
         respond(rejection.into_response())
     }

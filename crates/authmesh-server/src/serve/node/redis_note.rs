@@ -30,7 +30,7 @@ const MAX_NOTE_BYTES: u64 = 64 * 1024;
 /// If a note shows that the cluster has revocations, returns the message that explains why the node waits for them.
 pub(super) fn wait_reason(config: &Config, note: &RedisNote) -> Option<String> {
     let has_snapshot = config.marks.snapshot.as_ref().is_some_and(|path| path.exists());
-    // If `cluster.existing` is set, it decides whether the node waits.
+    // With `cluster.existing`, the operator has stated whether the cluster has revocations to wait for.
     if has_snapshot || config.cluster.existing.is_some() {
         return None;
     }
@@ -102,6 +102,7 @@ impl RedisNote {
         (note.cluster == self.content.cluster && (has_no_redis || note.prefix == self.content.prefix)).then_some(note)
     }
 
+    /// Rewrites the note whenever the revocations change, until `stop` is cancelled.
     pub(super) async fn keep_updated(self, mesh: AuthMesh, stop: CancellationToken) {
         let mut written_revision = None;
         let mut delay = POLL_INTERVAL;

@@ -1,5 +1,6 @@
 //! The state directory, which holds the snapshot, key ring and admin credential unless settings say otherwise.
-//! A *single node* has neither Redis nor gossip. In names, *marks* are the stored revocations.
+//! A *single node* has neither Redis nor gossip. `config.marks` is the section `[revocations]`, and the snapshot
+//! file is called `marks`.
 
 use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
@@ -61,7 +62,8 @@ pub(crate) fn use_ring_beside_snapshot(config: &mut Config) -> Result<(), ServeE
 
 /// The path of the key ring that a single node generated, for CLI commands on its machine.
 pub(crate) fn generated_ring_path(config: &Config, state_directory: Option<&OsStr>) -> PathBuf {
-    let folder = find_state_dir(state_directory, "").unwrap_or_else(|| VOLUME.into());
+    let no_mounts = "";
+    let folder = find_state_dir(state_directory, no_mounts).unwrap_or_else(|| VOLUME.into());
     single_node_ring(config).unwrap_or_else(|| folder.join(GENERATED_RING_FILE))
 }
 
@@ -141,7 +143,8 @@ fn check_ring(snapshot: &Path, ring: &Path) -> Result<(), String> {
     })
 }
 
-/// Returns systemd's `$STATE_DIRECTORY`, or [`VOLUME`] if `mounts` lists it. A container loses its other directories.
+/// Returns systemd's `$STATE_DIRECTORY`, or [`VOLUME`] if `mounts` lists it. Without a mount, a container would lose
+/// the files when it is replaced.
 fn find_state_dir(state_directory: Option<&OsStr>, mounts: &str) -> Option<PathBuf> {
     let systemd_dir = state_directory.and_then(|list| std::env::split_paths(list).next());
     let systemd_dir = systemd_dir.filter(|folder| folder.is_absolute());

@@ -75,7 +75,8 @@ fn contains_word_method(text: &[u8]) -> bool {
 
 fn is_override_header(name: &HeaderName) -> bool {
     let name = name.as_str();
-    // The first test is a fast path for the headers that proxies always send. Header names are in lower case.
+    // Any header with "method" in its (lower-case) name counts, except `NON_OVERRIDE_HEADERS` in any spelling. Their
+    // exact names are tested first, as a fast path, because proxies send them with every request.
     let mut parts = name.as_bytes().windows(6);
     !NON_OVERRIDE_HEADERS.contains(&name)
         && parts.any(|part| part[0] == b'm' && part == b"method")
@@ -88,7 +89,8 @@ fn is_override_parameter(name: &[u8]) -> bool {
     name.contains("method") && (name.starts_with(['-', 'x']) || name.contains("override"))
 }
 
-/// CGI and its successors replace `-` with `_`, and PHP does so with dots and spaces in the names of parameters.
+/// Lower-cases a name and turns all punctuation into `-`, because services treat such spellings alike: CGI and its
+/// successors replace `-` with `_`, and PHP does so with dots and spaces in the names of parameters.
 fn normalize_name(name: &[u8]) -> String {
     let fold = |byte: &u8| match byte.to_ascii_lowercase() {
         byte if byte.is_ascii_alphanumeric() => char::from(byte),

@@ -24,6 +24,7 @@ pub(crate) enum StopReason {
     RemovedFromCluster,
 }
 
+/// `max_files` is the process's limit on open file descriptors.
 pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
     let exporters = Exporters::new(&loaded.config, |name| std::env::var(name).ok())?;
     logging::init(&loaded.config.log, &exporters, Sinks::new(&loaded.config, &exporters)?);
@@ -38,19 +39,21 @@ pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signal
     let state_dir_status = state_dir::apply_defaults(&mut config);
 
     let metrics = Metrics::with_exporters(&exporters)?;
-    let files = WatchedFiles::default();
-    exporters.watch(&files);
-    files.watch_for_errors(&config);
-    let sockets = Sockets::bind(&config, state_dir_status.has_generated_credential, &files).await?;
+    let watched = WatchedFiles::default();
+    exporters.watch(&watched);
+    watched.watch_for_errors(&config);
+    let sockets = Sockets::bind(&config, state_dir_status.has_generated_credential, &watched).await?;
+    // The addresses of the listeners for forward auth, the admin API and back-channel logout.
     let address = sockets.forward.local_addr().map_err(ServeError::new)?;
     let (admin, logout) = (sockets.admin_address(), sockets.logout_address());
     let limits = Limits::new(&config, max_files, sockets.optional_listener_count());
 
-    let builder = NodeBuilder::new(&config, address, state_dir_status.snapshot_error, &metrics, &files).await?;
+    let builder = NodeBuilder::new(&config, address, state_dir_status.snapshot_error, &metrics, &watched).await?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
     let stop = signals.enable_graceful_stop();
     let node = builder.start().await?;
-    // The last export of the metrics reads them from the mesh, so this handle must outlive the listeners.
+    // The SDK's handle of this node, which the sign-out service holds. It must outlive the listeners, because the last
+    // export of the metrics reads them through it.
     let mesh = node.sign_out.mesh.clone();
     let settings = ForwardSettings::from_config(&config, &mesh)?;
     let running_node = RunningNode::start(node, sockets, settings, limits);
@@ -69,13 +72,13 @@ pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signal
         () = wait_until_forgotten(&mesh) => StopReason::RemovedFromCluster,
     };
     tracing::info!(target: "authmesh::serve", "shutting down: waiting for in-flight requests to finish");
-    files.stop();
+    watched.stop();
     running_node.stop().await;
     exporters.stop(&metrics).await;
     Ok(reason)
 }
 
-/// Resolves when this node has been removed from the cluster, after which it can never become coherent again.
+/// Resolves when this node has been removed (*forgotten*) by the cluster. It can never become coherent again.
 async fn wait_until_forgotten(mesh: &AuthMesh) {
     let mut timer = tokio::time::interval(Duration::from_secs(1));
     loop {

@@ -88,8 +88,8 @@ impl Findings {
         self.findings.append(&mut other.findings);
     }
 
-    /// Appends the findings about several servers. A finding that all servers share appears once. Each other finding is
-    /// prefixed with its server's name.
+    /// Appends the findings about several Redis servers. A finding that all servers share appears once. Each other
+    /// finding is prefixed with its server's name.
     pub(super) fn append_servers(&mut self, servers: Vec<(String, Self)>) {
         let is_shared = |finding: &Finding| servers.iter().all(|(_, server)| server.findings.contains(finding));
         for (index, (name, server)) in servers.iter().enumerate() {
@@ -116,7 +116,7 @@ impl Findings {
         findings.any(|finding| finding.level == Level::Fail)
     }
 
-    /// Failures take precedence over checks that could not run.
+    /// The exit code: `No` (1) after a failure, else `Unknown` (2) if a check could not run, else `Yes` (0).
     pub(super) fn exit(&self) -> Exit {
         if self.has(Level::Fail) {
             Exit::No

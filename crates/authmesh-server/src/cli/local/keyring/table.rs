@@ -15,8 +15,8 @@ use crate::serve::database;
 
 pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let uses = runtime()?.block_on(async {
-        let table = database::open(settings).await.map_err(|error| error.to_string())?;
-        table.key_uses().await.map_err(|error| error.to_string())
+        let token_table = database::open(settings).await.map_err(|error| error.to_string())?;
+        token_table.key_uses().await.map_err(|error| error.to_string())
     });
     let uses = uses.map_err(|error| Failure::new(sanitize(&error)))?;
     // These sessions do not record their key, so they may need any key.

@@ -14,7 +14,7 @@ pub(super) struct ProgressMeter {
     total: u64,
     /// How many items an earlier, interrupted command has done. They do not count towards the rate.
     initial_count: u64,
-    /// This time and `last_printed` are measured from the start of the command.
+    /// When this meter was created. Like `last_printed`, it is measured from the start of the command.
     start: Duration,
     last_printed: Duration,
     /// Whether the terminal's cursor is still on the progress line.

@@ -1,4 +1,5 @@
-//! `authmesh tokens end`: revokes one token, or an owner's tokens of one kind.
+//! `authmesh tokens end`: revokes one token, or an owner's tokens of one kind. A token's *record* is its database row.
+//! The exit code `Doubtful` (3) means that the command worked, but probably revoked nothing.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +58,7 @@ pub(super) fn run(args: &EndArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 }
 
 /// Revokes an owner's tokens of one kind. Tries the ID as given, then percent-decoded or unquoted, and stops at the
-/// first spelling that has records. Another spelling may be another user, and this revocation is permanent.
+/// first spelling that has records. Trying more could hit another user, and this revocation is permanent.
 fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let other_spellings = id::forms(owner).into_iter().filter(|spelling| spelling != owner);
     for spelling in [owner.to_owned()].into_iter().chain(other_spellings) {
@@ -69,6 +70,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         if result.rows > 0 {
             return print(&result, io);
         }
+        // Nothing was revoked. List the owner's records to find out whether the owner or the kind is wrong.
         let page: TokenRecordPage = admin.get(&path)?.check_status(&[])?.parse()?;
         let kinds: BTreeSet<_> = page.tokens.iter().filter_map(|token| token["kind"].as_str()).collect();
         if kinds.is_empty() {

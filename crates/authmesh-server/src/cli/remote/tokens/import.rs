@@ -22,7 +22,7 @@ use crate::cli::common::text::{count, path_name, sanitize, thousands};
 const MAX_BATCH_KEYS: usize = 500;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 const MAX_INPUT_BYTES: u64 = 256 << 20;
-/// The node writes the keys of a batch one by one.
+/// Added to the request timeout, because the node writes the keys of a batch one by one.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Import API keys from another system by their SHA-256 hashes
@@ -43,7 +43,8 @@ pub(crate) struct ImportArgs {
     client: ClientArgs,
 }
 
-/// Rejects a TOML file as the input. `parse_with_bare_config` then retries with that file as the value of `--config`.
+/// Rejects a TOML file as the input. The CLI then assumes that the user has left out `--config` before it, and parses
+/// the arguments again with that flag.
 fn reject_config(path: PathBuf) -> Result<PathBuf, &'static str> {
     match has_toml_extension(&path) {
         true => Err("the keys must be JSON, and this is a configuration file"),
@@ -98,7 +99,7 @@ struct Conflict {
 
 #[derive(Deserialize)]
 struct ImportProblem {
-    /// Index of the rejected key in the batch. Parsing fails if the error is not about one key.
+    /// Index of the rejected key in the batch. An error that is not about one key lacks this field, and does not parse.
     at: usize,
 }
 
@@ -215,7 +216,7 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
     Ok(entries)
 }
 
-/// How many of the first entries fit into one request. At least one, because the node says why a key is too large.
+/// How many of the first entries fit into one request. An oversized key is sent alone, so that the node rejects it.
 fn batch_len(entries: &[Entry<'_>]) -> usize {
     let mut bytes = 0;
     let fits = |entry: &&Entry<'_>| {

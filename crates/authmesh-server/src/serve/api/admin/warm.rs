@@ -87,8 +87,9 @@ pub(super) async fn refresh(
     State(app): State<AdminState>,
     JsonBody(body): JsonBody<RefreshKeysRequest>,
 ) -> Result<(Extension<AuditSubject>, Json<RefreshKeysResponse>), Problem> {
+    // `refresh_keys` returns `None` for an issuer without a JWKS. That is an error only if the request names it.
     let is_single_issuer = body.issuer.is_some();
-    let subject = AuditSubject(body.issuer.clone().unwrap_or_else(|| "all issuers".to_owned()));
+    let audit_subject = AuditSubject(body.issuer.clone().unwrap_or_else(|| "all issuers".to_owned()));
     let issuers: Vec<String> = match body.issuer {
         Some(issuer) => vec![issuer],
         None => app.node.mesh.issuers().map(str::to_owned).collect(),
@@ -110,9 +111,10 @@ pub(super) async fn refresh(
             }),
         }
     }
-    Ok((Extension(subject), Json(RefreshKeysResponse { issuers })))
+    Ok((Extension(audit_subject), Json(RefreshKeysResponse { issuers })))
 }
 
+/// Verifies tokens, so that their verdicts are cached.
 pub(super) async fn warm(
     State(app): State<AdminState>,
     JsonBody(body): JsonBody<WarmRequest>,
@@ -121,7 +123,7 @@ pub(super) async fn warm(
         let detail = format!("a request may contain at most {MAX_TOKENS} tokens: split the list into several requests");
         return Err(Problem::new(problem::BODY, detail));
     }
-    // Extracts each token from text that was pasted with it. If that fails, the verifier rejects the whole string.
+    // Strips what was pasted with each token, such as `Bearer`. If that fails, the verifier rejects the whole string.
     let tokens = body
         .tokens
         .into_iter()

@@ -17,9 +17,10 @@ use crate::serve::routing::routes::Routes;
 pub(crate) struct ForwardSettings {
     /// Where a request carries its token.
     pub(super) source: TokenSource,
+    /// The names of the response headers that tell the proxy who the caller is. `claims` adds headers for other claims.
     pub(super) identity: IdentityHeaders,
     pub(super) claims: ClaimHeaders,
-    /// The origins that clients use, against which DPoP proofs are checked. If empty, the proxy's headers are trusted.
+    /// The origins (scheme, host and port) that DPoP proofs must name. If empty, the proxy's headers are trusted.
     pub(super) public_origins: Vec<String>,
     /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
@@ -42,6 +43,7 @@ impl ForwardSettings {
             source = source.or_header(header);
         }
         let cert_header: Option<HeaderName> = header_name(&config.possession.client_cert_header);
+        // A guard enforces the policy of one route. `explain` adds diagnostic headers to the responses.
         let new_guard = |verifier| {
             let guard = Guard::new(verifier)
                 .token_source(source.clone())
@@ -77,6 +79,7 @@ impl ForwardSettings {
         })
     }
 
+    /// All identity and claim headers, with empty values.
     pub(super) fn empty_identity_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         self.identity.write_empty(&mut headers);
@@ -84,9 +87,9 @@ impl ForwardSettings {
         headers
     }
 
-    /// The settings of development mode: explanations in the responses, headers with roles and tenant, and `/admin` for
-    /// callers with the role `admin`. Requests that do not name a path are for `/`.
-    /// Every client may also call `/follow`. Fails if no issuer has the audience of a client.
+    /// The settings of development mode: diagnostic headers, headers with roles and tenant, and `/admin` for callers
+    /// with the role `admin`. Requests that do not name a path are for `/`. Every client is also a *follower*, which
+    /// may call `/follow`. Fails if no issuer has the audience of a client.
     pub(crate) fn for_dev(mesh: &AuthMesh, clients: &[Client]) -> Result<Self, ServeError> {
         let followers: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
         let fallback = Route::fallback(WhenBlind::Serve(Duration::MAX));

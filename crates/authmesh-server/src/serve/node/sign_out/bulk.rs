@@ -1,5 +1,6 @@
 //! Revokes a list at a pace that leaves room for single revocations. An *entry* is one element of the caller's list.
-//! It has one [`SignOutRequest`] for each issuer that it applies to, and `at` is its index in the list.
+//! It has one [`SignOutRequest`] for each issuer that it applies to, and `at` is its index in the list. A *doubt* is
+//! a warning that an ID probably matches no token.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -52,8 +53,8 @@ impl SignOutService {
         requests: Vec<SignOutRequest>,
         rate: Option<u32>,
     ) -> Result<BulkResult, BatchError> {
-        let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
-        let mut bulk = self.mesh.revoke_bulk(orders).keep_receipts();
+        let revocations: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
+        let mut bulk = self.mesh.revoke_bulk(revocations).keep_receipts();
         if let Some(rate) = rate {
             bulk = bulk.rate(rate);
         }
@@ -72,16 +73,17 @@ impl SignOutService {
         let (mut progress, mut receipts) = bulk.finish_with_receipts().await;
         receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
 
-        let (mut results, mut has_provider) = (Vec::with_capacity(receipts.len()), false);
+        let (mut results, mut provider_can_terminate) = (Vec::with_capacity(receipts.len()), false);
         let (mut records_by_issuer, deadline) = (HashMap::new(), Instant::now() + RECORDS_TIMEOUT);
         for (request, receipt) in requests.iter().zip(receipts) {
             let mut result = self.new_result(request, receipt, cluster_time);
             result.records = self
                 .revoke_listed_records(request, &mut records_by_issuer, deadline)
                 .await;
+            // `sessions` says whose sessions to terminate at the provider. This pass only checks that it is possible.
             result.provider = request.sessions.as_ref().map(|owner| {
                 self.check_provider(owner).err().unwrap_or_else(|| {
-                    has_provider = true;
+                    provider_can_terminate = true;
                     ProviderOutcome::new("not asked", "send the list again with `?provider=true`")
                 })
             });
@@ -103,7 +105,7 @@ impl SignOutService {
         Ok(BulkResult {
             progress,
             doubtful,
-            provider: has_provider,
+            provider: provider_can_terminate,
             first_doubt,
             receipts: results,
         })
@@ -121,6 +123,7 @@ impl SignOutService {
         let Some(records) = &request.records else {
             return RecordsOutcome::default();
         };
+        // Only the revocation of a subject may use the cache.
         let issuer = request.issuer.as_deref().filter(|_| !request.subjects.is_empty());
         if let Some(outcome) = issuer.and_then(|issuer| by_issuer.get(issuer)) {
             return outcome.clone();
@@ -132,7 +135,8 @@ impl SignOutService {
         outcome
     }
 
-    /// Finishes one result of a list. Shortens its lists of nodes, because a response has up to 1,000 results.
+    /// Like `complete`, which adds warnings and a description to a result. Also shortens the receipt's lists of nodes,
+    /// because a response has up to 1,000 results.
     pub(super) fn complete_listed(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         result.receipt.confirmed_by.clear();
         result.receipt.missing.truncate(MAX_MISSING_PER_RECEIPT);

@@ -43,7 +43,7 @@ impl RequestSummary {
 pub(crate) struct AuditedAction {
     /// `None` if the request only reads, or has been logged.
     summary: Option<RequestSummary>,
-    /// The operator's name. `None` for the admin token.
+    /// The name of the operator whose personal credential was used. `None` for the shared admin token.
     operator: Option<String>,
 }
 
@@ -63,7 +63,7 @@ impl AuditedAction {
         };
         let operator = self.operator.as_deref();
         let extensions = response.extensions();
-        // What the action was about, with anything that looks like a token removed.
+        // The target of the action (not a JWT's `sub`), with anything that looks like a token removed.
         let subject = extensions.get::<AuditSubject>();
         let subject = subject.map(|AuditSubject(subject)| without_tokens(subject));
         let subject = subject.as_deref();
