@@ -34,6 +34,7 @@ pub struct Scenario {
     pub number: &'static str,
     /// Its name on the command line.
     pub name: &'static str,
+    /// A description of the fault.
     pub fault: &'static str,
     /// The expected behaviour.
     pub expected: &'static str,
@@ -62,6 +63,7 @@ const MEMORY: &str = "memory growth of a node";
 const FILES: &str = "additional open files of a node";
 
 impl Figure {
+    /// Whether every scenario reports this figure.
     pub fn is_common(&self) -> bool {
         [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
     }
@@ -102,6 +104,7 @@ pub struct Outcome {
     pub findings: Findings,
     pub faults: Vec<FaultProof>,
     pub figures: Vec<Figure>,
+    /// JWKS and discovery requests that reached the identity providers.
     pub idp_calls: u64,
     /// Milliseconds from the end of the last fault until the cluster was healthy.
     pub healed_in: u64,
@@ -170,6 +173,7 @@ pub struct Drill {
     outcome: Outcome,
     /// The limits that the checker enforces.
     bounds: Bounds,
+    /// Set by [`Drill::excuse_errors`].
     errors_excused: bool,
     /// Resources of each process before the first fault.
     initial_resources: Vec<Resources>,
@@ -232,6 +236,7 @@ impl Drill {
         let mut drill = Self {
             world,
             load,
+            // The 3 is arbitrary. It makes this generator independent of others with the same seed.
             dice: Dice::new(seed, &[3]),
             recorder,
             minutes,
@@ -306,7 +311,7 @@ impl Drill {
         self.add_figure(name, value, unit, limit, false);
     }
 
-    /// Adds a duration in milliseconds with an optional performance goal.
+    /// Adds a duration, rounded to 0.1 ms, with an optional performance goal.
     pub fn time(&mut self, name: &str, value: Duration, limit: Option<Duration>) {
         let ms = |time: Duration| (time.as_secs_f64() * 10_000.0).round() / 10.0;
         self.add_figure(name, ms(value), "ms", limit.map(ms), false);
@@ -476,6 +481,7 @@ impl Drill {
         checker::check(&self.recorder.events(), &self.bounds)
     }
 
+    /// Checks only the events since an instant, and the issuing of earlier tokens, which the checker must know.
     pub fn findings_since(&self, since: Instant) -> Findings {
         let (since, mut events) = (self.recorder.moment(since), self.recorder.events());
         events.retain(|event| event.from >= since || matches!(event.what, EventKind::Issued { .. }));
@@ -541,6 +547,7 @@ impl Drill {
         self.load.sweep(&self.world.fleet.running()).await;
     }
 
+    /// Checks the history. If the scenario panicked, `result` has the message, which is reported as the rule "ended".
     fn conclude(mut self, result: Result<(), String>) -> Outcome {
         let is_complete = result.is_ok();
         if let Err(message) = result {
@@ -550,6 +557,7 @@ impl Drill {
         let mut findings = checker::check(&history, &self.bounds);
         findings.violations.append(&mut self.outcome.findings.violations);
         self.outcome.findings = findings;
+        // Requests that got 503 or no response.
         let errors = self.outcome.findings.errors as u64;
         if self.errors_excused || !is_complete {
             #[allow(clippy::cast_precision_loss)]

@@ -17,8 +17,9 @@ struct Change {
 
 pub(super) struct RecordChecker<'a> {
     pub(super) bounds: &'a Bounds,
-    /// When the cluster was healthy again after the last fault.
+    /// When the cluster was healthy again after the last fault, in microseconds.
     pub(super) recovered_at: Option<u64>,
+    /// The periods in which a fault kept a node from responding.
     pub(super) downtimes: &'a Downtimes,
 }
 
@@ -31,6 +32,7 @@ impl RecordChecker<'_> {
                 continue;
             };
             let Some(version) = *version else {
+                // The read failed. That counts as an error unless the node was down.
                 findings.errors += usize::from(!self.downtimes.overlaps(node, event.from, event.to));
                 continue;
             };

@@ -26,7 +26,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct StormCounts {
     /// Sent, whatever the result.
     pub offered: usize,
-    /// Committed in time.
+    /// Committed in time, even if no Redis replica or second node has a copy yet (`SingleCopy`).
     pub acknowledged: usize,
     /// Rejected because too many were pending.
     pub busy: usize,
@@ -71,9 +71,9 @@ async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: 
         let (shared, permit) = (Arc::clone(&shared), Arc::clone(&limit).acquire_owned().await);
         let batch_index = tasks.len();
         tasks.spawn(async move {
-            let storm = send_batch(&shared, node, batch_index).await;
+            let counts = send_batch(&shared, node, batch_index).await;
             drop(permit);
-            storm
+            counts
         });
     }
     tasks
@@ -86,6 +86,7 @@ async fn send_to_node(shared: Arc<LoadState>, node: usize, gap: Duration, time: 
 async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> StormCounts {
     let users: Vec<_> = (0..USERS_WITH_TOKENS).map(|_| shared.tokens.user_to_revoke()).collect();
     let mut bodies: Vec<Value> = users.iter().map(|(.., body)| body.clone()).collect();
+    // The longest deadline in a batch applies to all its revocations.
     bodies[0]["deadline_seconds"] = CONFIRM_TIMEOUT_SECS.into();
     let issuer = bodies[0]["issuer"].clone();
     bodies.extend(
@@ -97,6 +98,7 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
         .revoke_all(RESPONSE_TIMEOUT, &bodies.iter().collect::<Vec<_>>())
         .await;
     let end = Instant::now();
+    // Only the revocations of users with tokens go into the history for the checker. `scope` says what was revoked.
     for ((_token, scope, _body), &receipt) in users.into_iter().zip(&receipts) {
         let event = EventKind::Revoke { scope, receipt };
         shared.recorder.between(began, end, Some(node), event);

@@ -1,5 +1,6 @@
 //! The report as a Markdown table. A scenario *held* if it passed, *broke* if it violated a guarantee, and is *not
-//! staged* if its fault did not happen. A *proof* is the evidence that a fault happened.
+//! staged* if its fault did not happen. A *proof* is the evidence that a fault happened, and a *figure* is a
+//! measurement.
 
 use std::fmt::Write as _;
 

@@ -53,7 +53,7 @@ pub struct Reply {
 /// One revocation of a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Element {
-    /// The keyed digest of the revocation's scope, condition, `not_before` and expiry.
+    /// The keyed digest of the revocation: of which tokens it covers, and of its expiry.
     pub digest: Digest,
     /// When the revocation expires.
     pub expires: Unix,
@@ -62,7 +62,7 @@ pub struct Element {
 /// The digest and age of a value that a member holds in its L1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Held {
-    /// Its keyed digest, bound to the entry's name.
+    /// The keyed digest of the value and of the entry's name (its hashed cache key).
     pub digest: Digest,
     /// When the value was read from its source, by the wall clock of the node that read it.
     pub filled_at: Unix,
@@ -156,7 +156,8 @@ pub enum Lacks {
 /// because each node removes them by its own clocks.
 #[must_use]
 pub fn unequal(own: &[Element], theirs: &[Element], from: Unix) -> Vec<(Element, Lacks)> {
-    // `None`: both nodes have the revocation. The filter keeps `Here` if `theirs` lists a revocation twice.
+    // Maps each revocation to the node that lacks it, or to `None` if both have it. A revocation that `theirs` lists
+    // twice finds its own `Here` entry, which the filter keeps.
     let mut sides: BTreeMap<Element, Option<Lacks>> =
         own.iter().map(|element| (*element, Some(Lacks::There))).collect();
     for element in theirs {

@@ -2,7 +2,9 @@
 //! caller begins with the field's name, as in "`subject` is empty". It never contains the ID.
 //!
 //! A heuristic never blocks a sign-out. Only an empty or overlong ID or a whole token is rejected, and other mistakes
-//! cause a warning.
+//! cause a warning. `bare` strips surrounding white space and quotation marks. `id::cleaned` also strips bullets,
+//! trailing comments and spreadsheet escapes. The *forms* of an ID are its spellings: as given, cleaned and
+//! percent-decoded. An overlong ID has none.
 
 use authmesh::text::{bare, id, is_placeholder};
 
@@ -39,8 +41,7 @@ pub(crate) fn suspicion(raw_id: &str) -> Option<&'static str> {
         .or((is_markup || id.contains(char::is_control)).then_some("looks like a comment, JSON or several lines"))
 }
 
-/// Returns the warning for the receipt of an ID that is revoked anyway. The *forms* of an ID are its spellings: as
-/// given, without surrounding characters, and percent-decoded.
+/// Returns the warning for the receipt of an ID that is revoked anyway.
 pub(crate) fn warning(raw_id: &str) -> Option<&'static str> {
     let forms_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_FORMS_WARNING);
     let is_rounded = rounded_digits(raw_id) > 0;
@@ -110,7 +111,8 @@ pub(crate) fn rounded_digits(raw_id: &str) -> usize {
     }
     let significant = id.trim_end_matches('0').len();
     let zeros = id.len() - significant;
-    // Some programs print every digit of a float. Shorter IDs would match this check by chance too often.
+    // Some programs print every digit of a float, so a rounded ID need not end in zeros. It is then exactly
+    // representable as an `f64`. Too many real IDs with fewer than 20 digits pass that test by chance.
     if id.len() >= 20 && id.parse().is_ok_and(|number: f64| format!("{number:.0}") == id) {
         return zeros.max(id.len() - 16);
     }

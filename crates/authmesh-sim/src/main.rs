@@ -48,7 +48,8 @@ Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments 
 const BATCH_SEEDS: u64 = 100;
 const MONTH_BATCH_SEEDS: u64 = 5;
 
-/// The rule that `--without` disables, in the cluster simulation and in the JWKS simulation.
+/// The rule that `--without` disables, in the cluster simulation and in the JWKS simulation (`--issuers`). A rule is
+/// named by the defect that its absence causes.
 #[derive(Default, Clone, Copy)]
 struct DisabledRule {
     cluster: Option<Defect>,
@@ -199,6 +200,7 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         },
     };
     scenario.deposed_writes = options.deposed_writes;
+    // A *log-only* entry is in a log in Redis, while its revocation is not in the table yet.
     scenario.appends_log_only |= options.announces;
     simulate(
         &scenario,

@@ -3,7 +3,9 @@
 //! A *statement* is the message that carries a revocation or an invalidation. A node knows its *position* once it has
 //! read it from the log in Redis. The *head* is the last entry of a log, and an *epoch* is an unbroken stretch of a
 //! log. A *view* is the members that a node knows. Nodes *register* in Redis to show that they are alive. A *Redis
-//! proof* is a read of all heads that shows that a node has missed nothing.
+//! proof* is a read of all heads that shows that a node has missed nothing. A *tag* invalidates a group of cache
+//! entries. A *scope* is the set of tokens that a revocation names, and its *cutoff* is the latest `iat` that it
+//! covers.
 
 use authmesh_proto::node::{self, Rule};
 
@@ -63,7 +65,7 @@ pub enum Defect {
     AgesLost,
     /// A node passes on its Redis proof by gossip before it can pass on the statements that the proof covers.
     ProvenBeforeApplied,
-    /// Every server that responds is treated as a primary.
+    /// Every Redis server that responds is treated as a primary.
     Unprobed,
     /// The heads are read before the check that the server is a primary, instead of after it.
     ProbeBehindHeads,
@@ -128,7 +130,7 @@ impl Defect {
         Self::LossesForgiven,
     ];
 
-    /// Defects for servers that are demoted while connections to them stay open.
+    /// Defects for Redis primaries that are demoted while connections to them stay open.
     pub const FOR_DEMOTION: [Self; 2] = [Self::Unprobed, Self::ProbeBehindHeads];
 
     pub const FOR_RECEIPTS: [Self; 4] = [
@@ -220,7 +222,8 @@ impl Rules {
     }
 }
 
-// The state machines ask whether a rule is on. Each rule is on unless this run injects the defect beside it.
+// The state machines ask whether a rule is on. Each rule is on unless this run injects the defect beside it, whose
+// description above also explains the rule.
 impl node::Rules for Rules {
     fn on(&self, rule: Rule) -> bool {
         self.defect

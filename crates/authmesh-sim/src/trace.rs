@@ -1,4 +1,5 @@
-//! The ordered events of a run. They are always hashed, and kept as text only on request.
+//! The ordered events of a run. They are always hashed, so that two runs can be compared, and are kept as text only on
+//! request.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -72,6 +73,7 @@ impl Trace {
         self.events += 1;
         self.fold(at);
         self.fold(code);
+        // The upper half is the kind of the topic, and the lower half is its number.
         for topic in topics {
             self.fold(match topic {
                 Topic::Node(n) => 1 << 32 | *n as u64,
@@ -85,6 +87,7 @@ impl Trace {
         }
     }
 
+    /// Mixes a value into the hash, as FNV-1a does, with an added rotation. The initial hash is FNV's too.
     const fn fold(&mut self, value: u64) {
         self.hash = (self.hash ^ value).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
     }

@@ -35,7 +35,9 @@ pub struct Table {
     pub(crate) clock: Arc<TableClock>,
     /// The prefix of new token values.
     pub(crate) brand: Brand,
+    /// The algorithm of new signing keys.
     signature: Signature,
+    /// See [`Table::with_imported`].
     accepts_imported: bool,
     pub(crate) metrics: Arc<Metrics>,
     /// Logs database errors, and keeps the latest for the health report.
@@ -45,7 +47,7 @@ pub struct Table {
     signing: Arc<OnceLock<Arc<SigningKeys>>>,
     /// The `aud` claim of API keys. Set when a node is built with the table.
     pub(crate) audiences: Arc<OnceLock<Vec<String>>>,
-    /// A reference to [`Tokens`], for the verifier of API keys, which is created before it.
+    /// A late-bound reference to [`Tokens`]. The verifier of API keys needs it, but is created before `Tokens` exists.
     pub(crate) tokens_handle: Arc<TokensHandle>,
 }
 
@@ -243,6 +245,7 @@ impl WithTokens for Builder {
             let rules = Rules::for_audiences(&audiences);
             // API keys are opaque tokens, and the table takes the place of their provider (`upstream`).
             let prefix = table.brand.prefix(ValueKind::Key);
+            // Imported keys have no known prefix, so `opaque` claims all opaque tokens that match no other issuer.
             let key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);
             // Also match API keys that were created with an earlier prefix.
             let is_api_key = |token: &[u8]| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some());

@@ -44,7 +44,7 @@ impl Provider {
 }
 
 pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<Exit> {
-    // A missing program is not an error here. If a selected scenario needs it, that scenario ends the run.
+    // A missing program is not an error here. The run fails later if a selected scenario needs that program.
     let tools = Tools::prepare(workspace, Need::Providers)?;
     let runs_everything = options.provider.is_none() && options.filter.is_none() && !options.record;
     if runs_everything || options.provider == Some(Provider::Go) {

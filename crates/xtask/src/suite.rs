@@ -20,6 +20,7 @@ use crate::tools::Tools;
 use crate::watchdog;
 use crate::{Error, Exit, Result};
 
+// `peers` is the xtask command for the tests that need real programs, such as Redis and nginx.
 /// Arguments that `test` and `peers` share.
 #[derive(Debug, Args)]
 pub(crate) struct TestSelection {
@@ -162,6 +163,7 @@ pub(crate) fn conclude(command: &str, counts: &Counts, may_skip: bool) -> Exit {
     for skipped in &counts.skipped {
         println!("skipped {}: {}", skipped.test, skipped.text);
     }
+    // A test that lacks only an optional input may always be skipped.
     let lacks_program = |skipped: &TestProblem| !skipped.text.starts_with(OPTIONAL_INPUT_MARKER);
     let has_forbidden_skips = !may_skip && counts.skipped.iter().any(lacks_program);
     if has_forbidden_skips {

@@ -3,6 +3,7 @@
 //!
 //! The product has no switches for defences. Instead, wrappers around the node's Redis and gossip adapters hide the
 //! events that a defence would react to. A *bell* is a pub/sub notification, and `Ask` and `Pull` are gossip requests.
+//! `Faults` holds the rules by which a `Faulty` wrapper drops or alters an adapter's calls.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -82,6 +83,7 @@ impl DisabledDefences {
         if !self.no_recommit {
             return builder.join(adapter);
         }
+        // `ForgetfulLog` drops the repeated commits. Pub/sub, L2 and the member list use the adapter directly.
         let log = Arc::new(ForgetfulLog(Arc::clone(&adapter)));
         builder.join_through(log, Arc::clone(&adapter) as _, Arc::clone(&adapter) as _, adapter)
     }
@@ -116,6 +118,7 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
 
 /// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
 /// revocation, a *mark* is its table entry, and `said` is the number of statements that the member has made itself.
+/// `Tell` is the response to a routine poll. `Everything` and `Buckets` are pages of a full sync.
 fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Response::decode(bytes) else {
         return;

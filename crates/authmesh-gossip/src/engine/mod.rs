@@ -2,7 +2,8 @@
 //!
 //! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`], which also
 //! encrypts and decrypts. An *item* is a broadcast message. `links` holds the sessions with other nodes. A sender
-//! is *proven* once it has answered a challenge, which shows that its source address is not forged.
+//! is *proven* once it has answered a challenge, which shows that its source address is not forged. A *seed* is a
+//! configured `host:port` at which to look for nodes. `MAX_SMALL` is the largest payload of a datagram.
 
 mod join;
 
@@ -69,6 +70,7 @@ pub(crate) struct Engine {
     rate_limiter: RateLimiter,
     swim: Swim,
     broadcaster: Broadcaster,
+    /// The addresses to which this node announces itself, in order to join.
     address_book: AddressBook,
     /// This node's requests without a response, by their numbers, and so in the order of their deadlines.
     requests: BTreeMap<u64, PendingRequest>,
@@ -89,18 +91,18 @@ impl Engine {
         counters: Arc<Counters>,
         now: Moment,
     ) -> Self {
-        let random = || {
-            let mut seed = [0; 32];
-            seal.random(&mut seed);
-            seed
+        let rng_seed = || {
+            let mut bytes = [0; 32];
+            seal.random(&mut bytes);
+            bytes
         };
         Self {
             lag_threshold: USUAL_LAG.max(timings.probe_rtt / 2),
             links: Links::new(me.origin),
             rate_limiter: RateLimiter::default(),
             address_book: AddressBook::new(me.address, now),
-            swim: Swim::new(me, timings, random()),
-            broadcaster: Broadcaster::new(random()),
+            swim: Swim::new(me, timings, rng_seed()),
+            broadcaster: Broadcaster::new(rng_seed()),
             requests: BTreeMap::new(),
             last_request_number: 0,
             sweep_at: now.plus(SWEEP_INTERVAL),
@@ -120,6 +122,7 @@ impl Engine {
             return self.counters.limited.increment();
         }
         let Ok(plain) = self.seal.open(sealed) else {
+            // The datagram could not be decrypted.
             return self.counters.unopened.increment();
         };
         let seal = Arc::clone(&self.seal);
@@ -203,6 +206,7 @@ impl Engine {
         if let Some(due) = self.swim.next_timer().filter(|due| *due <= now) {
             let lag = now.since(due);
             if lag > self.lag_threshold {
+                // Postpones the timers, so that this node's own stall does not make healthy members look dead.
                 self.swim.compensate_for_lag(lag, now);
                 self.emit(Event::Slow(lag));
             } else {
@@ -270,6 +274,7 @@ impl Engine {
         self.send_numbered(to, Kind::Answer, number, answer, now);
     }
 
+    /// Records the addresses to which the seed with this index has resolved.
     pub(crate) fn update_seed(&mut self, index: usize, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
         self.address_book.update_seed(index, addresses, now);
     }
@@ -392,6 +397,7 @@ impl Engine {
     }
 }
 
+/// Splits a request or response into its request number and its payload.
 fn split_number(body: &[u8]) -> Option<(u64, &[u8])> {
     let (number, bytes) = body.split_first_chunk::<8>()?;
     (bytes.len() <= MAX_SMALL).then_some((u64::from_be_bytes(*number), bytes))

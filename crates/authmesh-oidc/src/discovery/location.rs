@@ -102,7 +102,8 @@ impl Location {
     }
 }
 
-/// For `TokenSource::identity`. Shows only a digest of the query, which may be secret but distinguishes endpoints.
+/// For `TokenSource::identity`, the string that keeps the cached responses of different endpoints apart. The URL's
+/// query distinguishes endpoints but may be secret, so only its digest is shown.
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let endpoint = match &self.source {

@@ -4,7 +4,8 @@
 //! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
 //! network between the nodes. A *statement* carries a revocation (*mark*) or an invalidation. A *lease* is the
 //! single-flight lock of an L2 entry, and a *hold* keeps an entry out of L2 while its source is written. To *mint* is
-//! to start a new *epoch* (`incarnation`) of a log after lost writes. [`ports`](crate::ports) documents each method.
+//! to start a new *epoch* (`incarnation`) of a log after lost writes. A log's *head* is its last entry, an *element* is
+//! a stored revocation, and a *name* is a hashed cache key. [`ports`](crate::ports) documents each method.
 
 mod channel;
 mod fixed;
@@ -44,6 +45,7 @@ pub use keys::MemoryKeys;
 const NOTIFICATION_QUEUE_LEN: usize = 4096;
 
 const MAX_MEMBER_ID_BYTES: usize = 32;
+/// How long a member's published statistics (*figures*) are kept.
 const FIGURES_TTL: Duration = Duration::from_secs(90);
 /// A short log is enough for a single node, which reads its own statements at once.
 const SINGLE_NODE_LOG_LEN: usize = 256;
@@ -94,7 +96,7 @@ struct ClusterState {
     members: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Each member's statistics, with their expiry.
     figures: BTreeMap<Vec<u8>, (Vec<u8>, Moment)>,
-    /// The time part of the last stream ID. It rises by one for each log entry.
+    /// The time part of the last log entry's ID, which imitates a Redis stream ID. It rises by one for each log entry.
     last_id_millis: u64,
 }
 
@@ -201,7 +203,8 @@ impl Cluster {
         self.append_raw(channel, Payload::Statement(statement));
     }
 
-    /// Like [`Cluster::forge`], but appends a *log-only* entry, as Redis Cluster does while a hash slot migrates.
+    /// Like [`Cluster::forge`], but appends a *log-only* entry: one whose revocation is not in the table. A commit
+    /// leaves such an entry while a hash slot of Redis Cluster migrates.
     pub fn forge_bare(&self, channel: ChannelId, statement: Vec<u8>) {
         self.append_raw(channel, Payload::Bare(statement));
     }
@@ -367,6 +370,7 @@ impl Log for Cluster {
         ready(state.map(|state| state.channels[channel.index()].table(known.as_ref())))
     }
 
+    /// Like `load`, but also works while commits are rejected. The flag says whether the table is known to be current.
     fn load_unproven(
         &self,
         channel: ChannelId,
@@ -437,6 +441,7 @@ impl Store for Cluster {
         }))
     }
 
+    /// `over` is an outdated value that may be overwritten.
     fn lease(
         &self,
         name: EntryName,
@@ -511,6 +516,7 @@ impl Store for Cluster {
         ready(released)
     }
 
+    /// Waits until the lease with this nonce has ended.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let mut lease_changes = self.0.lease_changes.subscribe();

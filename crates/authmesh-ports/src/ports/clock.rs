@@ -10,7 +10,7 @@ pub trait Clock: fmt::Debug + Send + Sync {
     /// milliseconds.
     fn now(&self) -> Now;
 
-    /// The current time, with a `wall` that does not lag. Everything except a cache hit uses it. Otherwise, a token
+    /// The current time, with a `wall` that does not lag. Everything except a cache hit uses it. With a lag, a token
     /// issued in the first milliseconds of a second could seem to be from the future, or escape a revocation.
     fn exactly(&self) -> Now {
         self.now()

@@ -4,7 +4,8 @@
 //! key ID (8) | period (8, big-endian) | HMAC-SHA256 over the cluster and the fields before it, first 16 bytes
 //! ```
 //!
-//! Nonces are made with the first key of the ring and accepted under any of its keys, so a rotation invalidates none.
+//! Nonces are made with the first encryption (*sealing*) key of the key ring, and accepted under any of those keys. So
+//! a key rotation invalidates no nonce.
 
 use alloc::vec::Vec;
 use core::fmt;

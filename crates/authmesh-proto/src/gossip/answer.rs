@@ -1,7 +1,9 @@
 //! Responds to the requests of other members. `limit` is always the maximum size of the response, in bytes. A
 //! *statement* carries one revocation (*mark*) or invalidation, and its *origin* is the run of the node that made it. A
 //! *change* is anything that this node has applied, and a *version* is the sequence number of a change. A *bucket* is a
-//! part of the revocation table with its own digest. `Ask` is the periodic poll for changes, and `Tell` its response.
+//! part of the revocation table with its own digest. `Ask` is the periodic poll for changes, and `Tell` its response. A
+//! node's *view* is the members that it knows. Its *evidence* of a member is the time at which it last had all of that
+//! member's changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -34,6 +36,7 @@ impl Gossip {
         marks: &Revocations,
     ) {
         let Ok(request) = Request::decode(request) else {
+            // `Action::Tell` reports an event to this node. It is unrelated to the response `Tell`.
             self.actions.push_back(Action::Tell(Event::Malformed(from.origin)));
             return;
         };
@@ -64,13 +67,14 @@ impl Gossip {
         }
     }
 
-    /// What this node reports about itself. `with_evidence`: add how long ago it last caught up with each member.
+    /// What this node reports about itself. `with_evidence`: add the age of its evidence of each member.
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
         let supported_versions_and_kinds = self.announcement(now.wall);
         let now = now.boot;
         State {
             origin: self.me.origin,
             version: self.recent.version(),
+            // How many statements this node has made, and how many of the requester's it has applied.
             said: self.made_count,
             yours: self.recent.applied_count(&requester),
             // A node that knows that revocations exist, but lacks them, must not help to bootstrap an empty cluster.
@@ -78,6 +82,7 @@ impl Gossip {
             coherent: self.view.is_coherent(now, self.follower_until, &self.config),
             joined: self.view.joined,
             view: self.view.digest_for(&requester),
+            // Milliseconds since this node or a member last proved that it had everything in Redis.
             redis_age: self.view.newest_proof.and_then(|at| {
                 let age = now.since(at).as_nanos().div_ceil(1_000_000);
                 u32::try_from(age).ok()
@@ -91,6 +96,7 @@ impl Gossip {
     }
 
     fn answer_poll(&mut self, now: Now, from: Origin, ask: &Ask, limit: usize) -> Tell {
+        // `push` has the requester's own new statements.
         self.receive_all(now, Some(from), &ask.push);
         // The requester relies on gossip for its lease, so this node polls more often to have fresh evidence for it.
         if ask.evidence {
@@ -109,6 +115,7 @@ impl Gossip {
             }
         }
         let state = self.state(now, from, ask.evidence);
+        // Evidence and versions take one byte each, and a statement kind takes at most three.
         let overhead = FRAME_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
         let mut space = limit.saturating_sub(overhead);
         let changes = self.changes_within(from, ask.since, &mut space);
@@ -145,6 +152,8 @@ impl Gossip {
         Some(changes)
     }
 
+    /// One page of the changes after `since`, without the statements that the requester has (`counters`). `reached` is
+    /// the version up to which the page is complete. `changes: None` means that this node no longer has them all.
     fn answer_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Response {
         let applied = RequesterCounters::new(counters);
         let Some(recent_changes) = self.recent.since(since) else {
@@ -181,6 +190,8 @@ impl Gossip {
         }
     }
 
+    /// One page of the stored statements that the requester lacks. The first page also lists the buckets whose digests
+    /// differ from the requester's.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
     fn answer_full_sync(
         &self,
@@ -232,6 +243,8 @@ impl Gossip {
         }
     }
 
+    /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
+    /// `after` is the last revocation of the previous page, and applies only to the first bucket.
     fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Response {
         let (mut page, mut after) = (Vec::new(), after);
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {

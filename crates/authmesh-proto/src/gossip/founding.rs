@@ -1,6 +1,7 @@
 //! Decides which nodes may bootstrap (found) a cluster that has no Redis. Without the log in Redis, nothing else shows
 //! whether a cluster already exists. A node has *joined* once every member of its view (the nodes that it knows)
-//! also knows it. In names, *marks* are revocations.
+//! also knows it. In names, *marks* are revocations. A node `awaits_cluster` while it lacks revocations that are known
+//! to exist, and `has_stored_marks` if it has loaded some from its snapshot.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -37,8 +38,8 @@ impl Gossip {
         self.view.awaits_cluster = should_wait;
     }
 
-    /// Whether, without Redis, a reachable member has not confirmed that it knows this node. That member may be
-    /// blocking the bootstrap, because it knows that revocations are missing.
+    /// Whether, without Redis, a reachable member has not confirmed that it knows this node. A member withholds
+    /// that confirmation on purpose if it knows that revocations are missing, in order to block the bootstrap.
     pub(crate) fn has_unaware_member(&self) -> bool {
         let mut members = self.view.iter();
         !self.config.has_log && members.any(|(_, member)| member.is_up && !member.knows_me)
@@ -46,8 +47,8 @@ impl Gossip {
 }
 
 impl View {
-    /// Whether this node keeps others from bootstrapping: it knows that revocations exist, and no member has supplied
-    /// any. A cluster of these members would be coherent with an empty table.
+    /// Whether this node keeps others from bootstrapping: it knows that revocations exist, but has none from its
+    /// snapshot, and no member belongs to a cluster. These nodes would form a coherent cluster with an empty table.
     pub(super) fn blocks_founding(&self) -> bool {
         self.awaits_cluster && !self.has_stored_marks && !self.members.values().any(|member| member.joined)
     }
@@ -56,11 +57,11 @@ impl View {
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
     /// have applied everything that the others have.
     pub(super) fn may_found(&self, now: Moment, config: &GossipConfig) -> bool {
-        // `synced`: this node has once fetched everything from the member. It is safe if that was long ago, because the
-        // node gets a lease only from recent responses.
-        let may_join = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
+        // `synced`: this node has once fetched everything from the member. That may have been long ago, which is
+        // safe, because the node gets a lease only from recent responses.
+        let is_ready_to_found = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
         let is_complete = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
-        !self.awaits_cluster && is_complete && self.members.values().all(may_join)
+        !self.awaits_cluster && is_complete && self.members.values().all(is_ready_to_found)
     }
 
     /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. Without the wait, new nodes that

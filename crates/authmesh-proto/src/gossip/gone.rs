@@ -3,6 +3,9 @@
 //!
 //! A view's digest covers only its members. Nodes need not agree on the gone runs: after thousands of runs, each node
 //! has evicted different ones. Older releases compare the gone runs as well, so they receive a digest of both.
+//!
+//! A member is *unaware* while it may not know that another member was removed. The `merged_view` of a member is the
+//! digests of the view that this node last fetched from it and added to its own.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -22,6 +25,7 @@ pub(super) struct GoneRuns {
     pub(super) cap: usize,
     /// Whether the gone runs are part of the comparison of views, as in older releases.
     are_compared: bool,
+    /// The XOR of the digests of all gone runs.
     digest: u64,
 }
 
@@ -80,6 +84,8 @@ pub(super) fn member_digest(origin: &Origin) -> u64 {
     read_u64_at(origin, 0)
 }
 
+/// Origins are random, so their bytes serve as digests. This uses other bytes than [`member_digest`], so that a run
+/// changes the digest of a view when it goes from member to gone.
 fn gone_digest(origin: &Origin) -> u64 {
     read_u64_at(origin, 8).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -118,8 +124,8 @@ impl View {
         ViewDigests::new(self.members_digest ^ me.map_or(0, member_digest), self.gone.digest)
     }
 
-    /// The digest to send to a member. If the member may be unaware of a removal, the digest includes the gone runs, so
-    /// that the member notices the difference.
+    /// The digest to send to a member. If the member is unaware, or still lists a gone run, the digest includes the
+    /// gone runs, so that the member notices the difference and fetches this view.
     pub(super) fn digest_for(&self, requester: &Origin) -> u64 {
         let digests = self.digests();
         let member = self.members.get(requester);
@@ -134,7 +140,6 @@ impl View {
     /// Whether this view contains all members of the view that `from` identifies by `digest`. If that member may be
     /// unaware of a removal, the gone runs must match too.
     pub(super) fn covers(&self, from: &Origin, digest: u64) -> bool {
-        // `merged_view` is the member's view whose members this node last added to its own.
         let last_view = self.members.get(from).and_then(|member| member.merged_view);
         last_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
     }
@@ -172,6 +177,7 @@ impl View {
         // With a full list, a node accepts only runs that it has had as members. Otherwise each new entry would evict
         // an old one, which the node would then learn again from another member, forever.
         let was_member = self.contains(&origin) || self.dropped.contains_key(&origin);
+        // `dropped` has the members whose registration in Redis has lapsed. `forget` removes a run for good.
         if was_member || !self.gone.is_full() || self.gone.are_compared {
             self.forget(origin);
         }

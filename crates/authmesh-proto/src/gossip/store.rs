@@ -1,5 +1,5 @@
 //! Encoded *statements* (revocations and invalidations) in one contiguous buffer, so that a burst needs only about 100
-//! bytes per revocation. A statement's *name* is its ID: the run that made it (*origin*), a channel and a counter.
+//! bytes per revocation. A statement's *name* is its ID: the process that made it (*origin*), a channel and a counter.
 //! A statement is *positioned* once this node has read it from the log in Redis, and so knows its position there.
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -22,6 +22,7 @@ pub(super) struct StatementStore {
     count: usize,
 }
 
+/// Where a statement is in the buffer.
 #[derive(Debug, Clone, Copy)]
 struct StatementSpan {
     counter: u64,

@@ -1,5 +1,6 @@
-//! Interns the extensions of revocations. An [`Extension`] says which claims a revocation needs to read. Few distinct
-//! extensions exist, and many revocations share each one.
+//! Interns the extensions of revocations. An [`Extension`] is the extra data of a revocation by a claim, or with a
+//! second condition: it says where the claims are in a token, and what kind the condition has. Few distinct extensions
+//! exist, and many revocations share each one.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -60,7 +61,7 @@ impl Extensions {
         self.indexes.is_empty()
     }
 
-    /// The extensions that refer to claims of an issuer.
+    /// The extensions that refer to claims of an issuer, which is given by its keyed hash.
     pub(super) fn for_issuer(&self, issuer: ScopeId) -> impl Iterator<Item = &Extension> {
         // Extensions sort by the issuer of their claims, so start at the lowest possible extension of this issuer.
         let first = (!self.is_empty()).then(|| Extension {

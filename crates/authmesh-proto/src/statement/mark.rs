@@ -1,5 +1,5 @@
 //! Revocations ([`Mark`]), and their encoding. A revocation applies to a *scope*: a set of tokens such as those of one
-//! user or session, or the cache entries with one tag.
+//! user or session, or the cache entries with one tag. A `ScopeId` is the keyed hash that identifies a scope.
 //!
 //! Wire version 2 encodes what version 1 cannot express: [`Condition::Only`], and revocations by an arbitrary claim.
 //! All other revocations use version 1, so that older nodes can read them.
@@ -130,6 +130,7 @@ impl Extension {
     /// The location of the scope's claim, if the scope is a claim.
     #[must_use]
     pub fn of_scope(&self) -> Option<&ClaimPlace> {
+        // If the condition is a claim, one of the entries in `claims` belongs to it.
         let condition_claims = usize::from(self.condition == Some(ScopeKind::Claim));
         self.claims.first().filter(|_| self.claims.len() > condition_claims)
     }

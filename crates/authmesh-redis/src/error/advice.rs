@@ -1,4 +1,4 @@
-//! Explains an error reply from Redis, and says what to change.
+//! Explains an error reply from Redis, and says what to change. In the messages, "it" is Redis.
 
 /// How much of a message from Redis is quoted.
 const MAX_QUOTED_CHARS: usize = 160;
@@ -94,6 +94,7 @@ fn sanitize(details: &str) -> String {
 /// a command name.
 fn redact(details: &str) -> String {
     let (details, _) = details.split_once("with args beginning with").unwrap_or((details, ""));
+    // Inside quotation marks, `quote` has the opening character, and whether the quoted text may be shown.
     let (mut text, mut quote) = (String::new(), None);
     let mut previous = ' ';
     for c in details.chars() {

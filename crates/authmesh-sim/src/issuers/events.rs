@@ -1,4 +1,5 @@
-//! Executes the planned events of the JWKS simulation: key changes, faults, and the arrival of tokens.
+//! Executes the planned events of the JWKS simulation: key changes, faults, and the arrival of tokens. An
+//! *announcement* tells the nodes the newest version (*generation*) of a JWKS.
 
 use super::cache::{CacheId, JwksCache};
 use super::callers::Goal;
@@ -11,15 +12,17 @@ use crate::trace::Topic;
 
 /// How long nodes need to notice that Redis was emptied, and to recreate its log.
 const NEW_EPOCH_DELAY: Nanos = 2 * SECOND;
+/// The time between the restarts of two nodes in a deployment.
 const RESTART_INTERVAL: Nanos = 20 * SECOND;
 const RESTART_DOWNTIME_SECS: u64 = 5;
 const FLOOD_DURATION: Nanos = 30 * SECOND;
-/// No issuer has this many keys.
+/// Key IDs are indexes, and no issuer has this many keys.
 const FIRST_FORGED_KID: Kid = 10_000;
 
 impl KeyWorld {
     /// Executes a planned event, and tells the checker which faults it must allow for.
     pub(super) fn play_event(&mut self, event: PlanEvent) {
+        // The number 2 only tells this kind of event apart in the trace's hash.
         self.trace
             .record(self.now, &[Topic::World], 2, || format!("== {event:?}"));
         self.busy_until = self.now + BUSY_PERIOD;
@@ -34,6 +37,7 @@ impl KeyWorld {
                 self.issuers[issuer].withdraw_others(now);
                 self.checker.on_key_change(issuer, now);
             }
+            // An operator runs `authmesh warm`, which fetches the JWKS at once.
             PlanEvent::Warm(issuer) => {
                 if let Some(node) = self.pick_node() {
                     self.call(CacheId { node, issuer }, Goal::Warm);
@@ -45,6 +49,7 @@ impl KeyWorld {
                 provider.set_behavior(behavior, until);
                 self.checker.on_fault(issuer, provider.max_age, now, until);
             }
+            // The issuer serves one stale JWKS, without the newest key.
             PlanEvent::Lag(issuer) => self.issuers[issuer].lag(now),
             PlanEvent::Flood(issuer) => {
                 self.checker.on_flood(issuer, now + FLOOD_DURATION);
@@ -57,6 +62,7 @@ impl KeyWorld {
                     self.after(RESTART_INTERVAL * (node as Nanos + 1), KeyEvent::Planned(restart));
                 }
             }
+            // The node cannot reach any issuer.
             PlanEvent::CutOff(node, seconds) => {
                 let until = after_seconds(seconds);
                 self.nodes[node].cut_off_until = until;
@@ -72,6 +78,7 @@ impl KeyWorld {
                 self.after(seconds * SECOND + MS, KeyEvent::Recommit);
             }
             PlanEvent::RedisEmptied => {
+                // L2 accepts no writes until the log is recreated.
                 self.l2.iter_mut().for_each(|state| state.empty(now + NEW_EPOCH_DELAY));
                 self.lose_announcements();
             }
@@ -101,14 +108,14 @@ impl KeyWorld {
         live_nodes.get(self.rng.index(live_nodes.len())).copied()
     }
 
-    /// Handles a data loss in Redis. Running nodes write back the newest JWKS version (*generation*) that they know.
+    /// Handles a data loss in Redis. Running nodes write back the newest generation that they know.
     fn lose_announcements(&mut self) {
         self.checker.on_disruption(self.now + NEW_EPOCH_DELAY);
         for issuer in 0..self.issuers.len() {
             // Clears the generation and its expiry in Redis first, because `newest_announced` reads them too.
             self.announced[issuer] = (0, 0);
-            let asks_nodes = true;
-            self.announced[issuer] = self.newest_announced(issuer, asks_nodes);
+            let include_nodes = true;
+            self.announced[issuer] = self.newest_announced(issuer, include_nodes);
         }
     }
 
@@ -119,6 +126,7 @@ impl KeyWorld {
         self.nodes[node].is_up = false;
         self.after(seconds * SECOND, KeyEvent::Start(node));
         for issuer in 0..self.issuers.len() {
+            // No other running node has this issuer's JWKS.
             if self.newest_member_jwks(CacheId { node, issuer }).is_none() {
                 self.checker.on_jwks_lost(issuer, self.now);
             }
@@ -148,6 +156,7 @@ impl KeyWorld {
             true => self.rng.between(50 * MS, 500 * MS),
             false => self.rng.between(30 * SECOND, 600 * SECOND),
         };
+        // Schedules the next call of this function.
         self.after(wait, KeyEvent::User);
         let Some(node) = self.pick_node() else { return };
         let issuer = self.rng.index(self.issuers.len());

@@ -2,7 +2,9 @@
 //!
 //! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
 //! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* (or `Incarnation`) is a stretch of a
-//! log without lost writes. A *slot* selects the counter of a key or tag. `now.boot` is the monotonic clock.
+//! log without lost writes. A *slot* selects the counter of a key, or of a *tag*, which invalidates a group of keys.
+//! `shared.versions` holds those counters, whereas a `version` is a simulated value. A key is an index into
+//! `Node::keys`, and its *name* is its hash. A *record* is a value as L2 stores it. `now.boot` is the monotonic clock.
 
 use std::time::Duration;
 
@@ -37,7 +39,7 @@ pub(super) struct Flight {
     /// The node's invalidation counters, and its position in each log, from before the last L2 read.
     counters: Captured,
     log_positions: Vec<Option<(Incarnation, Position)>>,
-    /// The callers, each with whether it joined a fill that was already running.
+    /// For each caller: the oldest versions that the checker allows, and whether it joined a running fill.
     waiters: Vec<(Expectation, bool)>,
     /// The loaded value. Every simulated value is just its own version number.
     version: Option<u64>,
@@ -132,6 +134,8 @@ impl Node {
         let mut result = None;
         while let Some(action) = flight.fill.poll() {
             match action {
+                // Reads L2. That counts as a miss if the node is blind, or if `begin_read` knows of an invalidation of
+                // the key that is not in the log yet.
                 Action::Look => {
                     flight.counters = self.shared.versions.capture_all();
                     flight.log_positions = ChannelId::all().map(|id| self.machine.applied(id)).collect();
@@ -213,7 +217,8 @@ impl Node {
         entry
     }
 
-    /// Responds to the callers of a fill. A caller that joined retries if the entry was invalidated meanwhile.
+    /// Responds to the callers of a fill. If the entry was invalidated meanwhile, callers that joined later retry,
+    /// because they may have arrived after the invalidation. `from` names the value's source in the trace.
     fn finish(&mut self, flight: Flight, entry: &CachedEntry, from: &'static str) {
         let is_current = self.shared.versions.all_current(&entry.stamps);
         for (expected, has_joined) in flight.waiters {
@@ -230,6 +235,8 @@ impl Node {
         }
     }
 
+    /// The record is valid only while the log has this `epoch` and `generation`. The generation rises when all L2
+    /// values of the channel are invalidated.
     fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Incarnation, u64)) -> Vec<u8> {
         let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
             tag: *tag,
@@ -263,7 +270,7 @@ impl Node {
         let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| Judgement::Void);
         let read = L2Read { name, asked: sent_at };
         let judgement = node::judge(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
-        // `Counts`: the record is valid. `Void`: it is outdated.
+        // `Counts`: the record is valid. `Void`: it is outdated. `OnHold`: a writer blocks caching of the key.
         match judgement {
             Judgement::Counts(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
                 Ok(version) => L2Lookup::Valid(u64::from_be_bytes(version)),

@@ -2,7 +2,8 @@
 //!
 //! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
 //! *epoch* (`Incarnation`) is the ID of a log, which changes when it has lost writes. A *statement* is a revocation or
-//! an invalidation, and an *origin* is a node's ID.
+//! an invalidation, and an *origin* is a node's ID. A *defect* is a bug that the simulation injects on purpose. The
+//! *follower* is the part of the machine that reads the logs. A *log-only* entry is in a log, but not in its table.
 
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Incarnation, Nonce, StatementName};
@@ -34,6 +35,7 @@ impl Node {
             Call::Heads => Op::Heads,
             Call::Log(channel, from) => Op::Read(channel, from),
             Call::Table(channel, _) => Op::Load(channel),
+            // `announced`: an earlier attempt has left a log-only entry.
             Call::Commit { statement, announced } => Op::Commit {
                 statement,
                 nonce: Nonce(rng.bytes()),
@@ -66,6 +68,7 @@ impl Node {
         });
         let reads_heads = heads.is_some();
         self.start_call(Job::Call(id, now.boot, heads), op, timeout);
+        // Also asks whether this node is registered. That request has the same job number as the one above.
         if reads_heads {
             let (job, op) = (self.next_job, Op::IsListed(self.machine.origin()));
             self.outputs.push(Output::Send { job, op, timeout });
@@ -92,6 +95,8 @@ impl Node {
         }
     }
 
+    /// The node's registration in Redis. `view` is the members that it knows. `statement_kinds` also carries a number
+    /// that encodes the node's maximum token lifetime.
     fn member_record(&self, sequence: u64, view: &[authmesh_proto::ident::Origin]) -> MemberRecord {
         let kinds = authmesh_proto::statement::KINDS.into_iter();
         MemberRecord {
@@ -163,7 +168,8 @@ impl Node {
                 ..Members::default()
             }),
             redis::Answer::Registered(was_listed, redis_time) => {
-                // Without Redis, `redis_time` is this node's own clock. A response from before a suspend is outdated.
+                // Ignore the time if there is no Redis (`shares_log`), since it is then this node's own. Also ignore a
+                // very late response, which has waited while the node was suspended.
                 if self.machine.config().shares_log && now.boot.since(sent_at) < 2 * CALL_TIMEOUT {
                     self.shared.redis_clock.set(Some(ClockReading {
                         time: redis_time,

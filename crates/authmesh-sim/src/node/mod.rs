@@ -2,7 +2,9 @@
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation or an invalidation, and a *run* lasts from a node's start to its stop.
+//! key. A *statement* carries a revocation or an invalidation, and its *name* is its ID. A *run* lasts from a node's
+//! start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
+//! *follower* is the part of the machine that reads the logs in Redis. `now.boot` is the monotonic clock.
 
 mod cache;
 mod calls;
@@ -148,7 +150,6 @@ pub enum Output {
         /// Whether every coherent node has applied the statement. If not, only the log has confirmed it.
         whole: bool,
     },
-    /// What the follower, the state machine that reads the logs in Redis, reports.
     FollowerEvent(Event),
     GossipEvent(gossip::Event),
 }
@@ -192,6 +193,7 @@ enum Job {
 pub struct Node {
     /// The machine, which makes all decisions.
     pub machine: NodeMachine<Rules>,
+    /// The state that the machine reads and updates, such as the revocation table and the invalidation counters.
     shared: NodeState,
     address: String,
     name: String,
@@ -254,6 +256,7 @@ impl Node {
             config.register_period = gossip.register_period;
             config.unique_name = gossip.is_unique.then(|| gossip.name.clone());
         }
+        // Without Redis (`shares_log` is false), the node has one private log store.
         let shards = if config.shares_log { shards } else { 1 };
         let mut machine = NodeMachine::new(config, origin, rules, now.boot);
         let identity = gossip
@@ -269,6 +272,7 @@ impl Node {
             let seed = rng.next();
             machine.join(GossipConfig { seed, ..gossip.config }, me);
         }
+        // *Ended* runs are departed members. Older versions include them when they compare member lists.
         if let Some(gossip) = machine.gossip_mut() {
             if let Some(max_runs) = bounds.max_gone_runs {
                 gossip.remember_ended(max_runs);
@@ -427,6 +431,7 @@ impl Node {
                 Action::Progress(name, progress) => self.on_progress(now, name, progress),
                 Action::Report(Report::Log(event)) => self.outputs.push(Output::FollowerEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
+                // A statement needs no more commits. The simulation tracks `Progress` instead.
                 Action::Ended(_) => {}
             }
         }
@@ -460,6 +465,7 @@ impl Node {
         }
         if whole || progress.committed && !self.revoking.contains_key(&name) {
             self.revoking.remove(&name);
+            // Tells the machine that no caller waits for this statement any more.
             self.machine.handle(now, Input::Unawaited(name), &self.shared);
         }
     }
@@ -498,6 +504,7 @@ impl Node {
                 // For each member, the instant up to which this node has all of that member's statements.
                 let mut evidence: Vec<_> = members.map(|(_, _, at)| at).collect();
                 evidence.sort_unstable_by(|a, b| b.cmp(a));
+                // With this node itself, the freshest half of the members makes a majority.
                 let median = evidence.get(evidence.len().div_ceil(2).wrapping_sub(1));
                 until.max(median.copied().flatten().map_or(Moment::ORIGIN, |at| at.plus(lease)))
             }
@@ -533,7 +540,7 @@ impl Node {
     fn is_too_long(&self, now: Now, token: &Token) -> bool {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
         let is_older = self.machine.config().max_token_lifetime.is_none();
-        // Nodes announce how long revocations live at least. A token must not outlive a revocation.
+        // A *guarantee* announces how long revocations live at least. A token must not outlive its revocation.
         let guarantees = match is_older || self.rules.has_defect(Defect::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
@@ -546,6 +553,7 @@ impl Node {
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         let standing = self.shared.standing.get();
+        // A node serves once it has loaded the revocations, or once it finds that nothing responds (`cut_off`).
         let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
         (is_serving && !standing.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),

@@ -23,11 +23,13 @@ impl Node {
         }
         self.has_snapshot = !snapshot.is_empty();
         if self.has_snapshot {
+            // Lets the node serve these revocations, and makes the members fetch them.
             self.machine.restored();
         }
         // A defect is a bug that a test injects, to show that the simulation finds it.
         if is_existing && !self.rules.has_defect(Defect::ExistingIgnored) {
             self.machine.expect_revocations();
+            // Without a snapshot, the node must get the revocations from Redis or a member.
             self.machine.await_cluster(!self.has_snapshot);
         }
     }

@@ -12,13 +12,13 @@ impl Scenario {
         let nodes = rng.between(2, 4) as usize;
         let mut scenario = Self::with_nodes(seed, nodes);
         scenario.clear_faults();
-        // With few writes, an outdated value stays outdated for long.
+        // Per mille. With few writes, an outdated value stays outdated for long.
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
         let mut at = rng.between(4 * SECOND, 6 * SECOND);
         while at < scenario.faults_end - 5 * SECOND {
             let shard = rng.index(scenario.shards);
             scenario.faults.push((at, Fault::Demote(shard)));
-            // Random nodes revoke. The former primary rejects the write, which makes them reconnect to the new one.
+            // A `Burst` makes a node revoke. The former primary rejects the write, so the node connects to the new one.
             for burst in 0..3 {
                 let burst_at = at + burst * 100 * MS + rng.below(100 * MS);
                 scenario.faults.push((burst_at, Fault::Burst(rng.index(nodes))));

@@ -5,8 +5,8 @@ use authmesh_proto::time::Unix;
 use super::World;
 use crate::node::Node;
 
-/// For how many seconds a wrong clock has effects after its correction. A node remembers two hours of clock readings,
-/// and replaces none of them during a fast-forward, which may skip hours.
+/// For how many seconds a wrong clock has effects after its correction. A node remembers two hours of clock readings.
+/// This is longer, because the simulation can skip hours at once, and the node takes no new readings in skipped time.
 const AFTEREFFECT_SECS: u64 = 6 * 3600;
 
 /// The error of a host's wall clock.

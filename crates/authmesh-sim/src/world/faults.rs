@@ -1,7 +1,8 @@
 //! Injects faults, and ends them. A *shard* is a Redis primary with its replica. A *deposed* primary still responds
 //! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*. A *run* lasts from a node's
 //! start to its stop. `lose` is the number of writes that the replica lacks, and `switch_at` is when a node's link
-//! moves from the former primary to the new one.
+//! moves from the former primary to the new one. The numbers passed to `trace.record` only tell kinds of events apart.
+//! A *host* is a node's machine, and a *defect* is a bug that the simulation injects on purpose.
 
 use std::rc::Rc;
 
@@ -23,6 +24,7 @@ impl World {
     pub(super) fn inject(&mut self, fault: Fault) {
         self.trace
             .record(self.now, &[Topic::World], 5, || format!("-- {fault:?}"));
+        // Redis may then have lost its list of members too.
         self.departures.lost_data |= matches!(
             fault,
             Fault::Flush(_)
@@ -43,6 +45,7 @@ impl World {
                 let run = (node, self.hosts[node].run);
                 self.schedule(end, Event::Resume(run));
                 self.hosts[node].suspended_until = end;
+                // After it resumes, the node gets the full time again to become coherent.
                 self.hosts[node].reach.interrupt();
                 if self.has_defect(Defect::ClockStopsInSuspend) {
                     self.hosts[node].clock.miss_time(end - self.now);
@@ -64,7 +67,8 @@ impl World {
                 link.fault = Some(LinkFault::Slow);
                 link.fault_until = end;
                 self.after(slow_for, Event::Fault(Fault::Link(node, shard, LinkFault::Cut, cut)));
-                // The node misses the next revocation, but still receives responses from before the cut.
+                // Another node revokes (`Burst`) just as the link is cut. This node misses that revocation, but still
+                // receives responses from before the cut.
                 let revoker = (node + 1) % self.hosts.len();
                 self.after(slow_for, Event::Fault(Fault::Burst(revoker)));
                 self.schedule(end, Event::LinkHealed { node, shard });
@@ -83,7 +87,7 @@ impl World {
                 self.shards[shard].down_until = self.fault_end(down);
                 self.on_failover(shard, &lost);
                 for node in 0..self.hosts.len() {
-                    // Notifications that the primary had not sent yet are lost.
+                    // The primary's unsent notifications may be lost. A new subscription number drops them.
                     if self.rng.per_mille(500) {
                         self.hosts[node].links[shard].subscription += 1;
                     }
@@ -103,6 +107,7 @@ impl World {
                 self.checker.on_wipe(|channel| shard_of[channel.index()] == shard);
                 self.allow_new_epoch(shard);
             }
+            // A channel that the workload uses migrates to the shard `to`.
             Fault::Move(index, to, duration) => {
                 let channel = self.busy_channels[index % self.busy_channels.len()];
                 let owner = self.shard_of[channel.index()];
@@ -125,6 +130,7 @@ impl World {
                     self.inject(Fault::FailOver { shard, lose, down });
                 }
             }
+            // Cuts gossip between two groups. `sides` has one bit for each node, and `bridge` reaches both groups.
             Fault::Split {
                 sides,
                 direction,
@@ -137,6 +143,7 @@ impl World {
             }
             Fault::Leave(node) => self.begin_leave(node),
             Fault::Die(node) => self.stop_node(node),
+            // An operator removes the node from the cluster.
             Fault::Forget(node) => self.forget(node),
             Fault::Down(shard, duration) => {
                 let end = self.fault_end(duration);
@@ -242,7 +249,7 @@ impl World {
         self.allow_new_epoch(shard);
     }
 
-    /// Lets each channel of a shard start one more epoch without failing the final check.
+    /// Lets each channel of a shard start one more epoch. At the end, the simulation fails if more were started.
     fn allow_new_epoch(&mut self, shard: usize) {
         for (channel, (_, allowed_starts)) in self.epoch_starts.iter_mut().enumerate() {
             if self.shard_of[channel] == shard {

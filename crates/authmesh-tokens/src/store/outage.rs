@@ -56,7 +56,8 @@ impl SqlStore {
                 Ok(connection) => connection,
                 Err(_) => {
                     let mut reason = format!("no connection within {:?}", self.timeout);
-                    // If all connections are merely busy, the database is not down. Only our own pool can tell.
+                    // If all connections are merely busy, the database is not down. Only authmesh's own pool
+                    // (`Postgres`) can tell the difference, so with other pools the count of responses decides.
                     let mut is_unreachable = true;
                     if let Pool::Postgres(pool) = &self.pool {
                         is_unreachable = pool.is_unreachable();
@@ -73,7 +74,8 @@ impl SqlStore {
 
     /// Makes calls fail until a background task can connect.
     fn mark_down(&self, reason: &str) {
-        if self.outage.reason.send_replace(Some(reason.to_owned())).is_some() {
+        let is_already_reconnecting = self.outage.reason.send_replace(Some(reason.to_owned())).is_some();
+        if is_already_reconnecting {
             return;
         }
         let (pool, connect_timeout, outage) =

@@ -15,7 +15,7 @@ use crate::scopes::ScopeSet;
 /// The caller, whose token has every scope of `S`. Derefs to [`Auth`].
 ///
 /// Define `S` with [`scope!`](crate::scope!), or combine several in a tuple. If scopes are missing, the response is 403
-/// `insufficient_scope` and lists them.
+/// `insufficient_scope` and lists them. `C` is the type into which the token's claims are deserialized.
 pub struct RequireScope<S, C = NoClaims> {
     auth: Auth<C>,
     scopes: PhantomData<fn() -> S>,
@@ -52,7 +52,8 @@ where
     type Rejection = AuthRejection;
 
     async fn from_request_parts(parts: &mut Parts, _: &T) -> Result<Self, Self::Rejection> {
-        let auth = require_auth::<C>(parts, None).await?;
+        let max_age = None;
+        let auth = require_auth::<C>(parts, max_age).await?;
         match auth.demand_scopes::<S>() {
             Ok(()) => Ok(Self {
                 auth,

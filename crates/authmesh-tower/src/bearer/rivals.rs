@@ -59,7 +59,7 @@ impl<'a> Rivals<'a> {
     ///
     /// 1. A token that an outage kept from being verified is chosen first, so that its error is reported.
     /// 2. Otherwise the token from outside the cookies is chosen, valid or not.
-    /// 3. Otherwise the valid cookie that expires last is chosen. If none is valid, a failed one is, for its error.
+    /// 3. Otherwise the valid cookie that expires last is chosen. If none is valid, an invalid one is chosen.
     ///
     /// # Errors
     /// If there are valid tokens of different users.

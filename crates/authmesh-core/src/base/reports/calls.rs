@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use authmesh_proto::time::Moment;
 
-/// The operations that a node needs to be coherent. The failure of one probably causes those of the later ones.
+/// The operations that a node needs to be coherent. If several fail, the first is probably the cause.
 /// `heads` reads the newest entry of each log, `load` reads a whole revocation table, `read` reads log entries, and
 /// `mint` gives a log a new ID, so that all nodes reload its table.
 const ESSENTIAL_CALLS: [&str; 6] = ["heads", "load", "read", "mint", "register", "subscribe"];
@@ -17,6 +17,7 @@ pub(super) const MAX_ERROR_AGE: Duration = Duration::from_secs(15);
 pub(super) struct FailingCalls(BTreeMap<&'static str, (Moment, String)>);
 
 impl FailingCalls {
+    /// Records the result of a call. `error` is `None` after a success.
     pub(super) fn record(&mut self, now: Moment, call: &'static str, error: Option<&str>) {
         match error {
             Some(error) if ESSENTIAL_CALLS.contains(&call) => {

@@ -107,7 +107,7 @@ macro_rules! counters {
                 self.accepted() + self.refused + self.revoked + self.could_not_ask + self.blind_denied
             }
 
-            /// The counters as (metric, labels, count).
+            /// The counters as (metric name, labels, count).
             pub(crate) fn rows(&self) -> Vec<(&'static str, &'static [(&'static str, &'static str)], u64)> {
                 vec![$(($metric, &[$(($label, $value)),*] as &[_], self.$field),)*]
             }

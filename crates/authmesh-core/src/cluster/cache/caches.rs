@@ -19,8 +19,9 @@ use crate::ports::{Asked, Entropy};
 
 #[derive(Debug)]
 pub(crate) struct Caches {
+    /// The L1 entries of all namespaces.
     pub(crate) entries: Store<Entry>,
-    /// Hashes L1 keys with a random per-process secret. Each verification policy and namespace derives its own.
+    /// Hashes L1 keys with a random per-process secret. Each policy and namespace derives its own secret from it.
     pub(crate) digester: Digester,
     /// Hashes cached values, so that nodes can compare them.
     pub(super) values: ValueDigester,
@@ -28,11 +29,13 @@ pub(crate) struct Caches {
     pub(super) flights: Flights,
     /// The declared namespaces, with the types of their values.
     pub(super) declared: Mutex<HashMap<String, (Namespace, TypeId)>>,
+    /// The state of preloading entries after a start.
     pub(super) warmup: WarmupState,
 }
 
 impl Caches {
-    /// `warm_from_peers`: how many entries to preload at start-up, chosen from another node's most used ones.
+    /// `warm_from_peers`: how many entries to preload at start-up, chosen from another node's most used ones. `namer`
+    /// makes keyed hashes that are the same on all nodes.
     pub(crate) fn new(pool: &Arc<Pool>, warm_from_peers: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
         Self {
             entries: Store::new(pool),
@@ -52,8 +55,8 @@ impl Extension for Caches {
         HotQuestion::is_one(request)
     }
 
-    fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked) {
-        warm::answer(self, node, asked);
+    fn answer(self: Arc<Self>, node: &Arc<Node>, request: Asked) {
+        warm::answer(self, node, request);
     }
 
     /// Frees the memory of an invalidated entry.

@@ -2,7 +2,8 @@
 //!
 //! A caller only joins a flight with the same *invalidation versions* (counters that each invalidation increments). So
 //! a caller that arrives after an invalidation never gets a value that was loaded before the invalidation.
-//! A *stamp* is a copy of such a counter, and a *slot* says which counter belongs to an entry or a tag.
+//! A *stamp* is a copy of such a counter, and a *slot* says which counter belongs to an entry or a *tag*, a label that
+//! invalidates a group of entries. An entry's *name* is its hashed key.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -153,7 +154,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let mut displaced = None;
         let mut loaded = None;
         let mut result = None;
-        // Set if the value goes to L2: the epoch and generation of the log. The value is invalid once either changes.
+        // Set if the value goes to L2. A *place* is the pair of versions with which the value is stored: the log's
+        // *epoch*, which changes when Redis loses writes, and its *generation*, which rises when the whole channel is
+        // invalidated.
         let mut store_place = None;
         while let Some(action) = fill.poll() {
             let input = match action {
@@ -161,6 +164,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     captured = shared.capture();
                     displaced = None;
                     let is_acceptable = |value: &V| passes_filter(&filter, Some(value));
+                    // `Void`: an outdated value. `OnHold`: the source is being written, so nothing may be cached.
                     let look = match self.read_l2(&name, |slot| captured.stamp(slot), is_acceptable).await {
                         L2Lookup::Valid(entry) => return Ok(entry),
                         L2Lookup::Void(bytes) => fill::Look::Void(bytes),
@@ -247,6 +251,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     });
                     continue;
                 }
+                // `load_and_renew` handles the renewals.
                 Action::Renew => continue,
             };
             fill.handle(now(), input);
@@ -272,6 +277,7 @@ fn admission_error<E: Send + Sync + 'static>(error: E) -> Arc<dyn Any + Send + S
     Arc::new(CacheError::Load(error))
 }
 
+/// Runs `loader`, and calls `renew` whenever the fill wants to extend its lease.
 async fn load_and_renew<T, F: Future>(
     fill: &mut Fill,
     now: impl Fn() -> Moment,

@@ -7,6 +7,7 @@ use siphasher::sip128::SipHasher13;
 
 use crate::ports::Entropy;
 
+/// A hash of 256 bits, or of 128 bits followed by zeros.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RowKey([u64; 4]);
 
@@ -22,6 +23,7 @@ impl RowKey {
     }
 }
 
+/// An `EntryName` is the cluster-wide keyed hash of a cache key, so it needs no further hashing.
 impl From<&EntryName> for RowKey {
     fn from(name: &EntryName) -> Self {
         let mut words = [0; 4];
@@ -38,7 +40,7 @@ impl std::fmt::Debug for RowKey {
     }
 }
 
-/// Separates the derived secrets of a verification policy and a cache namespace that have the same name.
+/// Separates the derived secrets of a verification policy and a *namespace* (a named cache) that have the same name.
 #[derive(Debug, Clone, Copy)]
 enum Domain {
     Tokens = 1,

@@ -1,8 +1,9 @@
 //! Thread caches: a small table for each thread, so that threads that serve the same rows do not share a lock or a
 //! counter.
 //!
-//! A *row* is an L1 entry, and the *index* is the sharded map of all rows, which these caches sit in front of. Nothing
-//! has to notify them: a row has a flag that shows whether it has left the index, and each hit checks for invalidation.
+//! A *row* is an L1 entry, and the *index* is the sharded map of all rows, which these caches sit in front of. They
+//! need no notifications: a flag in the row (`is_gone`) shows that it has left the index, and each hit checks its
+//! validity.
 
 use std::sync::{Arc, OnceLock};
 
@@ -72,7 +73,8 @@ impl<R: Row> Slots<R> {
     }
 
     fn set_number(key: &RowKey) -> usize {
-        // A key is a 128-bit hash in two words. These bits differ from those that select the shard of the index.
+        // `word` and `second_word` are the first two 64-bit parts of the key, which is a hash. The bits used here
+        // differ from those that select the shard of the index.
         (key.second_word() >> 32) as usize % SETS
     }
 

@@ -7,7 +7,8 @@
 //! *head*, and a *table* of revocations (*marks*). To *seal* is to encrypt, and to *open* is to decrypt. A *member* is
 //! a node of the cluster, and its *origin* is the random ID of its current run. An *epoch* identifies a stretch of a
 //! log without lost writes. The *follower* is the part of the machine that reads the logs. A *bell* is a pub/sub
-//! message, and a `bare` or *log-only* entry is in a log without being in its table.
+//! message, and a `bare` or *log-only* entry is in a log without being in its table. `boot` is the monotonic clock, and
+//! `has_log` says whether the node uses Redis.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Driver {
         }
     }
 
-    /// Runs until the node shuts down, and then for at most two seconds until all statements are committed.
+    /// Runs until the node shuts down. Then it waits up to two seconds for pending commits, and leaves the cluster.
     pub(crate) async fn run(mut self) {
         let node = Arc::clone(&self.node);
         self.subscribe(Duration::ZERO);
@@ -122,6 +123,7 @@ impl Driver {
         }
         self.leave().await;
         self.jobs.shutdown().await;
+        // Wakes the callers that still wait for a statement.
         node.statements.release();
     }
 
@@ -145,6 +147,7 @@ impl Driver {
 
     fn tick(&mut self) {
         let node = Arc::clone(&self.node);
+        // The statements whose callers have stopped waiting for them.
         let unawaited_statements = node.statements.take_unawaited();
         let mut machine = node.machine();
         if let Some(port) = node.gossip() {
@@ -172,6 +175,7 @@ impl Driver {
                 Action::Send(message) => self.send(message),
                 Action::Notify(member, notice) => self.notify(member, &notice),
                 Action::Progress(name, progress) => self.node.on_progress(&name, progress),
+                // The statement needs no more commits.
                 Action::Ended(name) => {
                     self.node.statements.uncommitted.remove(&name);
                     self.node.reports.record_commit_success(name);
@@ -179,7 +183,7 @@ impl Driver {
                 Action::Report(report) => self.report(report),
             }
         }
-        // Drop unanswered requests. The member treats them as lost.
+        // The machine responds to a request at once or never, so drop the rest. The requester treats them as lost.
         self.responders.clear();
     }
 
@@ -200,6 +204,7 @@ impl Driver {
             Call::Table(channel, _) if self.node.machine().follower().settled(*channel).is_none() => {
                 repair_span("load", *channel)
             }
+            // `purge` removes forged table entries, and `mint` starts a new epoch.
             Call::Purge(channel, _) => repair_span("purge", *channel),
             Call::StartEpoch(channel, _) => repair_span("mint", *channel),
             Call::Heads | Call::Table(..) | Call::Register { .. } | Call::Members | Call::Forget(_) => Span::none(),
@@ -228,6 +233,7 @@ impl Driver {
         }
     }
 
+    /// Sends a gossip request to a member: over TCP if `by_stream`, and otherwise as a datagram.
     fn ask(&mut self, exchange_id: u64, to: Peer, request: Vec<u8>, by_stream: bool) {
         let node = Arc::clone(&self.node);
         let to_result = move |answer| {
@@ -253,7 +259,7 @@ impl Driver {
             JobResult::Subscribed(None) => self.subscribe(RECONNECT_DELAY),
             JobResult::Subscribed(notifications) => {
                 self.notifications = notifications;
-                // `Disconnected` tells the machine that it may have missed notifications, here those before this point.
+                // `Disconnected` means that notifications may be missing, as are those from before this subscription.
                 self.handle(Input::Disconnected);
             }
             JobResult::GossipOpened(None) => self.reopen_gossip(),
@@ -261,8 +267,8 @@ impl Driver {
         }
     }
 
-    /// Sends a direct message (*notice*), such as an acknowledgement, to a member. If it is lost, a revocation is known
-    /// to be on every node only after the coherence lease has passed.
+    /// Sends a direct message (*notice*), such as an acknowledgement, to a member. If an acknowledgement is lost, the
+    /// revoking node waits for one lease instead, after which every coherent node has the revocation.
     fn notify(&self, member: Origin, notice: &Notice) {
         let node = Arc::clone(&self.node);
         let sealed = node.codec.seal_notice(node.origin, member, notice);
@@ -497,6 +503,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
     let call = node.ports.log.commit(ports::Commit {
         channel: statement.name.channel,
         nonce: Nonce(node.random()),
+        // The epoch to start if the log does not exist yet.
         birth: Epoch(node.random()),
         now: node.now().wall,
         effect,
@@ -528,6 +535,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
     }
 }
 
+/// Writes this node's record, which shows that it is alive, to Redis. `view` is the members that it knows by gossip.
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
@@ -567,6 +575,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
 
 /// Reads and decrypts a table. `None`: it could not be read, or has revocations that only other nodes can decrypt.
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
+    // `proves`: the table came from a writable primary, so it is known to be current.
     let (table, proves) = call_log(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
     let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
     // Redis has lost this table. Joining nodes must wait until this node has written its revocations back.
@@ -577,7 +586,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         node.counters.unopened.add();
         node.reports.record_event(node.boot(), event, channel);
     };
-    // The XOR (`toggled`) of all digests, to compare with the head. The response omits the parts that are the `same`.
+    // `root` is the XOR (`toggled`) of all digests, to compare with the head. The table's parts are *buckets*. Redis
+    // omits those whose digests are the `same` as this node's.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
         if table.same.contains(bucket) {
@@ -588,6 +598,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     let expiry_cutoff = node.machine().past_before(node.now());
     let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
+    // The encryption keys that the table uses besides the current one. Such entries will be re-encrypted.
     let mut other_keys = BTreeSet::new();
     for (index, stored) in table.marks.into_iter().enumerate() {
         if index % DECRYPT_BATCH_SIZE == DECRYPT_BATCH_SIZE - 1 {
@@ -604,8 +615,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             Err(UnreadableMark::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
                 root = root.toggled(stored.digest);
             }
-            // A *lifetime guarantee* only records how long revocations live, and revokes no token. It is re-encrypted
-            // once this node has the key, or has given the same guarantee.
+            // A *lifetime guarantee* only records how long revocations live, and revokes no token, so the table is
+            // usable without it. It is re-encrypted once this node has the key, or has made the same guarantee.
             Err(UnreadableMark::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
                 root = root.toggled(stored.digest);
                 other_keys.insert(key);
@@ -615,6 +626,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
                 report_unreadable(ChannelEvent::Foreign);
                 return None;
             }
+            // A forged entry, which no node with the key ring has written.
             Err(UnreadableMark::Garbage) => garbage.push(stored),
         }
     }
@@ -675,7 +687,7 @@ pub(crate) struct Differences {
     pub(crate) lacking_here: Vec<Mark>,
 }
 
-/// Compares a channel's table with the revocations of this node: first the digests of its parts (*buckets*), then the
+/// Compares a channel's table with the revocations of this node: first the digests of its buckets, then the
 /// content of those that differ. Changes nothing. `None`: the table could not be read.
 pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Differences> {
     let known_digests = node.revocations().digests(channel);
@@ -686,8 +698,10 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     let now = node.now();
     let revocations = node.revocations();
     let table_marks = || table.marks.iter().map(|(mark, _)| mark);
+    // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
     let mut lacking_there = revocations.lacking_in(channel, table_marks(), table.same, now, expired_by);
+    // Omits the revocations that are in log-only entries.
     lacking_there.retain(|mark| !table.announces(mark));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
@@ -836,9 +850,11 @@ pub(crate) async fn keep_reporting(node: Arc<Node>) {
         if let Some(line) = watch.poll(now, blind_since, || blind_cause(&node)) {
             line.log();
         }
-        node.reports.write(now, false);
+        let is_shutdown = false;
+        node.reports.write(now, is_shutdown);
     }
-    node.reports.write(node.boot(), true);
+    let is_shutdown = true;
+    node.reports.write(node.boot(), is_shutdown);
 }
 
 /// Logs when commits begin to fail, and when that ends.
@@ -872,6 +888,7 @@ fn blind_cause(node: &Node) -> BlindCause {
             causes.push("some members do not respond to gossip".to_owned());
         }
     }
+    // Whether the only cause is that the node is still reading or repairing its logs.
     let mut is_recovery_step = false;
     if causes.is_empty() && node.ports.has_log {
         let machine = node.machine();

@@ -1,5 +1,6 @@
 //! The task that writes the node's revocations (*marks*) to its snapshot file. It rewrites the whole file periodically
-//! if they have changed. Without Redis, `revoke` waits until its revocation is on disk, so it is appended at once.
+//! if they have changed. Without Redis, `revoke` waits until its revocation is on disk. Such revocations arrive through
+//! `node.write_queue`, and are appended at once.
 
 use std::io;
 use std::path::Path;
@@ -63,13 +64,14 @@ impl SnapshotWriter {
             if matches!(self.owner, Owner::OtherNode) {
                 self.take_over(&node).await;
             }
-            // Do not write while the cluster's revocations are missing: the next start would assume that the file is
-            // complete.
+            // Do not write while the node still waits for the cluster's revocations (`awaits_cluster`): the next start
+            // would assume that the file is complete.
             let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
             let mut batch = node.write_queue.take();
             if may_write && !batch.marks.is_empty() {
                 self.append_or_rewrite(&node, std::mem::take(&mut batch.marks)).await;
             }
+            // Releases the waiting callers, even if nothing could be written.
             node.write_queue.finish(&batch);
             let now = Instant::now();
             if may_write && (is_shutting_down || now >= next_poll.max(self.next_rewrite_at)) {
@@ -87,8 +89,9 @@ impl SnapshotWriter {
     /// Takes over the file if its owner has exited, and loads the revocations that the owner wrote last.
     async fn take_over(&mut self, node: &Arc<Node>) {
         let (snapshot, task_node) = (self.snapshot.clone(), Arc::clone(node));
+        let former_key_rings = [];
         let attempt = tokio::task::spawn_blocking(move || match Owner::try_acquire(&snapshot.0) {
-            owner @ Owner::ThisNode(_) => Some((owner, snapshot.load_blocking(&task_node, &[]))),
+            owner @ Owner::ThisNode(_) => Some((owner, snapshot.load_blocking(&task_node, &former_key_rings))),
             _ => None,
         });
         if let Ok(Some((owner, state))) = attempt.await {
@@ -167,6 +170,7 @@ impl SnapshotWriter {
     }
 }
 
+/// The revocations of a channel, without the invalidations of cache tags, since caches do not survive a restart.
 fn marks_in(node: &Node, channel: ChannelId) -> Vec<Mark> {
     let marks = node.revocations();
     marks.of_channel(channel).filter(belongs_in_snapshot).collect()

@@ -62,6 +62,7 @@ pub struct Builder {
     max_revocations: usize,
     snapshot: Option<PathBuf>,
     max_token_lifetime: Option<Duration>,
+    /// Registers the node's metrics once it is built.
     metrics: Option<RegisterMetrics>,
     observe_every: Option<Duration>,
     refusal_logs_per_minute: u32,
@@ -150,8 +151,8 @@ impl Builder {
     }
 
     /// Whether node [`name`](Self::name)s are unique in the cluster, as with the pods of a StatefulSet. If so, a
-    /// restarted node replaces its previous run, even at another address. Other nodes stop waiting for the previous run
-    /// after 5 s of silence (15 s with Redis). If that run is still alive, it stays blind until it is restarted.
+    /// restarted node replaces its previous process, even at another address. Other nodes stop waiting for that process
+    /// after 5 s of silence (15 s with Redis). If it is still alive, it stays blind until it is restarted.
     /// Default: `false`.
     pub fn unique_names(mut self, unique: bool) -> Self {
         self.unique_names = unique;
@@ -184,8 +185,8 @@ impl Builder {
         self
     }
 
-    /// Like [`Builder::existing_cluster`], for other evidence of revocations. `cause` gives the evidence and the
-    /// remedy.
+    /// Like [`Builder::existing_cluster`], if something else shows that the cluster has revocations. `cause` is the
+    /// message that says what shows it, and how to start anyway.
     #[doc(hidden)]
     pub fn expect_revocations(mut self, cause: impl Into<String>) -> Self {
         self.revocation_evidence = Some(cause.into());
@@ -418,7 +419,7 @@ impl Builder {
     }
 
     /// Warms each cache namespace ([`AuthMesh::cache`]) when it is declared. The node asks a member by gossip for the
-    /// names of this many hot entries, and reads them from Redis in the background. At most 1,000. Default: 0, off.
+    /// hashed keys of this many hot entries, and reads them from L2 in the background. At most 1,000. Default: 0, off.
     ///
     /// Verdicts are not warmed, because their cache keys depend on a secret that never leaves the process.
     pub fn warm_from_peers(mut self, names: usize) -> Self {

@@ -1,6 +1,7 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
 //!
-//! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers.
+//! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers. L1
+//! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -87,9 +88,11 @@ impl Builder {
             // a quarter of L1's, so both shrink when the container is low on memory.
             let local = memory::Cluster::of_one_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
             let local = Arc::new(local);
+            // The same adapter serves as the log, pub/sub, L2 and the member list.
             (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
         });
         let now = self.clock.boot();
+        // The codec encrypts with the key ring, and its `namer` makes the keyed hashes of IDs and cache keys.
         let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
         let caches = Caches::new(&entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
         let (caches, registry) = (Arc::new(caches), Arc::new(Registry::default()));
@@ -104,6 +107,8 @@ impl Builder {
             max_skew: Duration::from_secs(30),
             max_token_lifetime,
             is_alone,
+            // These react to the node's events, and handle other nodes' requests for a JWKS, for hot cache entries, and
+            // for consistency checks.
             extensions: vec![
                 Arc::clone(&registry) as _,
                 Arc::clone(&caches) as _,
@@ -198,11 +203,11 @@ impl Builder {
         if let Some(writer) = snapshot_writer {
             node.tasks.spawn(writer.run(Arc::clone(&node)));
         }
+        // Makes this node wait if other nodes are still writing their revocations back to an emptied Redis.
         start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
         node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
-        // Re-encrypts the revocations in Redis after the key ring has changed.
         node.tasks.spawn(reencrypt_on_key_change(Arc::clone(&node)));
         let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
         let issuer_count = issuers.len() + logout_issuers.len();
@@ -212,13 +217,14 @@ impl Builder {
                 .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));
         }
         for rechecker in verifier_state.rechecks.values() {
+            // Retries writing to Redis which tokens the provider has reported as inactive.
             node.tasks.spawn(Arc::clone(&rechecker.markers).keep_sharing());
         }
+        // Frees the memory of expired entries.
         node.tasks.spawn(keep_clean(Arc::clone(&verifier_state)));
         if let (Some(pool), Some(CacheMemory::Auto)) = (shared_pool, self.cache_memory) {
             node.tasks.spawn(resize_to_container(pool, Arc::clone(&node)));
         }
-        // Publishes this node's statistics to the other members.
         node.tasks.spawn(keep_publishing_stats(Arc::clone(&node)));
         if let Some(store) = self.key_store {
             for issuer in issuers.values() {
@@ -347,8 +353,8 @@ fn former_identities(ring_file: Option<&Path>, current_ring: &KeyRing, cluster: 
     identities.collect()
 }
 
-/// A random delay for an issuer's first fetch, unless a caller needs the keys sooner. One provider may serve all
-/// issuers, and should not get hundreds of handshakes at once.
+/// A random delay for an issuer's first JWKS fetch. A request that needs the keys does not wait for it. One provider
+/// may serve all issuers, and should not get hundreds of handshakes at once.
 fn first_fetch_delay(issuers: usize, random: u32) -> Duration {
     if issuers <= MAX_IMMEDIATE_FETCHES {
         return Duration::ZERO;
@@ -389,6 +395,7 @@ async fn open_gossip(
         BuildError::new("gossip", problem)
     })?;
     let me = Peer {
+        // The random ID that the node gets at each start.
         origin: node.origin,
         address: port.address().map(|address| address.to_string()).unwrap_or_default(),
         name: node.name.clone(),

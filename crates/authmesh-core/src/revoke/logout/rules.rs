@@ -14,14 +14,14 @@ const MAX_CLIENTS: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogoutRules {
     pub(super) client_ids: Vec<String>,
-    /// Whether `typ` must be `logout+jwt`. If not, `JWT` and no type are accepted too: the specification only
+    /// Whether `typ` must be `logout+jwt`. If not, `JWT` and a missing `typ` are accepted too: the specification only
     /// recommends the type, and Keycloak before 25 sends `JWT`. Default: `false`.
     pub require_type: bool,
     /// Whether there must be an `exp`. Drafts of the specification had none, and some issuers still do not send it. If
     /// this is `false`, such a token is valid for 2 min after its `iat`. Default: `true`.
     pub require_expiry: bool,
-    /// Whether a token that names both a session and a subject ends all sessions of the subject. Use it if access
-    /// tokens do not name their session, as at Auth0: otherwise the logout would end nothing. Default: `false`.
+    /// Whether a token that names both a session and a subject revokes all tokens of the subject. Use it if access
+    /// tokens do not name their session, as at Auth0: otherwise the logout would revoke nothing. Default: `false`.
     pub whole_subject: bool,
     /// The algorithms of logout tokens, which are those of ID tokens (Back-Channel Logout 1.0 section 2.6). Default:
     /// empty, which accepts RS256 (the default for ID tokens) and the algorithms of access tokens.

@@ -146,6 +146,7 @@ impl From<Mark> for MarkInfo {
     fn from(mark: Mark) -> Self {
         let to_hex = |scope: ScopeId| Some(hex::encode(scope.as_bytes()));
         let (except, only) = match mark.key.condition {
+            // The exception for token records is internal (see `revoked_by_claims`), so it is not shown.
             Condition::None | Condition::Except(TOKEN_RECORDS_SCOPE) => (None, None),
             Condition::Except(except) => (to_hex(except), None),
             Condition::Only(only) => (None, to_hex(only)),
@@ -158,6 +159,7 @@ impl From<Mark> for MarkInfo {
             except,
             only,
             only_kind: only_kind.map(ScopeKind::as_str),
+            // For the announcement of a JWKS (`KeySet`), `not_before` holds its version number, the *generation*.
             not_before: (mark.kind.compares_time() || mark.kind == ScopeKind::KeySet).then_some(mark.not_before),
             expires: mark.expires,
             at: mark.note.at,
@@ -220,10 +222,11 @@ impl Revoker {
         let mut newest = BTreeSet::new();
         for channel in ChannelId::all() {
             // Lock once per channel, so that listing cannot delay new revocations for long.
-            for (at, kind, key) in self.node().revocations().ages(channel) {
-                let is_among_newest = newest.len() < limit || newest.first().is_some_and(|oldest| *oldest < (at, key));
+            for (created_at, kind, key) in self.node().revocations().ages(channel) {
+                let is_among_newest =
+                    newest.len() < limit || newest.first().is_some_and(|oldest| *oldest < (created_at, key));
                 if is_among_newest && kind.is_about_tokens() && !self.reminders.has_scope(key.scope) {
-                    newest.insert((at, key));
+                    newest.insert((created_at, key));
                     if newest.len() > limit {
                         newest.pop_first();
                     }
@@ -242,6 +245,7 @@ impl Revoker {
     pub(crate) async fn marks_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
         let resolved = target.resolve_forms(self).await?;
         let node = self.node();
+        // `only` is the second scope of a combined target, such as a subject at one client.
         let target_scopes = resolved
             .iter()
             .flat_map(|scope| [Some(scope.id), scope.only.map(|(_, only)| only)]);
@@ -275,7 +279,8 @@ impl Revoker {
     ) -> Option<ScopeKind> {
         let node = self.node();
         let scopes = TokenScopes::new(&node.codec.namer, issuer, Some(issued_at), values.iter().copied());
-        // Every record has this made-up session, and no token does, so that a revocation can exempt all records.
+        // Every record has this made-up session, and no token does. A revocation that makes an exception for this
+        // session therefore covers a user's tokens, but not the user's records.
         let scopes = &scopes.with(ScopeKind::Session, TOKEN_RECORDS_SCOPE);
         let read_claims = |pointers: &[&str]| {
             let claims = &claims();

@@ -1,5 +1,6 @@
 //! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache. An
-//! `Upstream` is the provider with its caches and limits, and an *answer* is its response about an active token.
+//! `Upstream` is the provider with its caches and limits, and an *answer* is its response about an active token. The
+//! `gate` is the concurrency limit and circuit breaker. `now.boot` and `node.boot()` are the monotonic clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -89,7 +90,8 @@ pub(crate) struct ProviderRequest {
     token: String,
     /// The cache key of the response.
     name: EntryName,
-    /// Whether this node has seen the token as active. Such requests have their own concurrency limit.
+    /// Whether this node has seen the token as active. Such requests have their own concurrency limit, so that a flood
+    /// of unknown tokens cannot delay them.
     is_known: bool,
     /// Decides whether a response in L2 is fresh enough for the caller. `None` if the request bypasses the caches.
     l2_filter: Option<ValueFilter<ProviderAnswer>>,
@@ -129,6 +131,7 @@ impl Upstream {
         request.l2_filter = Some(Arc::new(move |answer: &ProviderAnswer| {
             let is_fresh = freshness.is_met_by(answer, &upstream.rules, node.now());
             match is_fresh {
+                // An active token, even from L2, shows that the provider does not report every token as inactive.
                 true => upstream.record_active(&node),
                 false => l2_was_too_old.store(true, Ordering::Release),
             }
@@ -177,7 +180,12 @@ impl Upstream {
     }
 
     /// Sends one request to the provider, and reports the result to the circuit breaker through `permit`.
-    async fn call_source(&self, node: &Node, token: &str, permit: CallPermit) -> Result<ProviderAnswer, ProviderError> {
+    async fn call_provider(
+        &self,
+        node: &Node,
+        token: &str,
+        permit: CallPermit,
+    ) -> Result<ProviderAnswer, ProviderError> {
         let sent_at = node.now();
         let timeout = self.rules.hard_timeout;
         let span = span!(
@@ -269,7 +277,7 @@ fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
 impl ProviderRequest {
     async fn send_uncached(mut self) -> Result<Arc<ProviderAnswer>, ProviderError> {
         let permit = self.admit().await?;
-        let answer = self.upstream.call_source(&self.node, &self.token, permit).await;
+        let answer = self.upstream.call_provider(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = answer {
             // This request has bypassed L2, where another node may have stored the token as active.
             let was_active = self.was_active() || self.upstream.answers.find(&self.name).await.is_some();
@@ -286,8 +294,8 @@ impl ProviderRequest {
         self.is_known || self.l2_was_too_old.load(Ordering::Acquire) || self.upstream.answers.holds(&self.name)
     }
 
-    /// Records that the token is inactive. Other nodes are only told if the token was once active, because anyone could
-    /// otherwise flood the cluster with invalidations.
+    /// Records that the token is inactive. The cluster gets an invalidation only if the token was once active, because
+    /// anyone could otherwise flood it with made-up tokens. A recheck sends its own invalidation.
     fn cache_as_inactive(&self, was_active: bool) {
         if was_active && !self.upstream.is_for_rechecks {
             self.upstream.invalidate_everywhere(&self.node, self.name);
@@ -298,7 +306,7 @@ impl ProviderRequest {
     }
 }
 
-// The cache checks L2 values with `value_filter`. On a miss, `admit` waits for a permit with which `load` may call.
+// The cache checks L2 values with `value_filter`. On a miss, `admit` waits for a permit, and `load` calls the provider.
 impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
     type Permit = CallPermit;
 
@@ -334,7 +342,7 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
     }
 
     async fn load(self, permit: CallPermit) -> Result<Load<ProviderAnswer>, ProviderError> {
-        let answer = self.upstream.call_source(&self.node, &self.token, permit).await;
+        let answer = self.upstream.call_provider(&self.node, &self.token, permit).await;
         if let Err(ProviderError::Inactive) = answer {
             self.cache_as_inactive(self.was_active());
         }

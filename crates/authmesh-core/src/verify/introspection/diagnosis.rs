@@ -20,7 +20,7 @@ const MIN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The tokens that the provider has reported as inactive since the last active one.
 #[derive(Debug, Default)]
 pub(super) struct InactiveStreak {
-    /// At most [`MIN_TOKENS`], without duplicates.
+    /// The hashes of the tokens. At most [`MIN_TOKENS`], without duplicates.
     tokens: Vec<EntryName>,
     /// When this node last got a response about an active token, from the provider or from L2.
     last_active: Option<Moment>,
@@ -59,6 +59,7 @@ impl Upstream {
     /// Records that the provider has reported a token as inactive, and warns once if it does so for every token.
     pub(super) fn record_inactive(&self, node: &Node, token: &[u8]) {
         let now = node.now();
+        // An expired JWT is rightly inactive, so it says nothing about the setup.
         if claims::unverified_expiry(token).is_some_and(|exp| exp <= now.wall) {
             return;
         }

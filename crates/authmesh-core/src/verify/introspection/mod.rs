@@ -39,7 +39,7 @@ use gate::Gate;
 use inactive::InactiveTokens;
 pub use rules::UpstreamRules;
 
-/// Reserved: applications cannot declare this namespace.
+/// The name of the cache for the provider's responses (*answers*). Applications cannot declare a cache with this name.
 const ANSWER_NAMESPACE: &str = "authmesh/upstream";
 
 /// An identity provider that the node calls about tokens, with the caches and limits for those calls.
@@ -53,9 +53,11 @@ pub(crate) struct Upstream {
     prefix: Vec<u8>,
     /// The responses about active tokens, in L1 and L2.
     pub(crate) answers: Cache<ProviderAnswer>,
+    /// The negative cache: tokens that the provider has reported as inactive.
     pub(crate) inactive: InactiveTokens,
     /// Detects that the provider reports every token as inactive.
     streak: Mutex<InactiveStreak>,
+    /// The concurrency limit and the circuit breaker.
     gate: Gate,
     /// The error of the last call, if it failed.
     last_error: Mutex<Option<String>>,
@@ -71,6 +73,7 @@ pub(crate) struct Upstream {
 #[derive(Debug)]
 pub(crate) struct Provider {
     pub(crate) issuer: Arc<str>,
+    /// The configured names of claims, such as `tenant`, and where each claim is in a token.
     pub(crate) claims: ClaimNames,
     /// Lets a verdict reach the node through its provider.
     node: Weak<Node>,
@@ -101,7 +104,8 @@ impl Upstream {
         self.source.time()
     }
 
-    /// `namespace_tag` is the tag of all cached verdicts. The responses get it too, so one invalidation covers both.
+    /// Invalidating a *tag* invalidates all cache entries that have it. `namespace_tag` is the tag of all cached
+    /// verdicts. The responses get it too, so one invalidation covers both.
     pub(crate) fn new(
         issuer: &str,
         source: Arc<dyn TokenSource>,
@@ -113,8 +117,9 @@ impl Upstream {
         let namespace = Namespace::new(ANSWER_NAMESPACE)
             .lifetime(rules.lifetime)
             .l2(rules.l2)
-            // The verifier applies its own `when_blind` rule.
+            // Whether a blind node may serve is decided by the verifier's `when_blind` rule, not by this cache.
             .when_blind(WhenBlind::default())
+            // Responses are refreshed before they expire, so nodes may hold different valid ones.
             .renews();
         let identity = source.identity();
         let mut prefix = (identity.len() as u64).to_be_bytes().to_vec();
@@ -172,7 +177,8 @@ impl Upstream {
     pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
         self.answers.forget(&name);
         if node.submit(Body::Drop(name)).is_err() {
-            // The invalidation cannot be sent to the other nodes, but it must still take effect on this one.
+            // The invalidation (`Drop`) cannot be sent to the other nodes. Incrementing the entry's invalidation
+            // counter makes it take effect on this one.
             node.validity.versions.bump(name.slot());
         }
     }

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::presentation::RequestUri;
 use super::uri;
 use crate::base::error::ProofError;
-use crate::base::limits::DPOP_PROOF;
+use crate::base::limits::DPOP_PROOF as MAX_PROOF_BYTES;
 use crate::jose::{CompactJws, JwsError, SkipReason, base64url, embedded_key, json};
 use crate::verify::claims;
 use crate::verify::policy::DpopRules;
@@ -40,8 +40,8 @@ pub(super) struct Proof {
 
 /// Checks a proof. The cheap checks come first, so that only a proof with the token's key costs a signature check.
 pub(super) fn check(proof: &[u8], expected: &ExpectedProof<'_>) -> Result<Proof, ProofError> {
-    if proof.len() > DPOP_PROOF {
-        return Err(ProofError::TooLarge { limit: DPOP_PROOF });
+    if proof.len() > MAX_PROOF_BYTES {
+        return Err(ProofError::TooLarge { limit: MAX_PROOF_BYTES });
     }
     let (method, request_uri) = expected.request.ok_or(ProofError::UnknownRequest)?;
     let request_uri = request_uri.normalize().ok_or(ProofError::UnknownRequest)?;
@@ -92,7 +92,7 @@ pub(super) fn check(proof: &[u8], expected: &ExpectedProof<'_>) -> Result<Proof,
     })
 }
 
-/// The key is part of the hash, so that no client can choose a `jti` that collides with that of another.
+/// The proof's ID for replay detection. It includes the key, so that a `jti` cannot collide with another client's.
 fn id(jkt: &[u8; 32], jti: &str) -> [u8; 16] {
     let hash = Sha256::new().chain_update(jkt).chain_update(jti).finalize();
     let mut id = [0; 16];

@@ -182,7 +182,8 @@ impl Verdict {
         Some(name.to_owned())
     }
 
-    /// The original claims as JSON. If a provider has validated the token, its response is merged into any JWS claims.
+    /// The original claims as JSON. If a provider has validated the token, they are its response, merged into the
+    /// token's own claims if it is a JWS.
     #[must_use]
     pub fn claims_json(&self) -> &[u8] {
         self.packed.claims()
@@ -274,6 +275,7 @@ impl Verdict {
 
     /// The verdict's size in memory, without the issuer and the key, which verdicts share.
     pub(crate) fn bytes(&self) -> usize {
+        // `allocated` adds the allocator's overhead to the size of one allocation.
         allocated(ARC_BYTES + size_of::<Self>())
             + allocated(self.packed.bytes())
             + allocated(self.revocable_by.bytes())
@@ -352,7 +354,7 @@ pub struct Answer {
     pub age: Duration,
     /// How long the node has been blind; `None` if it is coherent.
     pub blind_for: Option<Duration>,
-    /// The `when_blind` rule of the verifier that produced this result.
+    /// Whether, and for how long, the verifier that produced this result may serve while the node is blind.
     pub(crate) when_blind: WhenBlind,
 }
 

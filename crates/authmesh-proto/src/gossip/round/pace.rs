@@ -20,7 +20,7 @@ const MIN_ROUNDS_PER_LEASE: u32 = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::gossip) enum Pace {
     Calm {
-        /// From when a Redis proof triggers the next routine poll.
+        /// The first Redis proof at or after this time triggers the next routine poll.
         next_poll: Moment,
     },
     FullSpeed {
@@ -56,8 +56,8 @@ impl Gossip {
     }
 
     /// Whether Redis renews this node's lease, and carries its invalidations to the members. This needs a recent proof,
-    /// a registration that all members know (`vouched`), that this node was not removed from the cluster (`forgotten`),
-    /// and that Redis has all of its invalidations of whole channels (none is `dirty`).
+    /// a registration in Redis that all members know (`vouched`), that this node was not removed from the cluster
+    /// (`forgotten`), and that Redis has all of its invalidations of whole channels (none is `dirty`).
     pub(in crate::gossip) fn relies_on_redis(&self, now: Moment) -> bool {
         now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.dirty.is_empty()
     }
@@ -82,8 +82,9 @@ impl Gossip {
         }
     }
 
-    /// Whether every member has a current release, every reachable member has responded and knows the membership (is
-    /// not *unsettled*), and this node is not known to have missed a message (no *gaps* in the sequence numbers).
+    /// Whether every member has a current release, no reachable member is *unsettled*, and the sequence numbers of
+    /// received messages have no *gaps*. An unsettled member has never responded, may not know this node, or may not
+    /// know that another member was removed.
     fn may_be_calm(&self, now: Moment) -> bool {
         let needs_polls = self.view.iter().any(|(origin, member)| {
             let versions = &member.speaks.versions;

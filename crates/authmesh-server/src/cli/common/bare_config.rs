@@ -34,7 +34,8 @@ pub(super) fn parse_with_bare_config<T>(
         with_option.insert(index, OPTION.into());
         match parse(&with_option) {
             Ok(command) => return Ok(command),
-            // The command accepts `--config`, so the new error names the real mistake.
+            // The first error only rejected the file, and the command accepts `--config`. So the new error names the
+            // real mistake.
             Err(other) if is_unexpected(&error, arg) && !is_unexpected(&other, OPTION.as_ref()) => error = other,
             Err(_) => {}
         }

@@ -27,7 +27,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     };
     let address = settings.address(LISTEN);
     if address.is_some() && has_token {
-        // The admin API is disabled without a credential.
+        // The port must differ from those of the other listeners. The admin API listens only if it has a credential.
         let credentials = ["admin.token", "admin.token_file", "admin.operators_file"];
         let has_admin_api = credentials.iter().any(|path| settings.is_set(path));
         let mut other_listeners = vec!["server.listen"];
@@ -35,6 +35,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         other_listeners.push("logout.listen");
         check_port(settings, LISTEN, &other_listeners, "the cache", problems);
     } else if (address.is_some() || has_token)
+        // An invalid setting has its own error already.
         && ![LISTEN, TOKEN, TOKEN_FILE].iter().any(|path| settings.is_invalid(path))
     {
         let (setting, message) = match has_token {

@@ -14,7 +14,7 @@ use crate::config::engine::value_map::ValueMap;
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
 /// Reads CA certificates from a file and returns only their PEM blocks. The error continues a sentence that begins with
-/// the name of the setting.
+/// the name of the setting, as do all errors in this file.
 pub(crate) fn read_certificates(path: &Path) -> Result<String, String> {
     let pem = read_pem(path, text::certificates)?;
     // The certificates are valid if a client that trusts only them can be built.

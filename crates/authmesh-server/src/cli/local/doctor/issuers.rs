@@ -66,6 +66,7 @@ async fn check_upstream(issuer: &Issuer, upstream: &IssuerUpstream, allow_http: 
         return;
     }
     let token = URL_SAFE_NO_PAD.encode(random);
+    // For an issuer with signed tokens, the method is that of its rechecks.
     let method = match issuer.validate.or_recheck(issuer.recheck) {
         Validate::Userinfo => "userinfo",
         _ => "introspection",
@@ -132,7 +133,8 @@ fn check_keycloak_client(issuer: &Issuer, upstream: &IssuerUpstream, report: &mu
     }
 }
 
-/// Signs out a user and a session that do not exist, which tests our credentials without side effects.
+/// Signs out a user and a session that do not exist, which tests our credentials without side effects. To *end* a
+/// subject is to terminate all of that user's sessions.
 async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: bool, report: &mut Findings) {
     let url = &issuer.url;
     let (client, plan) = match IssuerClients::new(issuer, allow_http).and_then(|clients| clients.sign_out(settings)) {
@@ -157,6 +159,7 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
         }
         // Clerk and WorkOS have no request for a whole user, so `end_subject` has listed the user's sessions. That has
         // tested the credentials, and these providers may reject a made-up session ID as malformed.
+        // `plan.subject` has the configured requests that sign out a whole user.
         let has_listed_sessions = plan.subject.is_empty() && client.lists_sessions();
         if client.ends_sessions() && !has_listed_sessions {
             client.end_session(&random_uuid).await?;

@@ -91,6 +91,8 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         let measurement = prober.measure(time_left, || revoker.revoke(&token))?;
         time_left = time_left.saturating_sub(measurement.duration);
         let outcome = measurement.outcome;
+        // `last_accepted` is `None` if no request was accepted after the revocation began. `steady_from` is when the
+        // final, unbroken series of rejections began, and `None` if there was no such series.
         table.row([
             run.to_string(),
             format_millis(outcome.revocation_time),
@@ -98,7 +100,7 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
             outcome.steady_from.map_or_else(|| "not seen".into(), format_millis),
         ]);
         outcomes.push(outcome);
-        // `steady_from` is when the unbroken series of rejections began. Stop without one, or if no further run fits.
+        // Stop if the token still works, or if no further run fits. A run ends after `SETTLE_TIME` of rejections.
         if outcome.steady_from.is_none() || (time_left < series::SETTLE_TIME * 2 && run < args.runs) {
             break;
         }
@@ -141,7 +143,8 @@ impl Revoker<'_> {
             Self::Authmesh(admin) => {
                 let request = json!({ "token": token.as_text(), "why": "authmesh measure" });
                 let response = admin.post("v1/revocations", &request)?;
-                response.check_status(&[token.as_text()]).map(|_| ())
+                let secrets_to_hide = [token.as_text()];
+                response.check_status(&secrets_to_hide).map(|_| ())
             }
             Self::Command(command) => {
                 let mut shell = shell(command);

@@ -1,4 +1,5 @@
-//! Parses the lists and tables of IDs that people, databases and spreadsheets produce.
+//! Parses the lists and tables of IDs that people, databases and spreadsheets produce. The module `names` checks single
+//! IDs, and `text::bare` strips surrounding white space and quotation marks.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -11,7 +12,7 @@ use crate::names;
 
 /// Maximum number of values in a list. It equals the default capacity of a node's revocation table.
 pub(super) const MAX_VALUES: usize = 1_000_000;
-/// Spreadsheets round long numeric IDs, which then end in zeros. Up to one in this many IDs may end so by chance.
+/// Spreadsheets round long numeric IDs, which then end in zeros. Up to one in this many real IDs does too.
 const IDS_PER_FALSE_POSITIVE: usize = 20;
 /// A column counts as rounded only if an ID has lost `MIN_LOST_DIGITS` digits, or `MIN_ROUNDED_ROWS` rows look rounded.
 const MIN_LOST_DIGITS: usize = 5;
@@ -120,7 +121,7 @@ impl List {
         let mut lines = (row.line..).zip(split_lines(row.text)).peekable();
         let Some((_, first_text)) = lines.next() else { return };
         while let Some((line, text)) = lines.next() {
-            // If the first line lacks columns, the last line holds the rest of this row.
+            // If the first line has too few columns, the last line has the remaining ones, so it is no hidden row.
             let continues_this_row = lines.peek().is_none() && !looks_like_row(first_text);
             if !text.trim().is_empty() && looks_like_row(text) && !continues_this_row {
                 self.skip(line, REASON);
@@ -202,7 +203,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
             let header = leading_rows.find_map(|row| row.ok().filter(|row| row.cells.iter().any(is_column)))?;
             Some((header, rows))
         });
-    // On a tie, `min_by_key` returns the first candidate. That matters, because the last one does not split lines.
+    // On a tie, `min_by_key` returns the first candidate, while `max_by_key` would return the last: no separator.
     let header = headers.min_by_key(|(header, _)| Reverse(header.cells.len()));
     let Some((header, mut rows)) = header else {
         return Err(format!(

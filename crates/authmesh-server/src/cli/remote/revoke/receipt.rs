@@ -26,8 +26,8 @@ pub(super) fn print(result: &SignOutResult, target: &str, io: &mut Io<'_>) -> Re
     Ok(())
 }
 
-/// With `all_live`, every live member must have confirmed the revocations. With `strict`, an ID that probably matches
-/// no token, or has tokens at another issuer, gives exit code 3.
+/// Exit code 2 (`Unknown`) if a step failed or, with `all_live`, if a live node has not acknowledged a revocation. With
+/// `strict`, code 3 (`Doubtful`) if an ID probably matches no token, or has tokens at another issuer. Otherwise 0.
 pub(super) fn select_exit(results: &[SignOutResult], all_live: bool, strict: bool) -> Exit {
     let mut effects = results.iter().flat_map(SignOutResult::list_effects);
     let has_failed = effects.any(|effect| effect.status == EffectStatus::Failed);

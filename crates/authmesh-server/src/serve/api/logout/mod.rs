@@ -1,7 +1,7 @@
 //! OpenID Connect Back-Channel Logout 1.0: receives logout tokens from issuers, on a separate listener.
 //!
 //! Requests have no credential besides the logout token, so anyone who can reach the listener can make the node check
-//! signatures. A [`Budget`] limits how often.
+//! signatures. A [`Budget`] limits the rate and the concurrency of requests.
 
 mod budget;
 #[cfg(test)]
@@ -39,7 +39,9 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 struct LogoutState {
     node: SignOutService,
+    /// Enforces the [`Budget`].
     limiter: Limiter,
+    /// The server's general limits, such as the request timeout.
     limits: Limits,
 }
 
@@ -90,7 +92,8 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
             return oauth_error(StatusCode::REQUEST_TIMEOUT, "invalid_request", description);
         }
     };
-    // The provider has terminated the session itself, so only the tokens remain to be revoked.
+    // The provider has terminated the session itself, so only the tokens remain to be revoked. `with_source` adds the
+    // caller's address to the audit trail.
     let logout = app.node.mesh.back_channel_logout(body.logout_token.as_bytes());
     match tokio::time::timeout(app.limits.request_timeout, with_source(address, logout)).await {
         Ok(Ok(receipt)) if receipt.state == CommitState::Committed => StatusCode::OK.into_response(),

@@ -19,10 +19,11 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 
 pub(super) const PATH: &str = "/follow";
-/// A follower that leaves a message unread for this long is disconnected. It has long been blind by then.
+/// A follower that leaves a message unread for this long is disconnected. Its lease has long expired by then.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Carries the cursor of a follower that resumes. Older nodes ignore a header, but would reject a query parameter.
+/// Carries the cursor of a follower that resumes. It is a header, because older nodes would reject an unknown query
+/// parameter.
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// The response of a node without followers.

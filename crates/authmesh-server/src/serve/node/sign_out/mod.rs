@@ -55,6 +55,7 @@ pub(crate) struct SignOutRequest {
     pub(crate) id_check: IdCheck,
     /// Whose sessions to terminate at the provider. `None` skips that step.
     pub(crate) sessions: Option<SessionOwner>,
+    /// Which token records to revoke. `None` skips that step.
     pub(crate) records: Option<RecordSet>,
 }
 
@@ -128,8 +129,8 @@ impl SignOutService {
         let requests: Arc<[SignOutRequest]> = requests.into();
         let orders: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
         let cluster_time = self.mesh.cluster_time();
-        // Without the database, `revoke_all_records` only checks in L2 whether another node has it. That changes
-        // nothing, so it can run in parallel with the revocation.
+        // If this node has no database, `revoke_all_records` only checks in L2 whether another node has one. That
+        // changes nothing, so it can run in parallel with the revocation.
         let lookups = async {
             Ok(match self.tokens {
                 None => Some(self.revoke_all_records(&requests).await),
@@ -195,8 +196,8 @@ impl SignOutService {
 
     /// The result after the first step. `cluster_time` was read before the revocation was made.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
-        // Only a cutoff that this node has just read from its clock can reveal a slow clock. A `collapsed` receipt has
-        // the cutoff of a wider revocation, which covers the whole subject.
+        // Only a cutoff that this node has just read from its clock can reveal a slow clock. A receipt is `collapsed`
+        // if a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
         let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
         let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
         SignOutResult {
@@ -213,7 +214,8 @@ impl SignOutService {
         }
     }
 
-    /// The last step for every result: looks for the subject at other issuers, and describes the effects.
+    /// The last step for every result: looks for the subject at other issuers, and lists the result of each step
+    /// (*effects*).
     fn complete(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         let issuers = request
             .subjects

@@ -39,6 +39,7 @@ pub(crate) struct Sample {
     marks: usize,
     /// The 99th percentile latency of L1 hits in the preceding 10 s, in microseconds. `None` if there were no hits.
     hit_p99: Option<f64>,
+    // The same for L1 misses.
     miss_p99: Option<f64>,
 }
 
@@ -149,6 +150,7 @@ impl HistoryState {
         };
         let previous = std::mem::replace(&mut self.latest, totals);
         if self.sample_count.is_multiple_of(SAMPLES_PER_CHECKPOINT) {
+            // The totals from before this sample, so that the first checkpoint is zero.
             push_bounded(&mut self.checkpoints, MAX_CHECKPOINTS, previous);
         }
         self.sample_count += 1;

@@ -83,6 +83,7 @@ macro_rules! target_request {
                 }
                 let keys = [("kid", &self.kid), ("thumbprint", &self.thumbprint)].into_iter();
                 let keys = keys.filter_map(|(kind, key)| Some((kind, key.as_deref()?)));
+                // `bare` strips surrounding white space and quotation marks.
                 let keys = keys.map(|(kind, key)| (kind, if self.exact { key } else { bare(key) }));
                 let values = self.ids().chain(keys).chain(self.token.as_deref().map(|token| ("token", token)));
                 let claims = self.claims.iter().map(|claim| ("claim", claim.as_str()));
@@ -224,6 +225,7 @@ fn parse_target(
             _ => WholeIssuer::new(issuer).into(),
         })
     };
+    // A combination with a subject or session affects only one user, so it needs no confirmation.
     let broad = match (first, second) {
         (("issuer", _), None) => Some(("issuer", issuer.as_str())),
         (("kid" | "thumbprint", name), None) => Some(("key", name)),
@@ -237,6 +239,7 @@ fn parse_target(
     });
     let target = match second {
         None => target(first)?,
+        // `only` narrows the first target to the tokens that also match the second.
         Some(second) => target(first)?.only(target(second)?),
     };
     Ok(ParsedTarget {
@@ -255,6 +258,7 @@ impl RevokeRequest {
         self.wait_for.is_some() || self.deadline_seconds.is_some()
     }
 
+    /// Which acknowledgements of other nodes to wait for (`Confirm`, unrelated to the field `confirm`), and how long.
     pub(crate) fn wait(&self) -> Result<Wait, Problem> {
         let detail = "`deadline_seconds` must be a number between 0 and 60";
         let timeout = self.deadline_seconds.map(|seconds| {
@@ -293,6 +297,7 @@ impl RevokeRequest {
         let select = |id: &Option<String>, selector: fn(String) -> RecordSelector| {
             Some(self.spellings(id.as_deref()?).into_iter().map(selector).collect())
         };
+        // A client or a claim does not select records by itself. It filters those of another selector, or all records.
         let by_client = self.client.is_some();
         let is_filtered = by_client || !self.claims.is_empty();
         let mut selectors: Vec<_> = select(&self.subject, RecordSelector::Subject)
@@ -307,7 +312,8 @@ impl RevokeRequest {
         Some(RecordSet { issuer, selectors })
     }
 
-    /// Returns whose sessions to terminate at the provider. The issuers of token records have no provider.
+    /// Returns whose sessions to terminate at the provider. The issuers of token records have no provider. `sender` is
+    /// the authenticated caller of the admin API.
     async fn session_owner(&self, app: &AdminState, sender: &Sender) -> Option<SessionOwner> {
         let ids = match (&self.subject, &self.session) {
             (Some(subject), _) => self.spellings(subject).into_iter().map(ProviderId::Subject).collect(),
