@@ -1,4 +1,4 @@
-//! The history of requests and responses, which is all that the checker knows.
+//! The history of requests and responses, from which the checker decides whether the guarantees were kept.
 //!
 //! The start and end of each operation come from one monotonic clock. An operation without a response may or may not
 //! have taken effect: its outcome is *unknown*, not a failure.
@@ -49,11 +49,8 @@ pub enum EventKind {
         verdict: Verdict,
     },
     /// A node was asked to revoke something.
-    Revoke {
-        scope: Scope,
-        receipt: Receipt,
-    },
-    /// A node was asked to change a record and invalidate it in all caches.
+    Revoke { scope: Scope, receipt: Receipt },
+    /// A node was asked to change a record of the mock database, and to invalidate it in all caches.
     Changed {
         record: RecordId,
         /// The new version. `None` after an error or a timeout, in which case the record may have changed.
@@ -77,9 +74,8 @@ pub enum EventKind {
         /// Whether the process ended and was replaced. `false` if it was only frozen.
         killed: bool,
     },
-    Fault {
-        name: String,
-    },
+    /// The suite injected a fault.
+    Fault { name: String },
     /// All faults were over and the cluster was healthy again. From now on, the checker allows no stale response.
     #[serde(rename = "whole")]
     Recovered,
@@ -98,6 +94,7 @@ pub enum Verdict {
     Refused,
     /// The node could not decide (503).
     Unavailable,
+    /// There was no response.
     Unknown,
 }
 
@@ -121,6 +118,7 @@ pub enum Receipt {
     SingleCopy,
     /// In effect on the responding node, but not yet committed.
     Unconfirmed,
+    /// Rejected for another reason than `Busy`.
     Refused,
     /// Rejected because too many revocations are pending.
     Busy,

@@ -47,8 +47,11 @@ struct State {
 #[derive(Clone, Debug)]
 struct Token {
     text: Arc<str>,
+    /// The number of the user, from 1.
     subject: u32,
+    /// The number of the user's session, from 1.
     session: u32,
+    /// An index into `Tokens::idps`.
     issuer: usize,
 }
 
@@ -110,7 +113,8 @@ impl Tokens {
         state.subject_count
     }
 
-    /// Creates bad tokens: expired, for another service, from an unknown issuer, and with a wrong signature.
+    /// Creates bad tokens: expired, for another service, from an unknown issuer, and with a wrong signature. They are
+    /// recorded with subject 0 and session 0, which no user has.
     pub fn add_bad_tokens(&self) {
         let now = unix_now();
         let expired = json!({"iat": now - 7_200, "exp": now - 3_600});
@@ -185,7 +189,7 @@ impl Tokens {
     }
 
     /// Picks a subject, session or token to revoke, and removes its tokens from the valid ones. Returns what it picked,
-    /// a covered token, and the body of the revocation request.
+    /// one of those tokens, and the body of the revocation request.
     pub fn pick_victim(&self, dice: &mut Dice) -> (Scope, TokenId, Value) {
         let mut state = self.state.lock();
         let token = *dice.choose(&state.valid);

@@ -1,4 +1,5 @@
-//! Changes and reads records of the mock database, through the nodes that cache them.
+//! Changes and reads records of the mock database, through the nodes that cache them. A [`Caller`] is the HTTP
+//! client for one node, and [`Dice`] is a seeded random generator.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,6 +59,7 @@ pub(super) async fn change_loop(shared: Arc<LoadState>, mut dice: Dice) {
     let mut running = shared.running.subscribe();
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
+        // A pause of 0 turns the changes off. The loop then only polls for a new value.
         let pause = shared.change_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
             let caller = dice.choose(&shared.callers[shared.caching_nodes.clone()]).clone();

@@ -1,5 +1,6 @@
 //! Random combinations of faults, chosen by the seed. A [`Drill`] is a running scenario, its `dice` is a seeded random
-//! generator, and a [`Shape`] is the setup of its cluster. `world.spaces()` are the nodes' network namespaces.
+//! generator (`throw` returns 0 to 1), its `world` holds the processes under test, and a [`Shape`] is their setup.
+//! `world.spaces()` are the nodes' network namespaces.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         real_issuer: true,
         ..Shape::default()
     };
+    // The number in the report, the name, the fault, the expected behaviour, the setup, and the function to run.
     vec![scenario!(
         "32",
         "random",
@@ -90,6 +92,7 @@ async fn random(drill: &mut Drill) {
         if drill.dice.throw() < 0.3 {
             drill.wait(MAX_BLIND_TIME + LEASE).await;
         }
+        // Ends all faults.
         drill.world.heal().await;
         for (fault, description) in faults {
             drill.end_fault(fault, description);

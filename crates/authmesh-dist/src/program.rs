@@ -41,7 +41,7 @@ impl Architecture {
     }
 }
 
-/// Builds the program for this machine, linked statically to glibc (docs/decisions/0021).
+/// Builds the program for this machine from a checkout, linked statically to glibc (docs/decisions/0021).
 pub(crate) fn build(source: &Source) -> Result<Program> {
     let host = match (env::consts::OS, env::consts::ARCH) {
         ("linux", "x86_64") => Architecture::X86_64,
@@ -109,7 +109,7 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Program>> {
             continue;
         }
         let found =
-            find_downloads(path).map_err(|error| Error(format!("could not search {}: {error}", path.display())))?;
+            find_programs(path).map_err(|error| Error(format!("could not search {}: {error}", path.display())))?;
         if found.is_empty() {
             return Err(Error(format!("{} contains no file named authmesh", path.display())));
         }
@@ -131,13 +131,13 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Program>> {
     Ok(programs)
 }
 
-/// Finds the programs at any depth of a folder. Makes them executable, because a download loses that permission.
-fn find_downloads(folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// Finds the programs at any depth of a folder. Makes them executable, because a downloaded file loses that permission.
+fn find_programs(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(find_downloads(&entry.path())?);
+            found.extend(find_programs(&entry.path())?);
         } else if entry.file_name() == "authmesh" {
             fs::set_permissions(entry.path(), fs::Permissions::from_mode(0o755))?;
             found.push(entry.path());

@@ -16,7 +16,7 @@ use crate::counters::Counters;
 use crate::engine::{Engine, Event};
 use crate::swim::{Identity, Timings};
 
-/// A seal with reproducible randomness.
+/// Encrypts and decrypts datagrams, with reproducible randomness.
 pub(crate) struct TestSeal {
     sealer: Sealer,
     rng: Mutex<SmallRng>,
@@ -29,8 +29,8 @@ impl std::fmt::Debug for TestSeal {
 }
 
 impl TestSeal {
-    pub(crate) fn new(cluster: &str, key: u8, seed: u64) -> Arc<Self> {
-        let ring = KeyRing::new([1; SECRET_BYTES], vec![[key; SECRET_BYTES]]).unwrap();
+    pub(crate) fn new(cluster: &str, key_byte: u8, seed: u64) -> Arc<Self> {
+        let ring = KeyRing::new([1; SECRET_BYTES], vec![[key_byte; SECRET_BYTES]]).unwrap();
         Arc::new(Self {
             sealer: Sealer::new(&ring, cluster),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
@@ -91,12 +91,14 @@ pub(crate) struct Packet {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Engines that exchange datagrams in virtual time. The same seed gives the same run.
+/// Nodes that exchange datagrams in virtual time. An [`Engine`] is a node's gossip without its I/O. The same seed gives
+/// the same run.
 pub(crate) struct Mesh {
     pub(crate) now: Moment,
     pub(crate) nodes: BTreeMap<SocketAddr, Engine>,
     pub(crate) counters: BTreeMap<SocketAddr, Arc<Counters>>,
     pub(crate) events: BTreeMap<SocketAddr, Vec<(Moment, Event)>>,
+    /// Ordered by arrival time, then by sending order.
     in_flight: BTreeMap<(Moment, u64), Packet>,
     packet_count: u64,
     rng: SmallRng,
@@ -152,6 +154,7 @@ impl Mesh {
         let at = me.address;
         let counters = Arc::<Counters>::default();
         let mut engine = Engine::new(me, TIMINGS, seal, Arc::clone(&counters), self.now);
+        // Every node joins through node 0. Here, a seed is such a join address, and not a random seed.
         engine.update_seed(0, [address(0)], self.now);
         self.nodes.insert(at, engine);
         self.counters.insert(at, counters);

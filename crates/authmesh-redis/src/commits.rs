@@ -2,7 +2,8 @@
 //!
 //! A *full* commit appends to the log of a *channel* (shard), and also updates its revocation table (a set of hashes,
 //! or *buckets*) or deletes the cached value. A *log-only* commit only appends. The *head* of a log is its last entry.
-//! An *epoch* identifies a stretch of a log without lost writes. A *mark* is a revocation in the table.
+//! An *epoch* identifies a stretch of a log without lost writes. A *mark* is a revocation in the table, and a *drop*
+//! invalidates one cached value.
 
 use std::time::Duration;
 
@@ -90,7 +91,8 @@ impl RedisAdapter {
         if let Some(outcomes) = self.commit_once(commits, false).await? {
             return Ok(outcomes);
         }
-        // The log has no head, so the new entry needs the digest of the whole table.
+        // Each log entry carries a digest of the table, which is normally derived from that of the previous entry. The
+        // log is empty, so the script has to compute the digest from the whole table.
         let outcomes = self.commit_once(commits, true).await?;
         Ok(outcomes.ok_or_else(|| unreadable(self.link().peer()))?)
     }
@@ -103,6 +105,7 @@ impl RedisAdapter {
             return Ok(Some(Vec::new()));
         };
         let (channel, keys) = (*channel, self.keys());
+        // `commit.lua` documents the order of the keys and arguments.
         let mut script = self.scripts().commit.call().key(keys.log(channel));
         script = script.keys(commits.iter().map(|commit| match &commit.effect {
             Effect::Drop(name) => keys.entry(name),
@@ -117,7 +120,7 @@ impl RedisAdapter {
             .number(self.link().config().log_entries)
             .arg(birth.as_bytes())
             .arg(keys.notification(channel))
-            .number(now / 3600);
+            .number(now / 3600); // Revocations expire by the hour.
         for commit in commits {
             script = script.arg(commit.nonce.as_bytes()).arg(&commit.statement);
             script = match &commit.effect {
@@ -172,7 +175,7 @@ impl RedisAdapter {
                  revocation, and it is added to the revocation table when the slot has moved"
             )));
         }
-        // A key invalidation is complete, because a log-only entry invalidates all of the channel's entries in L2.
+        // A drop needs nothing more, because a log-only entry invalidates all of the channel's entries in L2.
         Ok(committed)
     }
 

@@ -55,10 +55,12 @@ pub struct RedisConfig {
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
+    /// The last usable content of the password and TLS files.
     pub(crate) connector_cache: ConnectorCache,
     pub(crate) cluster: String,
     pub(crate) prefix: String,
     pub(crate) log_entries: usize,
+    /// The maximum number of registered authmesh nodes.
     pub(crate) members: usize,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
@@ -215,7 +217,7 @@ impl RedisConfig {
     }
 
     /// Accepts a Redis whose `maxmemory-policy` may evict revocations and logs. **Redis can then lose a revocation**,
-    /// and the only sign is the repair that follows. Default: `false`; such a Redis is rejected.
+    /// which nodes notice only afterwards. Default: `false`; such a Redis is rejected.
     pub fn danger_any_eviction_policy(mut self, allow: bool) -> Self {
         self.any_eviction_policy = allow;
         self

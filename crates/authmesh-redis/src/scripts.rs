@@ -6,6 +6,7 @@ use crate::link::Script;
 const ALLOW_OOM: &str = "#!lua flags=allow-oom\n";
 /// Above `maxmemory`, Redis rejects these scripts before they start, so an OOM error means that nothing has changed.
 const WRITES: &str = "#!lua\n";
+/// For read-only scripts.
 const READS: &str = "#!lua flags=no-writes\n";
 
 // Lua functions that several scripts share.
@@ -14,9 +15,10 @@ const LIB: &str = include_str!("scripts/lib.lua");
 const APPEND: &str = include_str!("scripts/append.lua");
 const LOG_ONLY_ENTRIES: &str = include_str!("scripts/log_only_entries.lua");
 
-/// The scripts for the revocation log (`commit` to `head`), for L2 (`lease` to `counter`), and for the registry of
-/// nodes and their statistics (`figures`). Each script is described at the top of its file in `scripts/`.
+/// Each script is described at the top of its file in `scripts/`.
 pub(crate) struct Scripts {
+    // The revocation log and table. `log_only` commits without updating the table, an *epoch* is a stretch of a log
+    // without lost writes, `reseal` re-encrypts revocations, `slice` reads part of a log, and `head` its last entry.
     pub(crate) commit: Script,
     pub(crate) log_only: Script,
     pub(crate) start_epoch: Script,
@@ -25,6 +27,8 @@ pub(crate) struct Scripts {
     pub(crate) slice: Script,
     pub(crate) load: Script,
     pub(crate) head: Script,
+    // L2. A *lease* is the single-flight lock of a cache entry. A *hold* keeps the entry from being filled while its
+    // source is being changed.
     pub(crate) lease: Script,
     pub(crate) renew: Script,
     pub(crate) store: Script,
@@ -34,6 +38,7 @@ pub(crate) struct Scripts {
     pub(crate) insert: Script,
     pub(crate) increment: Script,
     pub(crate) counter: Script,
+    // The registry of nodes, and their statistics (*figures*).
     pub(crate) register: Script,
     pub(crate) list: Script,
     pub(crate) publish_figures: Script,

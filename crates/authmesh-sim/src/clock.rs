@@ -40,7 +40,7 @@ impl Clock {
         self.wall_offset_secs += seconds;
     }
 
-    /// Fast-forwards both clocks.
+    /// Moves the monotonic clock and the wall clock forward.
     pub const fn fast_forward(&mut self, seconds: u64) {
         self.base += seconds * SECOND;
         self.wall_offset_secs += seconds as i64;

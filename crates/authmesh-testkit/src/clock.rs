@@ -20,7 +20,7 @@ const INITIAL_UPTIME: Duration = Duration::from_secs(5000);
 #[derive(Debug)]
 pub struct TestClock(Mutex<ClockState>);
 
-// Users may pass the clock to `catch_unwind`, and `parking_lot` does not implement this marker.
+// Users may pass the clock to `catch_unwind`, and the mutex of `parking_lot` does not implement this marker trait.
 impl std::panic::RefUnwindSafe for TestClock {}
 
 #[derive(Debug)]

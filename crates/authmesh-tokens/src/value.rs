@@ -22,8 +22,8 @@ const SECRET_BYTES: usize = 20;
 /// The timestamp, in milliseconds, in the ID of a row that never expires.
 const NEVER_MILLIS: u64 = (1 << 48) - 1;
 
-/// The ID of a record: a UUID (RFC 9562, version 8) that starts with the time after which its row can be deleted.
-/// Expired rows therefore form a range of the primary key.
+/// The ID of a token's database row: a UUID (RFC 9562, version 8) that starts with the time after which the row can
+/// be deleted. Expired rows therefore form a range of the primary key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenId([u8; 16]);
 
@@ -164,7 +164,7 @@ impl fmt::Debug for Value {
     }
 }
 
-/// The kind of a value, which is the second word of its prefix.
+/// The kind of a value, which is the second word of its prefix: an API key, a single-use link or a refresh token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ValueKind {
     Key,

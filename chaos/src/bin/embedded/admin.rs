@@ -1,4 +1,5 @@
-//! The part of the server's admin API that the chaos suite uses, and a route that shifts the node's clock.
+//! The admin API of a test service that embeds the SDK (`AuthMesh`). It imitates the part of the server's admin API
+//! that the chaos suite uses, and adds a route that shifts the node's clock.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ async fn forget_member(State(mesh): MeshState, Path(incarnation): Path<String>) 
     }
 }
 
-/// Shifts the clock, and returns as `shows` the Unix time that it then shows.
+/// Sets how far the node's clock is off. The field `shows` of the response is the resulting Unix time.
 fn shift_clock(clock: &ShiftedClock, shift: &str) -> Result<Json<Value>, StatusCode> {
     clock.set(shift.parse::<Shift>().map_err(|_| StatusCode::BAD_REQUEST)?);
     Ok(Json(json!({ "shows": clock.now().wall })))

@@ -21,7 +21,7 @@ const JWKS_TIMEOUT: Duration = Duration::from_secs(3);
 const KEY_RING_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Result<AuthMesh, Box<dyn Error>> {
-    // Set only by tests that break the node on purpose.
+    // Safety mechanisms that a test turns off on purpose, to show that the suite notices the resulting violations.
     let disabled = DisabledDefences::from_env()?;
     let mut builder = AuthMesh::builder()
         .name(&settings.cluster.node)
@@ -62,6 +62,7 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
             ..gossip::GossipConfig::default()
         });
     }
+    // `marks` is the section for revocations.
     if let Some(path) = &settings.marks.snapshot {
         builder = builder.snapshot(path);
     }

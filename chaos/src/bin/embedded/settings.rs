@@ -1,5 +1,5 @@
-//! The settings that the chaos suite writes into the server's configuration file, with the same meanings. Unknown
-//! settings are errors, so that this service cannot silently differ from the server.
+//! The settings of a test service that embeds the SDK. It reads the configuration file that the chaos suite writes for
+//! the authmesh server. Unknown settings are errors, so that this service cannot silently differ from the server.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

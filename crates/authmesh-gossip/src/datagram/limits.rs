@@ -23,9 +23,9 @@ const fn per_second(rate: u32, burst: u32) -> Rate {
 }
 
 const UNPROVEN_RATE: Rate = per_second(16, 32);
-/// The limit for all unproven sources together; the other two rates apply to each source. During a challenge's lifetime
-/// it admits fewer datagrams than the challenge table holds, so a flood cannot crowd out the challenge of a legitimate
-/// new node.
+/// The limit for all unproven sources together; the other two rates apply to each source. Each admitted datagram may
+/// add a pending challenge to a bounded table. At this rate, challenges expire before the table is full, so a flood
+/// cannot crowd out the challenge of a legitimate new node.
 const ALL_UNPROVEN_RATE: Rate = per_second(256, 512);
 const PROVEN_RATE: Rate = per_second(5000, 5000);
 
@@ -58,7 +58,7 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Whether to decrypt a datagram from this source. A source that finds its table full has no limit of its own.
+    /// Whether to decrypt a datagram from this source. A new source gets no bucket of its own if the table is full.
     pub(crate) fn admit(&mut self, source: SocketAddr, is_proven: bool, now: Moment) -> bool {
         if is_proven {
             return Self::bucket_for(&mut self.proven, &mut self.swept_at, source, now)

@@ -39,7 +39,7 @@ pub(crate) async fn own_ip(local: SocketAddr, target: Option<SocketAddr>) -> io:
     if !local.ip().is_unspecified() {
         return Ok(local.ip());
     }
-    // Without a seed, an address reserved for documentation (RFC 5737, RFC 3849) selects the default route.
+    // Without a target, an address reserved for documentation (RFC 5737, RFC 3849) selects the default route.
     let fallback: SocketAddr = match local.is_ipv4() {
         true => ([192, 0, 2, 1], 9).into(),
         false => ([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1], 9).into(),
@@ -49,7 +49,7 @@ pub(crate) async fn own_ip(local: SocketAddr, target: Option<SocketAddr>) -> io:
     Ok(socket.local_addr()?.ip().to_canonical())
 }
 
-/// Opens a stream to a member, from the bound address.
+/// Opens a stream to another node, from the bound address.
 pub(crate) async fn connect(local: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = match local.is_ipv4() {
         true => TcpSocket::new_v4()?,
@@ -63,7 +63,7 @@ pub(crate) async fn connect(local: SocketAddr, to: SocketAddr) -> io::Result<Tcp
     Ok(stream)
 }
 
-/// Converts an address for a socket of this family: IPv6 sockets need IPv4 addresses in mapped form.
+/// Converts `to` for a socket that is bound to `local`: IPv6 sockets need IPv4 addresses in mapped form.
 pub(crate) fn to_family(to: SocketAddr, local: SocketAddr) -> SocketAddr {
     match (to.ip(), local.is_ipv6()) {
         (IpAddr::V4(ip), true) => SocketAddr::new(ip.to_ipv6_mapped().into(), to.port()),

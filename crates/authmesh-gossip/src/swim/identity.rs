@@ -7,15 +7,15 @@ use authmesh_proto::ident::Origin;
 
 pub(crate) const MAX_NAME_BYTES: usize = 64;
 
-/// The origin of a node that is not known yet, such as a seed.
+/// The origin of a node that is not known yet, such as a seed (an address through which a node joins).
 const UNKNOWN: Origin = Origin([0; 16]);
 
-/// One run of a node at one address.
+/// One process of a node, at one address.
 ///
 /// Of two identities at one address, the one with the higher rank replaces the other. The rank is initially the
-/// wall-clock time of the start. If the clock went back between two starts, the node learns that it was replaced and
-/// raises its rank, in steps that double ([`Identity::renew`](foca::Identity::renew)). So it rejoins after a few
-/// rounds.
+/// wall-clock time of the start. If the clock went back between two starts, the new process loses against its
+/// predecessor. It then raises its rank in steps that double ([`Identity::renew`](foca::Identity::renew)), so that it
+/// rejoins after a few rounds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) origin: Origin,

@@ -32,8 +32,9 @@ pub(crate) use identity::{Identity, MAX_NAME_BYTES};
 const MAX_MEMBERS: usize = 4096;
 /// How long to remember a member that went down.
 const RETENTION: Duration = Duration::from_secs(3600);
-/// How long timeouts stay stretched after this node was slow.
+/// How long timeouts stay lengthened (*stretched*) after this node was slow, for example because it got no CPU time.
 const STRETCH_DURATION: Duration = Duration::from_secs(30);
+/// The largest factor by which timeouts are stretched.
 const MAX_STRETCH: u32 = 8;
 /// How often foca sends membership updates, while it has any.
 const UPDATE_PERIOD: Duration = Duration::from_millis(200);
@@ -127,11 +128,11 @@ impl Swim {
     /// Handles a message from a member. Returns `false` if the message is malformed.
     pub(crate) fn handle_message(&mut self, from: Origin, message: &[u8], now: Moment) -> bool {
         let is_member = self.runtime.members.contains_key(&from);
-        // The message is ignored, but not malformed.
+        // There is no room for a new member. The message is ignored, but it is not malformed.
         if !is_member && self.foca.iter_membership_state().len() >= MAX_MEMBERS {
             return true;
         }
-        // The sender in the message must be the one that the datagram's session has authenticated.
+        // The sender that the message names must be `from`, the authenticated sender of the datagram.
         let mut header = message;
         match decode_identity(&mut header) {
             Ok(identity) if identity.origin == from => {}
@@ -140,7 +141,7 @@ impl Swim {
         if message.len() <= TARGET_BODY_BYTES {
             return self.call_foca(now, |foca, runtime| foca.handle_data(message, runtime));
         }
-        // foca rejects messages above its own limit, but other releases may put more members into a message.
+        // foca rejects messages above `TARGET_BODY_BYTES`, but other releases of authmesh may send larger ones.
         // So the members that do not fit are cut off, and applied separately.
         let Ok((message, cut_off)) = self.codec().shorten(message, TARGET_BODY_BYTES) else {
             return false;
@@ -155,7 +156,7 @@ impl Swim {
         }
     }
 
-    /// Marks a member as down because it announced that it leaves.
+    /// Marks a member as down because it announced that it leaves. `true` makes foca spread that to the other members.
     pub(crate) fn handle_leave(&mut self, origin: Origin, now: Moment) {
         let member = self.foca.iter_members().find(|member| member.id().origin == origin);
         let Some(down) = member.map(|member| Member::new(member.id().clone(), member.incarnation(), State::Down))

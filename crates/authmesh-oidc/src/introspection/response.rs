@@ -11,6 +11,7 @@ const MAX_TIMESTAMP: f64 = 253_402_300_799.0;
 
 /// Converts the members of a response to a token state. An error names the invalid member, but never its value.
 pub(super) fn parse(mut members: Map<String, Value>, now: Unix) -> Result<TokenState, String> {
+    // Removes `null` members, and converts those that providers send with a non-standard type.
     members::normalize(&mut members);
     match members.get("active") {
         Some(Value::Bool(true)) => {}

@@ -1,4 +1,5 @@
-//! The schema of the TOML files that define the presets: ready-made settings for known identity providers.
+//! The schema of the TOML files that define the presets: ready-made settings for known identity providers. A string
+//! "with parameters in braces" is a template: `{tenant}` is replaced with the value that the user has configured.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +122,7 @@ pub(super) struct SignOutRequests {
     /// The requests that list a user's sessions.
     #[serde(default)]
     pub(super) lists: Vec<ListSettings>,
-    /// With `scope` and `audience`: where and how to get an access token for these requests (client credentials grant).
+    /// The token endpoint for these requests (client credentials grant). `scope` and `audience` are sent to it.
     pub(super) token_url: Option<String>,
     pub(super) scope: Option<String>,
     pub(super) audience: Option<String>,
@@ -155,7 +156,7 @@ pub(super) struct TokenRules {
     /// Whether tokens without an audience are accepted.
     #[serde(default)]
     pub(super) audience_optional: bool,
-    /// Claim aliases, with their JSON pointers.
+    /// Provider-independent names for claims, such as `roles`, each with the JSON pointer to the claim.
     #[serde(default)]
     pub(super) claims: BTreeMap<String, String>,
     /// A second claim with the user's ID: see [`Rules::also_subject`](authmesh::Rules::also_subject).

@@ -1,8 +1,13 @@
-//! Inputs and actions of gossip. A *statement* carries one revocation or invalidation, and has a *position* once this
-//! node has read it from the log. An *origin* identifies a run of a node. The *view* is the set of known members. A
-//! *Redis proof* shows that the node had read all logs at some instant, and *evidence* shows that it has everything
-//! that a member (another node) had applied. A new *epoch* of a log invalidates its channel. The *follower* is the part
-//! of a node that reads the logs, and a *registration* is the record that each node keeps renewing in Redis.
+//! Inputs and actions of the gossip state machine.
+//!
+//! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
+//!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
+//! - A *statement* carries one revocation (*mark*) or cache invalidation. It has a *position* once the *follower*, the
+//!   part of a node that reads the logs in Redis, has read it there.
+//! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that it has everything
+//!   that a member had applied.
+//! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
+//! - An *exchange* is one request to a member, with its response.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,8 +25,8 @@ pub struct GossipConfig {
     pub period: Duration,
     /// How many members it polls each time. Default: 3.
     pub fanout: usize,
-    /// How many members a new statement is sent to under load: once this node has sent 64 times this many datagrams in
-    /// one `period`. Until then, a statement is sent to all members. Default: 16.
+    /// How many members a new statement is sent to under load. Normally, it is sent to all members. The node is under
+    /// load once it has sent `64 * push_to` datagrams in one `period`. Default: 16.
     pub push_to: usize,
     /// How long evidence keeps a node coherent. Default: 3 s.
     pub lease: Duration,
@@ -31,20 +36,21 @@ pub struct GossipConfig {
     pub ring_cap: usize,
     /// For how long after the newest Redis proof a lease can be renewed by gossip alone. Default: 1 h.
     pub redis_limit: Duration,
-    /// How long a node's registration counts after it was written. Without it, the node's Redis proofs give no lease,
-    /// since others may have dropped the node. Default: 30 s.
+    /// How long a node's registration counts after it was written. After that, the node's Redis proofs give no lease,
+    /// since the members may have removed the node from their views. Default: 30 s.
     pub registration_life: Duration,
     /// How long the registration of a member that SWIM does not reach may stay unchanged before the member is dropped.
     /// Longer than `registration_life`. Default: 35 s.
     pub gone_after: Duration,
     /// Whether the cluster has a log (Redis). Without one, no statement ever has a log position. Default: yes.
     pub has_log: bool,
-    /// Without a log: how many nodes must have met before they bootstrap a cluster. More than half of the seeds'
-    /// addresses must respond as well. Default: 0 (unset), which is treated as 1.
+    /// Without a log: how many nodes must have met before they bootstrap a cluster. More than half of the configured
+    /// join addresses must respond as well. Default: 0 (unset), which is treated as 1.
     pub expect: usize,
     /// Maximum number of members. Default: 1,024.
     pub member_cap: usize,
-    /// Maximum number of origins whose statements are tracked, so that their counters fit one message. Default: 2,048.
+    /// Maximum number of origins whose statements are tracked. One message must hold the number of applied statements
+    /// for each of them. Default: 2,048.
     pub origin_cap: usize,
     /// The random seed for choosing which members to poll.
     pub seed: u64,
@@ -121,7 +127,7 @@ pub enum Input {
     Voided(ChannelId, VoidId),
     /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
-    /// The channels that wait for a new epoch.
+    /// The channels whose invalidation on every node is pending, because their new epoch has not started yet.
     Dirty(Vec<ChannelId>),
     /// A message that a member has sent with [`Action::Broadcast`].
     Item(Vec<u8>),
@@ -148,7 +154,7 @@ pub enum Input {
 /// Actions of gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Send an item to all members, best effort.
+    /// Send a message to all members, best effort.
     Broadcast(Vec<u8>),
     /// Ask a member by datagram; respond with [`Input::Answered`].
     Ask {
@@ -185,7 +191,7 @@ pub enum Action {
     /// A statement that may have invalidated a value of this channel is lost. A new epoch must invalidate the channel
     /// on every node.
     InvalidateChannel(ChannelId),
-    /// A statement without a position was dropped and its channel invalidated. Do not wait for its position.
+    /// A statement without a position was dropped and its channel invalidated. Stop committing it.
     Forget(StatementName),
     /// A member has confirmed that it applied a statement of this node.
     Confirmed {

@@ -1,6 +1,9 @@
-//! The state that a node's machine shares with the threads that serve requests. A *statement* carries one revocation
-//! (*mark*) or cache invalidation. A *scope* is what a revocation covers, such as a user or a cache tag. A
-//! *bucket* is a part of a channel's revocation table, and a *position* is a statement's place in the channel's log.
+//! The state that a node's state machine shares with the threads that serve requests.
+//!
+//! A *statement* carries one revocation (*mark*) or the invalidation of one cache entry (*drop*). A *scope* is what a
+//! revocation covers, such as a user or a cache tag, so the invalidation of a tag is a mark too. A *bucket* is a part
+//! of a channel's revocation table. A *position* is a statement's place in the channel's log, within an *epoch* (a
+//! stretch without lost writes). A *member* is another node.
 
 use alloc::vec::Vec;
 
@@ -15,8 +18,9 @@ const MAX_MARKS_PER_LOCK: usize = 256;
 
 /// The state that other threads read while the machine runs.
 ///
-/// The machine changes the revocations first and invalidates afterwards; readers load the versions first and check
-/// afterwards (see [`freshness`](crate::freshness)). None of these methods may call the machine.
+/// The machine changes the revocations first, and increments the version counters afterwards. Readers load the counters
+/// first, and check the revocations afterwards (see [`freshness`](crate::freshness)). None of these methods may call
+/// the machine.
 pub trait SharedState {
     /// Reads the revocations under their read lock.
     fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T;
@@ -80,8 +84,8 @@ pub enum StatementSource {
 /// Whether a node may serve requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Standing {
-    /// Until when the node is coherent: it has applied every statement that others may rely on. [`Moment::ORIGIN`]: it
-    /// never was.
+    /// Until when the node is coherent, which means that it has applied every statement that others may rely on.
+    /// [`Moment::ORIGIN`] (time zero) if it has never been coherent.
     pub coherent_until: Moment,
     /// The node has read the cluster's revocations, from Redis or from a coherent member. If Redis is empty, the node
     /// may serve with the revocations from its snapshot while it writes them to Redis.
@@ -114,6 +118,7 @@ pub(super) fn apply(
             } else if mark.kind == ScopeKind::Tag {
                 shared.invalidate(Invalidation::Tag(scope));
             } else if has_changed {
+                // `reach` is the revocation's scope, or the whole issuer for a revocation by a claim.
                 shared.revoked(&[mark.reach()]);
                 shared.extended(&[mark.key]);
             }

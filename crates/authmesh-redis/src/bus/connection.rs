@@ -60,8 +60,8 @@ impl SubscriptionState {
 
 /// A connection and its subscribed channels. It closes when this value is dropped.
 pub(super) struct SubscriberConnection {
-    /// Each server also has one shared connection for commands, whose number rises with each reconnect. This is the
-    /// number that it had when this connection was opened.
+    /// The node also has a shared connection for commands to each server, and numbers it anew on each reconnect. This
+    /// is the number that the shared connection had when this pub/sub connection was opened.
     shared_connection_number: u64,
     connection: Connection,
     has_ended: Arc<AtomicBool>,
@@ -72,9 +72,10 @@ pub(super) struct SubscriberConnection {
 
 pub(super) struct SubscribeRequest {
     pub(super) channel: ChannelId,
-    /// The pub/sub channels: one for the log's entries, and the one for messages to this node if it is in that slot.
+    /// The names to pass to `SSUBSCRIBE`: one for the log's entries, and one for direct messages to this node, if that
+    /// name is in the same hash slot.
     pub(super) names: Vec<String>,
-    /// The key of the channel's log.
+    /// The Redis key of the channel's log.
     pub(super) log: String,
 }
 

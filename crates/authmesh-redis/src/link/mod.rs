@@ -1,6 +1,7 @@
-//! Routes the requests that a node depends on: *commits* (writes to the revocation log), registrations, pub/sub
-//! messages, and the reads that prove that the node is *current* (has missed no log entry). Each goes to the single
-//! server, or to the primary of its slot. A *primary probe* checks that a server still accepts writes.
+//! Routes the requests that a node depends on: *commits* (writes to the revocation log), registrations of nodes,
+//! pub/sub messages, and the reads that prove that the node is *current* (has missed no log entry). Each goes to the
+//! single server, or to the primary of its slot. A *primary probe* checks that a server still accepts writes. Without
+//! it, a read could come from a former primary that lacks the newest entries.
 //!
 //! The cluster client of the `redis` crate, which [`values`](crate::values) uses, does not fit here. It cannot keep a
 //! commit and its `WAIT` on one connection, and a read of all logs must fail as a whole within the timeout.
@@ -163,6 +164,7 @@ impl Link {
         servers.retain(|address, _| map.servers.contains(address) || self.0.config.seeds.contains(address));
         drop(servers);
         for (address, host_name) in &map.names {
+            // The server's TLS certificate may be for the host name that the cluster announces.
             self.server(address).certificate_name().set_announced(host_name);
         }
         let map = Arc::new(map);
@@ -250,6 +252,7 @@ impl Link {
                 }
                 Err(CallError::Ask(to)) => (server, is_importing) = (self.server(&to), true),
                 Err(CallError::TryAgain) => return Err(RouteError::Migrating),
+                // `RedisServer` sends a missing script itself, so this reply is unexpected here.
                 Err(CallError::NoScript) => return Err(unreadable(self.peer()).into()),
                 Err(CallError::Failed(failure)) => return Err(self.handle_failure(failure).into()),
             }

@@ -1,4 +1,5 @@
-//! The trial: makes a node's calls on scratch keys of one channel (shard) per server, to see if Redis accepts them.
+//! The *trial*: makes a node's calls on scratch keys of one channel (shard) per server, to see if Redis accepts them.
+//! It is part of the *survey*, which inspects a Redis for `authmesh doctor`.
 //!
 //! Permissions do not show whether a server runs the scripts: managed services forbid some commands only inside scripts,
 //! and a primary may reject all writes. The scratch keys have fixed names, so that a trial deletes what an interrupted
@@ -23,7 +24,8 @@ const EPOCH: Epoch = Epoch([1; 16]);
 const PAYLOAD: &[u8] = b"trial";
 const VALUE_TTL: Duration = Duration::from_secs(60);
 
-/// Sets `refusal` and `limitations` of each server that is a ready primary and grants the essential permissions.
+/// Tries each ready primary that grants the essential permissions. Sets its `refusal` to the error that makes it
+/// unusable, and its `limitations` to the optional features that fail.
 pub(super) async fn run(config: &RedisConfig, keys: &Keys, servers: &mut [Server]) -> Result<(), ConnectError> {
     // A bad eviction policy must not stop the trial: the survey reports it separately.
     let config = config.clone().danger_any_eviction_policy(true);
@@ -67,6 +69,7 @@ async fn try_server(adapter: &RedisAdapter, server: &mut Server) -> Result<(), P
     Ok(())
 }
 
+/// Tries the registry of nodes, with `PAYLOAD` as a node's ID and as its record. The caller deletes (`forget`) it.
 async fn try_registry(adapter: &RedisAdapter) -> Result<(), PortError> {
     adapter.register(PAYLOAD.to_vec(), PAYLOAD.to_vec()).await?;
     adapter.is_registered(PAYLOAD.to_vec()).await?;
@@ -109,11 +112,11 @@ impl ChannelTrial<'_> {
             nonce: NONCE,
             // The epoch to use if the log is empty.
             birth: EPOCH,
-            // Redis then decides by its own clock which revocations have expired.
+            // Redis uses the earlier of this time and its own clock to decide which revocations have expired.
             now: u64::MAX,
             effect,
             statement: PAYLOAD.to_vec(),
-            // No earlier attempt has returned `Partly`.
+            // Whether an earlier attempt has already appended the entry to the log.
             bare_done: false,
         };
         match self.adapter.commit(commit).await {
@@ -128,14 +131,16 @@ impl ChannelTrial<'_> {
         // Creates the log.
         adapter.mint(channel, None, EPOCH, NONCE).await?;
         // This revocation expired long ago, so the script also runs the commands that remove expired revocations.
-        let mark = StoredMark {
+        // `hour` is its expiry, in hours since 1970. The other values are arbitrary.
+        let revocation = StoredMark {
             hour: 0,
             field: [1; 33],
             rank: 1,
             digest: Digest([1; 16]),
             sealed: PAYLOAD.to_vec(),
         };
-        self.commit(Effect::Mark(mark)).await?;
+        self.commit(Effect::Mark(revocation)).await?;
+        // `Drop` invalidates a cache entry.
         self.commit(Effect::Drop(self.entry())).await?;
         let start = Position {
             id: StreamId::default(),
@@ -149,6 +154,7 @@ impl ChannelTrial<'_> {
 
     async fn try_l2(&self) -> Result<(), PortError> {
         let (adapter, entry) = (self.adapter, self.entry());
+        // The lease is the entry's single-flight lock.
         adapter.lease(entry, NONCE, None, VALUE_TTL).await?;
         adapter.renew(entry, NONCE, VALUE_TTL).await?;
         adapter.store(entry, NONCE, PAYLOAD.to_vec(), VALUE_TTL).await?;

@@ -1,5 +1,7 @@
 //! The simulated *callers* that need a node's JWKS: users, operators and other nodes (*members*). They wait for
-//! refreshes as in the SDK. A fetch that began after a caller arrived is a *proof*: a key that it lacks does not exist.
+//! refreshes as in the SDK. A fetch that began after a caller arrived is a *proof*: if the fetched JWKS lacks the
+//! caller's key, that key does not exist. A `CacheId` identifies one node's cached JWKS of one issuer, and the cache's
+//! `machine` is the real state machine that decides when to refresh.
 
 use core::time::Duration;
 
@@ -52,7 +54,7 @@ pub(super) enum Goal {
     Verify(Kid),
     /// To fetch the newest JWKS for an operator (`authmesh warm`).
     Warm,
-    /// To respond to another member.
+    /// To respond to another member. The ID identifies that member's pending request.
     Member(ActionId, MemberRequest),
 }
 
@@ -84,6 +86,7 @@ pub(super) struct Caller {
 }
 
 impl KeyWorld {
+    /// Handles the arrival of a caller.
     pub(super) fn call(&mut self, id: CacheId, goal: Goal) {
         let caller = Caller {
             goal,
@@ -127,6 +130,7 @@ impl KeyWorld {
             Goal::Warm => None,
             Goal::Member(_, request) => request.kid,
         };
+        // The state machine's `want_*` methods say what the caller has to do: start a refresh, wait, or give up.
         let need = match (kid, caller.goal) {
             (_, Goal::Verify(_) | Goal::Member(..)) if caller.is_cold => cache.machine.want_set(now),
             (Some(kid), _) => {
@@ -141,6 +145,7 @@ impl KeyWorld {
         };
         // Waiting for the first JWKS does not count towards `MAX_ROUNDS`, which limits the waits for a key.
         caller.rounds += u8::from(!caller.is_cold);
+        // A node that is serving a member's request is the owner, so it does not pass the request on.
         let asks_owners = !matches!(caller.goal, Goal::Member(..));
         match need {
             Need::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey, true),
@@ -163,6 +168,7 @@ impl KeyWorld {
         let now = self.local_time(id.node).boot;
         let jitter = self.rng.next() as u32;
         let cache = self.cache_mut(id);
+        // `Taken`: the node has adopted a JWKS that another node fetched.
         let has_succeeded = matches!(end, End::Fetched { .. } | End::Taken { .. });
         let end = match (end, &cache.jwks) {
             (End::Fetched { asked, max_age, .. }, Some(jwks)) => End::Fetched {
@@ -213,6 +219,7 @@ impl KeyWorld {
         self.serve(id, caller);
     }
 
+    /// `proof` says whether the outcome is based on a proof.
     fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
         match caller.goal {
             Goal::Verify(kid) => self.check_outcome(id, caller, kid, outcome),

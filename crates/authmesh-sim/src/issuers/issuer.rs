@@ -47,7 +47,7 @@ impl Behavior {
 pub(super) enum FetchResult {
     Keys(BTreeSet<Kid>),
     Failed {
-        /// Whether the issuer did not respond at all. Only then does a node retry within the same refresh.
+        /// Whether no complete response arrived. Only then does a node retry within the same refresh.
         transient: bool,
         retry_after: Option<Duration>,
     },
@@ -154,7 +154,7 @@ impl Issuer {
                 let kids = stale_kids.unwrap_or_else(|| self.published());
                 (latency, FetchResult::Keys(kids))
             }
-            // An injected defect: nodes accept an empty JWKS. Otherwise they treat it as a failed fetch.
+            // A test may inject the bug that nodes accept an empty JWKS. Correct nodes treat it as a failed fetch.
             Behavior::Empty if rules.has_defect(KeyControl::EmptySetsCount) => {
                 (latency, FetchResult::Keys(BTreeSet::new()))
             }

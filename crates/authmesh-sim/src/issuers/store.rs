@@ -1,7 +1,8 @@
 //! The Redis state for one issuer: the newest JWKS, a fetch lease or ticket, and the counters of the budget.
 //!
 //! The *lease* is the lock that lets one node fetch, and its `Nonce` identifies the holder. A *ticket* replaces the
-//! lease, and tells other nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs.
+//! lease, and tells other nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs. A *defect*
+//! (`KeyControl`) is a bug that a test injects on purpose, to show that the simulation finds it.
 
 use core::time::Duration;
 
@@ -22,6 +23,7 @@ enum TicketSlot {
     Ticket(Ticket, Unix),
 }
 
+/// A node's request to Redis.
 #[derive(Debug, Clone)]
 pub(super) enum KeyOp {
     /// Reads the ticket (the outcome of the last fetch) and the JWKS.
@@ -34,10 +36,11 @@ pub(super) enum KeyOp {
     Gone(Nonce),
     /// Renews the lease. The flag says whether the node awaits a response.
     Renew(Nonce, Duration, bool),
-    /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-jwks).
+    /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-set).
     Put(CachedJwks, Option<u64>, Duration),
     /// Replaces the lease by a ticket, with its expiry by the writer's clock and its TTL.
     Settle(Ticket, Unix, Duration),
+    /// Deletes the lease without leaving a ticket.
     Release(Nonce),
 }
 
@@ -45,6 +48,7 @@ pub(super) enum KeyOp {
 pub(super) enum Reply {
     /// The JWKS with its version, and the ticket.
     Looked(Option<(CachedJwks, u64)>, TicketState),
+    /// `Taken`: the node got the lease. `Held`: another node has it. `Present`: there is a ticket instead.
     Leased(LeaseEnd),
     /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
     Drawn(Option<Duration>),
@@ -99,7 +103,7 @@ pub(super) struct L2State {
     last_version: u64,
     /// The lease or the ticket, and when it expires.
     slot: Option<(TicketSlot, Nanos)>,
-    /// The budget: fetches for unknown key IDs in the current burst window, and in the current period.
+    /// The budget: `burst` counts fetches in a long window. Once it is spent, `steady_rate` allows one in each period.
     burst: Counter,
     steady_rate: Counter,
     /// Writes fail until then, because Redis was emptied and no node has recreated the revocation log yet.
@@ -129,7 +133,7 @@ impl L2State {
         self.slot.filter(|(_, until)| now < *until).map(|(slot, _)| slot)
     }
 
-    /// The ticket's state, as a node with this wall clock sees it.
+    /// The ticket's state for a node with this wall clock. `left` is the remaining backoff after a failed fetch.
     fn ticket(&self, now: Nanos, wall: Unix) -> TicketState {
         match self.slot(now) {
             _ if now < self.unwritable_until => TicketState::Unknown,

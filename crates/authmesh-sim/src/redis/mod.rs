@@ -6,7 +6,8 @@
 //!
 //! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
 //! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A
-//! lease's `nonce` identifies its holder.
+//! lease's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and its *record* is its
+//! registration. An `Element` is a revocation in a table.
 
 mod channel;
 
@@ -40,13 +41,16 @@ pub enum Op {
     /// Append a statement to the log, and apply it to the revocation table or L2.
     Commit {
         statement: Statement,
+        /// A random value that identifies the new log entry.
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
         first_epoch: Incarnation,
         /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
         /// table.
         announced: bool,
+        /// The caller's wall clock.
         wall: Unix,
+        /// The encryption key.
         key: SealingKey,
     },
     /// Re-encrypt elements of the revocation table.
@@ -119,7 +123,7 @@ impl Op {
 #[derive(Debug, Clone)]
 pub struct LogSlice {
     pub head: Option<Head>,
-    /// The first entry.
+    /// The position of the oldest entry that the log still has.
     pub first: Option<Position>,
     /// The entries from the requested position on.
     pub entries: Vec<Rc<Entry>>,
@@ -154,6 +158,7 @@ pub enum Answer {
     Listed(bool),
     /// Whether the member already had a record, and the primary's wall clock.
     Registered(bool, Unix),
+    /// Whether the new epoch was appended.
     EpochStarted(bool),
     /// The call succeeded, and returns nothing.
     Done,
@@ -193,6 +198,7 @@ pub struct Shard {
     pub down_until: Nanos,
     /// By how many milliseconds the primary's clock is ahead.
     pub ahead: i64,
+    /// The maximum number of entries in a log.
     cap: usize,
 }
 
@@ -229,7 +235,7 @@ impl Shard {
         &self.states[channel.index()]
     }
 
-    /// The primary's clock, in milliseconds. `skipped` is the number of fast-forwarded seconds.
+    /// The primary's wall clock, in milliseconds. `skipped` is the number of seconds that the simulation has skipped.
     #[must_use]
     pub const fn millis(&self, now: Nanos, skipped: u64) -> u64 {
         ((START_TIME + skipped) as i64 * 1000 + (now / MS) as i64 + self.ahead) as u64
@@ -260,6 +266,7 @@ impl Shard {
             let state = &mut deposed.states[channel.index()];
             let (mut answer, effects) = state.run(op, script)?;
             if let Answer::Members(_, history_id) = &mut answer {
+                // The deposed primary still has the ID from before the failover.
                 *history_id = self.history_id - 1;
             }
             if !effects.is_empty() && !deposed.writes {
@@ -323,7 +330,7 @@ impl Shard {
         entries.collect()
     }
 
-    /// Like [`Shard::fail_over`], but the former primary keeps responding to its clients.
+    /// Like [`Shard::fail_over`], but the former primary keeps responding. With `writes`, it also accepts writes.
     pub fn take_over(&mut self, lose: usize, until: Nanos, writes: bool) -> Vec<Rc<Entry>> {
         let states = self.states.clone();
         let lost = self.fail_over(lose);

@@ -1,6 +1,7 @@
 //! The keys that sign access tokens. Each is in the JWKS before it signs, and until its last token has expired.
 //!
-//! Private keys are stored in the table, encrypted with the table's key ring. A process without the ring cannot sign.
+//! Private keys are stored in the database table of token records, encrypted (*sealed*) with the table's key ring
+//! (`Ring`). A process without the ring cannot sign.
 //! A key is *live* while it is in the JWKS, and its row gets an `ended_at` time when it is removed.
 
 mod claims;
@@ -97,6 +98,7 @@ pub(crate) struct SigningKeys {
     ring: Option<Arc<Ring>>,
     clock: Arc<TableClock>,
     issuer: String,
+    /// The algorithm for new keys.
     signature: Signature,
     cached: RwLock<Option<Arc<CachedKeys>>>,
 }
@@ -296,9 +298,9 @@ impl SigningKeys {
         document
     }
 
-    /// Switches to another key as soon as verifiers know it. The current key stays in the JWKS until its tokens have
-    /// expired. With `compromised`, the key with that `kid` leaves the JWKS immediately, and its successor signs from
-    /// now on. Returns `None` if no key has that `kid`.
+    /// Switches to another key, once that key has been in the JWKS long enough for verifiers to fetch it. The current
+    /// key stays in the JWKS until its tokens have expired. With `compromised`, the key with that `kid` leaves the JWKS
+    /// immediately, and its successor signs from now on. Returns `None` if no key has that `kid`.
     pub(crate) async fn rotate(&self, compromised: Option<&str>) -> Result<Option<Rotation>, Error> {
         let Some(ring) = &self.ring else {
             return Err(Error::Invalid(
@@ -327,7 +329,8 @@ impl SigningKeys {
             let mut signs_at = now;
             // `false` means that another node changed the keys first.
             let is_scheduled = match successor {
-                // The old key does not sign, so it needs no successor. Succeed, so the caller still notifies the nodes.
+                // The old key does not sign, so it needs no successor. This counts as a success, so that the caller
+                // still tells the other nodes about the key.
                 _ if old_key.row.ended_at.is_some() || !is_signer => true,
                 Some(successor) => {
                     signs_at = start_time(successor.row.created_at).min(successor.public.signs_at);

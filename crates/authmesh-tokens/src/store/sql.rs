@@ -34,7 +34,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default pool size. Ten nodes fit into PostgreSQL's default limit of 100 connections.
 const DEFAULT_POOL_SIZE: u32 = 8;
-/// The delay before a retry. There is none while the pool may still hold connections from before a database restart.
+/// The delay before a retry. It is skipped while the pool may still hold connections from before a database restart.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The table in a database. Cheap to clone.
@@ -95,7 +95,8 @@ impl Connection for SqliteConnection {}
 /// the outcome is unknown and the call fails.
 ///
 /// A connection can stay read-only after the database has become writable again, so it is replaced when it rejects a
-/// write. The form `(store, statement, has_changed)` is for writes, and `(store, statement)` is for reads.
+/// write. The form `(store, statement, has_changed)` is for writes, and `(store, statement)` is for reads. A statement
+/// that is safe to repeat passes a `has_changed` that is always true.
 macro_rules! run_statement {
     ($store:ident, $begin:expr, $statement:ident ( $($argument:expr),* ), $has_changed:expr) => {
         Box::pin(async move {
@@ -110,6 +111,7 @@ macro_rules! run_statement {
                             let bypasses_pooler = checkout.is_direct();
                             let connection = checkout.connection_with_timeout($store.timeout).await?;
                             let result = match bypasses_pooler {
+                                // Named prepared statements work only without a pooler.
                                 true => PgSession::named(connection).$statement($($argument),*).await,
                                 false => {
                                     let timeout = Some($store.timeout);
@@ -341,7 +343,7 @@ impl SqlStore {
         }
         let mut warnings = self.check_schema().await?;
         self.probe().await?;
-        // A limit of 0 deletes nothing.
+        // Tests the permission to delete rows (`sweep`). A limit of 0 deletes nothing.
         if let Err(error) = self.sweep(Sweep::Owner(""), 0).await {
             warnings.push(format!(
                 "nodes can delete neither old records nor those of a deleted user: {error}"
@@ -478,6 +480,7 @@ pub(crate) fn to_store_error(error: &sqlx::Error) -> StoreError {
                 StoreError::Refused(one_line(error))
             }
             sqlx::Error::Configuration(message) => StoreError::Refused(one_line(message)),
+            // `tls_in_words` rephrases TLS errors for operators.
             _ => StoreError::Unavailable(tls_in_words(&one_line(error))),
         };
     };

@@ -43,7 +43,7 @@ pub use unused::Unused;
 
 /// A session's revocation also covers tokens that are issued up to this many seconds later.
 const REVOCATION_LEAD_SECS: Unix = 240;
-/// A node rejects a revocation that covers tokens issued 5 minutes or more ahead of the node's clock.
+/// The limit for that lead: a node rejects a revocation whose cutoff is 5 minutes or more ahead of its own clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
 /// Limit on new single-use links and one-time codes for one owner (a user) and purpose (such as `reset`).
 const MAX_LINKS_PER_HOUR: u32 = 5;
@@ -222,6 +222,7 @@ impl Tokens {
         let (value, secret, key_id) = self.generate_secret(&new, row.id)?;
         row.secret = secret.to_bytes();
         if let Some(key_id) = key_id {
+            // Records which key of the key ring is needed to verify this token.
             row.data = with_json_field(&row.data, MAC_KEYS_FIELD, MacKeys::new(row.version, &[key_id]));
         }
         let is_rate_limited = matches!(new.token_type, TokenType::Link | TokenType::Code);
@@ -267,7 +268,8 @@ impl Tokens {
         Err(Error::TooMany { retry_after })
     }
 
-    /// Generates a token's value. Also returns the secret to store, and the ID of the key that made a MAC, if any.
+    /// Generates a token's value. Also returns what the table stores to verify the value (`Secret`). Codes and refresh
+    /// tokens use a MAC, so the third element is the ID of the key-ring key that computed it.
     fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
         let value_format = &self.0.table.brand;
         let with_digest = |kind| {
@@ -283,7 +285,8 @@ impl Tokens {
                 Ok((value, secret, Some(key_id)))
             }
             TokenType::Session => {
-                // Each refresh token has a random *tag*, and contains that of its predecessor, if it has one.
+                // Each refresh token contains its own random ID (*tag*) and that of its predecessor. The first token
+                // has no predecessor. The session's `Chain` tracks which tags are valid.
                 let tags = Tags {
                     parent: [0; 8],
                     own: random()?,

@@ -73,13 +73,14 @@ where
         // A layer that has admitted the request has left a `RequestScope` (not an OAuth scope) in its extensions.
         if RequestScope::of(&head).is_none() {
             let layer = AuthLayer::from_ref(state);
+            // The guard decides about requests. `try_admit` uses only the L1 cache, and `admit` handles a miss.
             let decision = match layer.guard().try_admit(&head) {
                 Some(decision) => decision,
                 None => layer.guard().admit(&head).await,
             };
             match decision {
                 Ok(admission) => {
-                    layer.guard().hide(&mut parts.headers); // Marks the headers with tokens as sensitive.
+                    layer.guard().hide(&mut parts.headers); // Keeps tokens out of the headers' `Debug` output.
                     parts.extensions.insert(admission.scope);
                 }
                 Err(rejection) => {

@@ -9,7 +9,7 @@ mod propagation;
 mod propagation {
     use http::HeaderMap;
 
-    /// Only runs `make`, because there is no trace to continue without the feature.
+    /// Only calls `make`. With the feature, the spans that `make` creates belong to the trace that the headers name.
     pub fn continued<T>(_: &HeaderMap, make: impl FnOnce() -> T) -> T {
         make()
     }

@@ -9,7 +9,7 @@ use authmesh_proto::time::Moment;
 
 use super::calls::MAX_ERROR_AGE;
 
-/// Failures count once they span this time, so that a single timeout does not make the node report itself as degraded.
+/// Failures are reported once they have lasted this long, so that a single timeout does not count as a problem.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 
 /// Commits that keep failing.
@@ -27,7 +27,7 @@ pub(super) struct FailingCommits(BTreeMap<ChannelId, ChannelFailure>);
 
 #[derive(Debug)]
 struct ChannelFailure {
-    /// The statement that failed first. The failure lasts until this statement is committed.
+    /// The ID of the statement that failed first. The failure lasts until this statement is committed.
     statement: StatementName,
     first_at: Moment,
     last_at: Moment,
@@ -35,6 +35,7 @@ struct ChannelFailure {
 }
 
 impl ChannelFailure {
+    /// Whether the commit is still being retried. Otherwise the node has given it up, and the failure is ignored.
     fn is_current(&self, now: Moment) -> bool {
         now.since(self.last_at) < MAX_ERROR_AGE
     }

@@ -27,7 +27,7 @@ pub(crate) enum ChannelEvent {
     Damaged,
     /// A log entry could not be decrypted or parsed.
     Refused,
-    /// This node lacks the key, or does not know the wire version, of some of the channel's data.
+    /// Some of the channel's data has an encryption key or a format version that this node does not know.
     Foreign,
     /// The table has entries that were not written with the cluster's keys.
     Garbage,
@@ -39,6 +39,7 @@ pub(crate) enum ChannelEvent {
 enum SummaryKind {
     /// Redis restarted, failed over, or was emptied.
     Repair,
+    /// Any other event. Each has a summary of its own.
     Other(ChannelEvent),
 }
 
@@ -114,7 +115,7 @@ impl RepairSummaries {
             if is_shutdown || (is_complete && now >= pending.next_summary_at) {
                 pending.first_event_at = None;
                 pending.next_summary_at = match kind {
-                    // Each restart has its own summary.
+                    // No minimum interval, so that each restart of Redis gets its own summary.
                     SummaryKind::Repair => now,
                     SummaryKind::Other(_) => now.plus(MIN_SUMMARY_INTERVAL),
                 };

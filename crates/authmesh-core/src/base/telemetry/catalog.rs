@@ -1,6 +1,8 @@
 //! The table of all metrics. In their names, a *mark* is a revocation, a *drop* the invalidation of a cache key, a
 //! *statement* either of them, a *bell* a pub/sub message, and *unopened* means that decryption failed. An issuer is
-//! *learned* if it was not configured, but matched the URL template of a multi-tenant provider.
+//! *learned* if it was not configured, but matched the URL template of a multi-tenant provider. *Voided* means
+//! invalidated, and `could_not_ask` that the provider was unavailable. An *epoch* is a stretch of a log without lost
+//! writes, and the *head* of a log is its last entry.
 //!
 //! Names follow the conventions of OpenTelemetry: a name does not contain the unit, no name is a prefix of another, and
 //! times are in seconds. Prometheus adds the unit and `_total`. `docs/metrics.md` is made from this table, and a test

@@ -1,5 +1,5 @@
-//! Summaries of cached values: a digest and the time of the fill (`Held`, on the wire). The observer, a background
-//! check, compares them to find nodes with different values.
+//! Summaries of cached values: a digest, and the time at which the value was loaded. Nodes exchange them as `Held`. The
+//! observer, a background check, compares them to find nodes with different values.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use crate::base::limits;
 use crate::cluster::node::Node;
 
 impl CacheState {
+    /// Summarizes a value for L1. `renews` says that the namespace refreshes its values before they expire.
     pub(super) fn summarize(&self, name: &EntryName, prepared: &PreparedValue) -> EntrySummary {
         EntrySummary {
             digest: self.caches.values.digest(name, &prepared.encoded),
@@ -32,7 +33,8 @@ pub(crate) async fn summarize_l2(
     name: &EntryName,
     namespace_tag: ScopeId,
 ) -> Option<Held> {
-    // A placeholder: `name` already includes the real namespace, and the longest lifetime rejects no value as too old.
+    // A placeholder is enough, because `name` is a hash that includes the real namespace. With the longest allowed
+    // lifetime, the read rejects no value as too old.
     let namespace = Namespace::new("").lifetime(limits::ENTRY_LIFETIME);
     let reader = CacheState::new(node, caches, namespace, namespace_tag);
     match reader.read_record(name).await {
@@ -49,6 +51,7 @@ pub(crate) async fn summarize_l2(
 pub(crate) struct ValueDigester(HighwayHasher);
 
 impl ValueDigester {
+    /// Derives the 256-bit key from two 128-bit digests of `namer`, the keyed hash that is based on the key ring.
     pub(crate) fn new(namer: &Namer) -> Self {
         let mut words = [0; 4];
         for (pair, label) in words

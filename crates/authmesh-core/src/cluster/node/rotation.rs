@@ -1,5 +1,5 @@
 //! Re-encrypts the revocation tables with the first key of the key ring when the ring changes, so that the other keys
-//! can be removed. The ring also has a *naming key* for keyed hashes, which never changes.
+//! can be removed. To *seal* is to encrypt. The ring also has a *naming key* for keyed hashes, which never changes.
 //!
 //! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations (*marks*). A
 //! running node has every revocation, so it can re-encrypt even elements whose key was removed. See
@@ -27,8 +27,8 @@ use crate::ports::StoredMark;
 /// Twice the 16 keys that a ring can have.
 const MAX_RETIRED_KEYS: usize = 32;
 const RESEAL_BATCH_SIZE: usize = 128;
-/// The size of a table at the default limit of 1,000,000 revocations. After re-encrypting such a table, the node pauses
-/// for a whole *audit period*: the interval of its routine table checks.
+/// The size of one channel's table at the default limit of 1,000,000 revocations in total. After re-encrypting such a
+/// table, the node pauses for a whole *audit period*: the interval of its routine table checks.
 const FULL_TABLE_LEN: u32 = 16_000;
 /// The pause after a small table is the audit period divided by this.
 const MIN_PAUSE_DIVISOR: u32 = 100;
@@ -110,6 +110,7 @@ impl Node {
     /// Records that a table has an element that this node can neither decrypt nor match to a revocation that it has.
     pub(super) fn on_table_unreadable(&self, channel: ChannelId, key: Option<SealKeyId>) {
         self.rotation.state.lock().unreadable.insert(channel, key);
+        // The element proves that revocations exist, so the node must not start to serve without them.
         self.machine().expect_revocations();
     }
 
@@ -194,12 +195,14 @@ fn pause_after(table_len: usize, audit_period: Duration) -> Duration {
 /// Re-encrypts a table's elements with the ring's first key. Returns the number of elements in the table, or `None` if
 /// a call failed or an element has to be retried later.
 async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
+    // `load_unproven` also reads from a Redis that currently rejects writes.
     let (table, _) = call_log(node, "load", node.ports.log.load_unproven(channel, None)).await?;
     let table_len = table.marks.len();
     let current_key = node.codec.sealer().key_ids().next();
     let mut outdated = table.marks;
     outdated.retain(|stored| key_of(Kind::Mark, &stored.sealed).ok() != current_key);
-    // *Lifetime guarantees* are elements that record how long revocations live. Unreadable ones are retried later.
+    // *Lifetime guarantees* are special elements that record how long revocations live. If one of them cannot be read,
+    // the table is retried later. Other unreadable elements are skipped.
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
     let is_guarantee = |stored: &StoredMark| stored.field.starts_with(guarantee_scope.as_bytes());
     let needs_retry = outdated
@@ -238,8 +241,8 @@ pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
     }
 }
 
-/// Invalidates the channel, which starts a new epoch. No node then reads these entries, or needs their key. If the
-/// entries are too recent, the next audit retries.
+/// Makes the old key of log-only entries unnecessary, since a log cannot be re-encrypted. Invalidating the channel
+/// starts a new epoch, after which no node reads these entries. If they are too recent, the next audit retries.
 fn retire_log_only_entries(node: &Node, channel: ChannelId, entries: Vec<LogEntry>) {
     let newest = entries.iter().map(|entry| entry.head.position.id.millis).max();
     let age = newest.map(|at| Duration::from_secs(node.now().wall).saturating_sub(Duration::from_millis(at)));

@@ -1,14 +1,15 @@
-//! The wall clock of the server where the nodes register, normally Redis. Every node compares its own clock with it.
+//! The *shared clock*: the wall clock of Redis, which a node reads whenever it renews its registration there. Every
+//! node compares its own clock with it.
 
 use std::time::Duration;
 
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::Mutex;
 
-/// The smallest difference between the clocks that is logged, in seconds. Rounding causes smaller ones.
+/// The smallest difference between the clocks that is logged, in seconds. Smaller ones can come from rounding.
 const MIN_REPORTED_OFFSET: u64 = 5;
 
-/// The last reading of that *shared clock*, extrapolated with the monotonic clock (`now.boot`).
+/// The last reading of the shared clock, extrapolated with this node's monotonic clock (`now.boot`).
 #[derive(Debug, Default)]
 pub(crate) struct SharedClock(Mutex<ClockState>);
 

@@ -2,7 +2,8 @@
 //!
 //! A round compares a random sample of L1 with the node's revocations, L2 and other nodes (members). It also compares
 //! the revocations with Redis and other members. Differences are normal while an update propagates, so they only count
-//! if they last for `Observation::settle`. The observer repairs nothing, and reports only keyed hashes.
+//! if they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
+//! hashes.
 
 mod answer;
 mod level2;
@@ -84,6 +85,7 @@ impl Observation {
 
     /// Clamps the settings to their limits. This also raises the default `settle` of zero to the minimum.
     fn bounded(mut self, node: &Node) -> Self {
+        // The settings for reading the revocation log.
         let follower = node.machine().config().follower;
         self.sample = self.sample.min(1000);
         self.peers = self.peers.min(16);
@@ -134,8 +136,8 @@ impl Observer {
         round.await.unwrap_or(Err(ObserveError::ShutDown))
     }
 
-    /// Runs a round at this interval until the node shuts down. The interval varies by a quarter, so that nodes do not
-    /// synchronize.
+    /// Runs a round at this interval until the node shuts down. The interval varies by up to 25 % either way, so that
+    /// nodes do not synchronize.
     pub(crate) async fn keep_observing(self: Arc<Self>, interval: Duration) {
         let node = &self.shared.node;
         loop {

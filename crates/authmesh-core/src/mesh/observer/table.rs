@@ -17,9 +17,11 @@ use crate::cluster::node::{Node, compare_table};
 /// A revocation that one side lacks. If its times change between two comparisons, it counts as a different one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MissingRevocation {
-    /// Whether this node or Redis lacks the revocation.
+    /// Whether this node (`Here`) or Redis (`There`) lacks the revocation.
     lacks: Lacks,
+    /// What is revoked, as a keyed hash.
     key: MarkKey,
+    /// The revocation covers tokens that were issued up to this time.
     not_before: Unix,
     expires: Unix,
 }
@@ -30,6 +32,7 @@ pub(super) struct TableMismatch {
     missing: Option<(MissingRevocation, Unix)>,
 }
 
+/// Compares up to `sample_size` random channels, and returns the suspects. Counts the compared channels in `checked`.
 pub(super) async fn compare(
     node: &Arc<Node>,
     sample_size: usize,
@@ -41,7 +44,6 @@ pub(super) async fn compare(
         return Vec::new();
     }
     let mut suspects = Vec::new();
-    // Picks random channels, by reservoir sampling.
     for channel in reservoir(sample_size, u64::from_le_bytes(node.random()), ChannelId::all()) {
         // Skip a channel that this node is resynchronizing, which reloads its table anyway.
         if node.machine().follower().settled(channel).is_none() {
@@ -58,6 +60,7 @@ pub(super) async fn compare(
     suspects
 }
 
+/// Returns `None` if the table cannot be read.
 async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMismatch>> {
     let differences = compare_table(node, channel).await?;
     // `whole`: the table in Redis agrees with its log.
@@ -81,6 +84,7 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
 }
 
+/// Compares again, and keeps only the suspects that still differ.
 pub(super) async fn recheck(node: &Arc<Node>, suspects: &mut Vec<TableMismatch>) {
     let mut by_channel: BTreeMap<ChannelId, BTreeSet<Option<MissingRevocation>>> = BTreeMap::new();
     for suspect in suspects.drain(..) {
@@ -100,6 +104,7 @@ pub(super) async fn recheck(node: &Arc<Node>, suspects: &mut Vec<TableMismatch>)
 }
 
 impl TableMismatch {
+    /// Describes the difference for the report. `seconds_tracked` is the time for which it has been observed.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let created_at = self.missing.as_ref().map(|(_, at)| *at);
         let age = created_at.map_or(0, |at| node.now().wall.saturating_sub(at));

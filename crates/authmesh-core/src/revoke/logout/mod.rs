@@ -1,6 +1,6 @@
 //! OpenID Connect Back-Channel Logout 1.0: an issuer ends one session, or all sessions of a subject.
 //!
-//! The revocation depends only on the logout token: its target on `iss` and `sid` (else `sub`), and its times on `iat`.
+//! The revocation depends only on the logout token: `iss` and `sid` (else `sub`) give its target, and `iat` its times.
 //! So a replay to any node makes the same revocation again and changes nothing, and nodes need not remember tokens.
 
 mod error;
@@ -67,10 +67,12 @@ impl Revoker {
             self.warn_if_ineffective(&issuer, &logout);
         }
         let audit_id = logout.value.to_string();
-        let mark = self.logout_mark(&issuer, logout);
-        let receipt = PendingReceipt::new(issuer.url.to_string(), Some(audit_id), &mark, false);
+        let revocation = self.logout_revocation(&issuer, logout);
+        // Only revocations of single tokens are ever collapsed into a revocation of their subject.
+        let is_collapsed = false;
+        let receipt = PendingReceipt::new(issuer.url.to_string(), Some(audit_id), &revocation, is_collapsed);
         // A replayed logout token submits nothing, and waits for the earlier revocation.
-        let submitted = self.node().submit_once(mark)?;
+        let submitted = self.node().submit_once(revocation)?;
         if submitted.is_new() {
             receipt.log();
         }
@@ -111,10 +113,11 @@ impl Revoker {
     }
 
     /// Builds the revocation (`Mark`) for a logout. Apart from its expiry, it depends only on the token.
-    fn logout_mark(&self, issuer: &Issuer, logout: token::Logout) -> Mark {
+    fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Mark {
         let node = self.node();
-        let namer = &node.codec.namer;
-        let scope = namer.scope(logout.kind, &issuer.url, logout.value.as_bytes());
+        // The *scope* is the keyed hash that the revocation stores instead of the session's or subject's ID.
+        let keyed_hasher = &node.codec.namer;
+        let scope = keyed_hasher.scope(logout.kind, &issuer.url, logout.value.as_bytes());
         let why = match logout.kind {
             ScopeKind::Session => "the issuer ended the session",
             _ => "the issuer ended every session of the subject",
@@ -159,7 +162,7 @@ impl Revoker {
         }
         let typ = jws.header().typ();
         let check = || token::check(logout_rules, rules, typ, self.node().now().wall, &payload);
-        // Do not add a new issuer, which matches a URL pattern, for a token whose claims are invalid anyway.
+        // An issuer that matches a URL pattern is added (*learned*) on first use, but only if the claims are valid.
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
         let key = check_signature(&keys, &jws, algorithms)?;

@@ -1,5 +1,6 @@
 //! The targets of revocations. Each resolves to a [`Scope`], the keyed hash that a revocation stores instead of the
-//! revoked ID. *Token records* are the sessions and API keys that `authmesh-tokens` keeps in a database.
+//! revoked ID. It is unrelated to OAuth scopes. *Token records* are the sessions and API keys that `authmesh-tokens`
+//! keeps in a database.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +65,7 @@ pub struct Target(pub(super) TargetKind);
 
 #[derive(Clone)]
 pub(super) enum TargetKind {
-    /// The kind, the issuer and the value.
+    /// The kind of ID, the issuer, and the ID in exactly this spelling. The ID is empty for a whole issuer.
     Scope(ScopeKind, String, String),
     /// Like `Scope`, for every form (spelling) of the value: as given, unquoted and percent-decoded.
     AnyForm(ScopeKind, String, String),
@@ -172,6 +173,7 @@ impl SigningKey {
             KeyName::Kid(kid) => {
                 let shared = &revoker.verifier.shared;
                 let issuer = shared.issuer(&self.issuer);
+                // An issuer that only matches a URL template is *learned* (added) when its first token arrives.
                 if issuer.is_none() && shared.find_issuer(&self.issuer).is_some() {
                     return Err(RevokeError::UnknownKey(
                         "this node has not learned the issuer yet, so it has no JWKS for it; identify the key by its thumbprint",
@@ -268,15 +270,16 @@ impl Token {
                 )
             }
         };
-        // Many revocations of single tokens can *collapse* into one of their subject. Not if the issuer's tokens can
-        // lack `iat`, because a revocation of the subject would also cover all such tokens in the future.
+        // Many revocations of single tokens can *collapse* into one revocation of their subject. That is ruled out if
+        // the issuer's tokens can lack `iat`, because it would also cover all such tokens in the future.
         let collapsible = subject.as_ref().zip(issued_at);
         let collapsible = collapsible.filter(|_| !verifier.accepts_without_issued_at(&issuer));
-        // Nor for an API key. A key outlives any revocation, so the revocation must identify the one record to revoke.
+        // It is also ruled out for an API key, which outlives any revocation. The key's record in the database must be
+        // revoked too, so the revocation has to identify that one record.
         let collapsible = collapsible.filter(|_| !issuer.ends_with(API_KEYS_SUFFIX));
-        let namer = &revoker.node().codec.namer;
+        let keyed_hasher = &revoker.node().codec.namer;
         let token_subject = collapsible.map(|(subject, issued_at)| TokenSubject {
-            subject: namer.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
+            subject: keyed_hasher.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
             issued_at,
         });
         Ok(VerifiedToken {
@@ -329,7 +332,7 @@ pub(crate) struct Scope {
     pub(crate) id: ScopeId,
     /// Set for a single token whose revocation may be replaced by a revocation of its subject.
     pub(super) token_subject: Option<TokenSubject>,
-    /// What a token must also match.
+    /// For a combination of two targets: the second scope, which a token must also match.
     pub(super) only: Option<(ScopeKind, ScopeId)>,
     /// The issuers and JSON pointers of the claims that the target uses.
     pub(super) claims: Vec<ClaimPlace>,
@@ -338,9 +341,10 @@ pub(crate) struct Scope {
 const BAD_LENGTH: RevokeError = RevokeError::BadValue("the value to revoke must have 1 to 1,024 bytes");
 
 impl Target {
-    /// One target for each form of its IDs. The first one has the IDs as they were given.
+    /// One target for each form (spelling) of its IDs. The first one has the IDs as they were given.
     pub(super) fn forms(&self) -> Result<Vec<Self>, RevokeError> {
         let forms: Vec<_> = match &self.0 {
+            // `bare` strips surrounding quotation marks and white space.
             TargetKind::AnyForm(_, _, value) if bare(value).is_empty() => Vec::new(),
             TargetKind::AnyForm(_, _, value) if id::is_token(value) => {
                 return Err(RevokeError::BadValue("the ID is a whole token: revoke it as a token"));
@@ -370,7 +374,7 @@ impl Target {
         Ok(scopes)
     }
 
-    /// Finds the scope of one form. Verifies the token that it names, which may fetch keys.
+    /// Finds the scope of one form. If the target is a token, verifies it, which may fetch a JWKS.
     async fn resolve(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
         let mut token_subject = None;
         let (kind, issuer, value, audit_id) = match &self.0 {
@@ -395,7 +399,7 @@ impl Target {
         Ok(Scope { token_subject, ..scope })
     }
 
-    /// A warning if the target probably matches no token.
+    /// A warning if the target probably matches no token, because its ID does not look like those in recent tokens.
     pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
         let formats = &revoker.verifier.shared.id_formats;
         match &self.0 {

@@ -40,7 +40,8 @@ pub(crate) struct Claims {
     pub(crate) jwt_id: Option<Box<str>>,
     pub(crate) scopes: Box<[Box<str>]>,
     /// Further IDs by which a revocation can match the token, each with its kind (`ScopeKind`, not an OAuth scope).
-    /// They are standard claims, such as `sub`, that the rules replace with another claim, and `Rules::also_subject`.
+    /// If the rules read an ID from a custom claim, the value of the standard claim (such as `sub`) is kept here. So is
+    /// the user's second ID, from the claim that `Rules::also_subject` names.
     pub(crate) other_ids: Vec<(ScopeKind, Box<str>)>,
     pub(crate) issued_at: Option<Unix>,
     pub(crate) expires_at: Unix,
@@ -102,7 +103,8 @@ pub(crate) fn check(
         return Err(VerifyError::WrongType);
     }
     let binding = match Binding::from_claims(claims) {
-        // Under this rule, a component in front of the service checks the proof, and may support more bindings.
+        // With `bound_as_bearer`, a component in front of the service checks the proof of possession. It may support
+        // kinds of `cnf` that this code does not.
         Err(_) if rules.bound_as_bearer => None,
         binding => binding?,
     };

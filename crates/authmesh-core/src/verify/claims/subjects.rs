@@ -1,5 +1,5 @@
-//! Remembers at which issuers this node has accepted tokens of a subject. A sign-out at one issuer can then warn about
-//! the others. Only keyed hashes are stored.
+//! Remembers at which issuers this node has accepted tokens of a subject. When the subject is revoked at one issuer,
+//! the node can then warn that it also has tokens from other issuers. Only keyed hashes are stored.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -44,7 +44,7 @@ pub(crate) enum GateError {
 pub(crate) struct CallPermit {
     lane: Arc<Lane>,
     other_lane: Arc<Lane>,
-    is_known: bool,
+    is_known_token: bool,
     /// Whether this is the one test request that an open breaker lets through, and its result is not reported yet.
     is_probe: bool,
     _permit: OwnedSemaphorePermit,
@@ -74,8 +74,8 @@ impl Gate {
     /// Waits for a permit, if there is room in the queue. `now` is called again after the wait.
     ///
     /// Cancel safety: if the future is dropped, no permit is taken.
-    pub(crate) async fn enter(&self, is_known: bool, now: impl Fn() -> Moment) -> Result<CallPermit, GateError> {
-        let (lane, other_lane) = if is_known {
+    pub(crate) async fn enter(&self, is_known_token: bool, now: impl Fn() -> Moment) -> Result<CallPermit, GateError> {
+        let (lane, other_lane) = if is_known_token {
             (&self.known_tokens, &self.unknown_tokens)
         } else {
             (&self.unknown_tokens, &self.known_tokens)
@@ -96,7 +96,7 @@ impl Gate {
         Ok(CallPermit {
             lane: Arc::clone(lane),
             other_lane: Arc::clone(other_lane),
-            is_known,
+            is_known_token,
             is_probe,
             _permit: permit,
         })
@@ -146,11 +146,12 @@ impl CallPermit {
         self.other_lane.breaker.lock().succeeded();
     }
 
+    /// Records a failed request. `jitter` is a random number for the breaker's backoff.
     pub(crate) fn failed(mut self, error: &UpstreamError, now: Moment, jitter: u32) {
         let is_probe = std::mem::take(&mut self.is_probe);
         let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
         record(&self.lane, is_probe);
-        if self.is_known {
+        if self.is_known_token {
             // The token is known, so an invalid token cannot be the cause. The failure counts for both lanes.
             record(&self.other_lane, false);
         }

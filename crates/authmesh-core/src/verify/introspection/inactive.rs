@@ -12,7 +12,8 @@ use crate::cluster::l1::FirstWordHasher;
 
 pub(crate) struct InactiveTokens {
     lifetime: Duration,
-    /// By the token's keyed hash: when the provider was called, and the token's invalidation version at that time.
+    /// By the token's keyed hash: when the provider was called, and the token's invalidation version at that time. An
+    /// invalidation increments that version, and the entry is ignored from then on.
     tokens: Cache<EntryName, (Moment, Stamp), FirstWordHasher>,
 }
 
@@ -45,7 +46,7 @@ impl InactiveTokens {
         self.tokens.get(name).map(|(asked_at, _)| asked_at)
     }
 
-    /// `stamp` is the token's invalidation version. The cached result is ignored once that version has changed.
+    /// `stamp` is the token's invalidation version.
     pub(crate) fn add(&self, name: EntryName, asked_at: Moment, stamp: Stamp) {
         if !self.lifetime.is_zero() {
             self.tokens.insert(name, (asked_at, stamp));

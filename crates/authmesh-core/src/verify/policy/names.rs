@@ -30,7 +30,7 @@ impl ClaimNames {
     /// Parses and validates a name and a JSON pointer, such as `tenant=/org_id`.
     ///
     /// # Errors
-    /// A description of the problem, worded to follow the input in an error message.
+    /// A phrase such as "is too long", which the caller appends to the invalid input to form a message.
     pub fn parse(text: &str) -> Result<(&str, &str), &'static str> {
         let parts = text.split_once('=');
         let (name, pointer) = parts.ok_or("has no \"=\": write a name and a JSON pointer, as in \"tenant=/org_id\"")?;

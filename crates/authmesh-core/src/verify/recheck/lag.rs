@@ -8,7 +8,7 @@ use authmesh_proto::time::Moment;
 /// The gauge covers the current period and the one before it.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// The longest recent delay of a recheck. It takes no lock, because every request updates it during an outage.
+/// The longest recent delay of a recheck. It takes no lock, because every request updates it in a provider outage.
 #[derive(Debug, Default)]
 pub(crate) struct LagGauge {
     /// For even and odd periods: the period's number (upper 32 bits) and its longest delay in seconds (lower 32 bits).
@@ -22,6 +22,7 @@ impl LagGauge {
         // At least 1, so that 0 means no delay at all.
         let seconds = delay.as_secs().saturating_add(1).min(u32::MAX.into());
         let (slot, value) = (&self.periods[usize::from(period % 2 == 1)], period << 32 | seconds);
+        // A newer period always gives a larger value, so it replaces the old one. The load avoids needless writes.
         if slot.load(Ordering::Relaxed) < value {
             slot.fetch_max(value, Ordering::Relaxed);
         }

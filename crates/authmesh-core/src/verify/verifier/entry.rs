@@ -15,12 +15,12 @@ use crate::verify::verdict::Verdict;
 /// A verdict in L1, with everything that a hit checks.
 #[derive(Debug)]
 pub(crate) struct VerdictEntry {
-    /// The entry's key and bookkeeping in L1.
+    /// The entry's cache key and bookkeeping in L1, which calls its entries *rows*.
     pub(crate) state: RowState,
     pub(crate) verdict: Arc<Verdict>,
     pub(crate) source: VerdictSource,
-    /// Two versions, read before the verification: that of this entry, and one that all verdicts share. An invalidation
-    /// increments one of them, which makes the entry unusable.
+    /// The values that two invalidation counters had before the verification: the counter for this entry, and one that
+    /// all verdicts share. An invalidation increments a counter, which makes the entry unusable.
     pub(crate) stamps: [Stamp; 2],
     /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
@@ -45,9 +45,9 @@ pub(crate) enum VerdictSource {
 }
 
 impl VerdictSource {
-    /// Whether the JWKS is trusted and unchanged since `edition`, or the provider's response is still fresh.
-    pub(crate) fn is_valid(&self, edition: u64, now: Moment) -> bool {
-        let has_same_keys = |issuer: &Issuer| issuer.is_trusted(now) && issuer.edition() == edition;
+    /// Whether the JWKS is trusted and still has `jwks_version`, or the provider's response is still fresh.
+    pub(crate) fn is_valid(&self, jwks_version: u64, now: Moment) -> bool {
+        let has_same_keys = |issuer: &Issuer| issuer.is_trusted(now) && issuer.edition() == jwks_version;
         match self {
             Self::Keys(issuer) => has_same_keys(issuer),
             Self::Rechecked(state) => has_same_keys(&state.issuer),
@@ -62,12 +62,12 @@ impl Row for VerdictEntry {
     }
 
     fn bytes(&self) -> usize {
-        let source = match &self.source {
+        let source_bytes = match &self.source {
             VerdictSource::Keys(_) => 0,
             VerdictSource::Provider(_) => allocated(ARC_BYTES + size_of::<ProviderState>()),
             VerdictSource::Rechecked(_) => allocated(ARC_BYTES + size_of::<RecheckState>()),
         };
-        allocated(ARC_BYTES + size_of::<Self>()) + source + self.verdict.bytes()
+        allocated(ARC_BYTES + size_of::<Self>()) + source_bytes + self.verdict.bytes()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Keeps a token's result for reuse within one request. Each use checks the result again, so that a revocation between
-//! two uses takes effect. An *answer* is a verdict, with how it was obtained. `Ended` says why it is no longer valid.
+//! two uses takes effect. An *answer* is a verdict, with how it was obtained: its `level` is L1, L2 or `Source` (just
+//! verified). `Ended` says why an answer is no longer valid. `when_blind` says whether a blind node may serve it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -128,7 +129,7 @@ impl Verifier {
     /// token or policy, or is too old: verify the token again in that case. The proof for a bound token can be reused
     /// in the same request ([`Presentation::within`](crate::possession::Presentation::within)).
     ///
-    /// A verifier that checks at every call ([`Verifier::max_age`]) accepts an answer from the last second.
+    /// A token that was verified within the last second is not too old, even if [`Verifier::max_age`] is zero.
     ///
     /// # Errors
     /// As [`Kept::judge`], under this verifier's rule for blindness.
@@ -144,6 +145,7 @@ impl Verifier {
     /// # Errors
     /// The token is revoked or expired, its key is not trusted, or the node is blind.
     pub fn recall_of_policy(&self, kept: &Kept) -> Option<Result<Answer, VerifyError>> {
+        // The fingerprint is a hash of the verification rules.
         if kept.policy.fingerprint != self.policy.fingerprint {
             return None;
         }
@@ -152,8 +154,8 @@ impl Verifier {
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
         }
-        // If the provider also confirms the token (a recheck), `age` only dates the signature check. The confirmation
-        // may be older than this verifier allows.
+        // If the provider also confirms the token (a recheck), `age` is only that of the signature check. The
+        // confirmation may be older than this verifier allows, if the verifier that kept the answer was less strict.
         if self.max_age < kept.max_age
             && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())
             && self.max_age < rechecker.lifetime()

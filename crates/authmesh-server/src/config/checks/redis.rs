@@ -25,6 +25,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
     let urls = settings.list("redis.url");
     let Some(first) = urls.first() else {
         let message = "is set, but redis.url is not: set redis.url, or remove this setting.";
+        // Reports the other settings of the section `[redis]` that are set.
         reject_if_set(settings, "redis.url", message, problems);
         if settings.flag("danger.any_eviction_policy") {
             let message = "has no effect without Redis: remove it.";
@@ -80,7 +81,7 @@ pub(crate) fn check_password(
     }
     match read_password(path) {
         Err(message) => problems.push(location, setting, message),
-        // `bare` strips the characters that the warning lists.
+        // `bare` strips surrounding spaces, quotation marks and invisible characters.
         Ok(password) if bare(password.expose()) != password.expose() => warnings.push(
             location,
             setting,

@@ -16,6 +16,7 @@ pub(crate) fn covers(prefix: &str, path: &[u8], ignore_case: bool) -> bool {
     })
 }
 
+/// Checks every route. `problems` make the configuration invalid, and `warnings` do not.
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     for index in 0..settings.count("routes") {
         check_public(settings, index, problems);
@@ -57,7 +58,7 @@ fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
         let has_value = match settings.value(&key) {
             Some(Value::List(items)) => !items.is_empty(),
             Some(Value::Bool(is_on)) => *is_on,
-            // A public route always serves, so only an explicit "deny" contradicts it. An inherited one is ignored.
+            // A public route always serves, so only its own "deny" contradicts it, not one from `[cluster]`.
             Some(Value::WhenBlind(rule)) => *rule == WhenBlind::Deny && settings.is_set(&key),
             Some(_) => true,
             None => false,
@@ -81,7 +82,7 @@ fn check_when_blind(settings: &ValueMap, index: usize, problems: &mut Diagnostic
     }
 }
 
-/// The audiences of all issuers. `None` if any audience is accepted, or a list is invalid.
+/// The audiences of all issuers. `None` if an issuer's list is empty (it accepts every audience) or invalid.
 pub(crate) fn audiences(settings: &ValueMap) -> Option<BTreeSet<&String>> {
     let mut all_audiences = BTreeSet::new();
     for issuer in 0..settings.count("issuers") {

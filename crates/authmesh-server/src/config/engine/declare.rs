@@ -6,8 +6,8 @@ use crate::config::base::problem::ConfigProblem;
 
 /// A part of the typed configuration that is filled from settings.
 pub(crate) trait FromSettings: Sized {
-    /// `index` is the index of a repeated section, and 0 for other sections. Fails if the value of a setting was
-    /// rejected or does not match the type of its field.
+    /// `index` selects one of a repeated section, such as `issuers[2]`, and is 0 for other sections. Fails if the value
+    /// of a setting was rejected or does not match the type of its field.
     fn from_settings(settings: &ValueMap, index: usize) -> Result<Self, ConfigProblem>;
 }
 

@@ -28,7 +28,7 @@ use crate::serve::base::credential::{Credential, bearer};
 use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::observe::telemetry::requests::traced;
 
-/// Equal to the size limit of the L2 (Redis) cache.
+/// Equal to the limit for one value in the L2 (Redis) cache.
 const MAX_VALUE_BYTES: usize = 256 << 10;
 /// Bounds the memory of namespaces, which are never freed.
 const MAX_NAMESPACES: usize = 1024;
@@ -201,11 +201,11 @@ async fn write(
             "the value is not valid JSON. To store a string, enclose it in double quotes",
         )
     })?;
-    let load = Load::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
-    let load = options.tags.into_iter().fold(load, Load::tag);
+    let entry = Load::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
+    let entry = options.tags.into_iter().fold(entry, Load::tag);
     match headers.get(IF_NONE_MATCH).map(HeaderValue::as_bytes) {
-        None => cache.insert(key, load).await?,
-        Some(b"*") if cache.insert_if_absent(key, load).await? => {}
+        None => cache.insert(key, entry).await?,
+        Some(b"*") if cache.insert_if_absent(key, entry).await? => {}
         Some(b"*") => return Ok(StatusCode::PRECONDITION_FAILED),
         Some(_) => {
             return Err(Problem::new(
@@ -220,7 +220,8 @@ async fn write(
 async fn remove(State(app): SharedState, path: EntryPath) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
     let is_committed = cache.remove(&key).await?;
-    // The key may also name a counter. If Redis is unavailable, the response says not committed, so the caller retries.
+    // The key may also name a counter, which `reset` deletes. If Redis is unavailable, the response says that the
+    // change is not committed, so the caller retries.
     let is_reset = cache.reset(&key).await.is_ok() || app.mesh.health().redis == RedisHealth::NotUsed;
     Ok(Json(json!(ChangeResult::new(is_committed && is_reset))))
 }

@@ -93,6 +93,7 @@ async fn bind_admin(
     match bind(address).await {
         Ok(listener) => Ok(Some((listener, access))),
         Err(error) if is_optional => {
+            // The error ends in "choose another address", which this message continues.
             tracing::warn!(target: "authmesh::serve", "the admin API is disabled: {error} with admin.listen");
             Ok(None)
         }
@@ -116,7 +117,7 @@ pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ServeError>
     })
 }
 
-/// Has no full stop, so that a caller can continue the sentence with the setting's name.
+/// The advice does not end with a period, so that a caller can continue the sentence with the setting's name.
 const fn bind_advice(error: ErrorKind) -> &'static str {
     match error {
         ErrorKind::AddrInUse => "Stop the process that uses this address, or choose another address",

@@ -32,10 +32,11 @@ impl<T: Bus + ?Sized> Faulty<T> {
         forward: impl Fn() -> BoxFuture<'a, Result<BusStream, PortError>> + Send + Sync + 'a,
     ) -> Result<BusStream, PortError> {
         let notifications = self.faults.request(Call::Subscribe, forward).await?;
+        // Tells the stream how to match a notification against the configured faults, and how to duplicate it.
         let kind = MessageKind {
             to_call: |notification: &BusEvent| Call::Bell(notification.clone()),
             copy: |notification| Some(notification.clone()),
-            // A fault delivers this instead of the notification. It means that notifications may have been lost.
+            // A fault can deliver `Broken` instead of the notification. It means that notifications may have been lost.
             replacement: || Some(BusEvent::Broken),
         };
         Ok(Box::pin(FaultyStream::new(notifications, self.faults.clone(), kind)))

@@ -14,6 +14,7 @@ use crate::cluster::node::Node;
 use crate::ports::{FetchedBody, KeyFetch, UpstreamError, UpstreamFault};
 
 pub(super) struct JwksResponse {
+    /// The keys (`set`), and the JWKS in the form that nodes exchange (`shared`).
     pub(super) parsed: ParsedJwks,
     pub(super) sent_at: Moment,
     /// How long the issuer allows the JWKS to be cached, if it says so.
@@ -54,8 +55,8 @@ impl Issuer {
         let current = self.current_keys();
         let announced = self.announced_generation(node);
         let sent_at = node.now();
-        let revalidated = current.as_ref().filter(|_| use_etag);
-        let etag = revalidated.and_then(|keys| keys.shared.etag.clone());
+        let keys_to_revalidate = current.as_ref().filter(|_| use_etag);
+        let etag = keys_to_revalidate.and_then(|keys| keys.shared.etag.clone());
         let has_etag = etag.is_some();
         let request = KeyFetch { no_cache, etag };
         let deadline = self.machine.lock().policy().deadline;
@@ -66,6 +67,7 @@ impl Issuer {
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
         if let Some(date) = response.date {
+            // The `Date` header shows the issuer's clock. `boot` is this node's monotonic clock.
             *self.last_date.lock() = Some((date, node.boot()));
         }
         let max_age = response.max_age;

@@ -25,6 +25,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
         }
         return;
     };
+    // Building the adapter validates its settings. The second argument of `fail` and `warn` is advice, if there is any.
     if let Err(error) = crate::gossip::adapter(config) {
         report.fail(error.to_string(), "");
         return;

@@ -1,7 +1,7 @@
 //! Counts the values in Redis by the key that encrypted them, without decrypting them.
 //!
 //! Redis holds three kinds of encrypted ("sealed") values: revocations ("marks") in the revocation table, statements
-//! (the messages that announce a revocation or an invalidation) in the log, and registrations of members.
+//! (the messages that announce a revocation or an invalidation) in the log, and registrations of members (nodes).
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ impl KeyCounts {
     }
 }
 
-/// Returns the statement of a log entry. An entry without one must not be counted as a foreign value.
+/// Returns the encrypted statement of a log entry. Some entries have none, and must not count as `foreign_values`.
 fn sealed_statement(entry: &LogEntry) -> Option<&[u8]> {
     match &entry.payload {
         Payload::Statement(sealed) | Payload::Bare(sealed) if !sealed.is_empty() => Some(sealed),

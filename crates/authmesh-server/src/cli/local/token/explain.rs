@@ -60,6 +60,7 @@ pub(crate) struct TokenExplainArgs {
 }
 
 pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
+    // The argument `-`, which stands for standard input.
     let is_dash_optional = true;
     args.source.check(is_dash_optional)?;
     if let Some(path) = &args.jwks {
@@ -139,7 +140,7 @@ struct Explanation {
     /// How long the node has been blind (unable to prove that it has every revocation), if it is.
     blind_for_seconds: Option<u64>,
     issuer: Option<IssuerDetails>,
-    /// Empty unless the node rejects the token's issuer.
+    /// The issuers that the node accepts. Empty unless it rejects the token's issuer.
     #[serde(default)]
     accepted_issuers: Vec<String>,
     key: Option<KeyDetails>,
@@ -207,6 +208,7 @@ struct RevocationDetails {
     /// What was revoked, such as `subject` or `session`.
     scope: String,
     at: Option<Unix>,
+    /// Who revoked it.
     by: Option<String>,
     why: Option<String>,
     /// The revocation covers tokens that were issued in or before this second.

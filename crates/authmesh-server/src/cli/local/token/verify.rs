@@ -47,8 +47,9 @@ pub(crate) struct VerifyArgs {
 }
 
 pub(super) fn run(args: &VerifyArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let is_stdin_optional = false;
-    args.source.check(is_stdin_optional)?;
+    // The argument `-`, which stands for standard input.
+    let is_dash_optional = false;
+    args.source.check(is_dash_optional)?;
     let keys = jwks::load(&args.jwks, io)?;
     let token = match io.read_token()? {
         Ok(token) => token,

@@ -1,4 +1,5 @@
-//! Rules for the settings that name claims and clients. Each rule is named after the string that it accepts.
+//! Validators for the settings that name claims and clients. Each is named after the kind of string that it accepts.
+//! An error is a phrase such as "is not a client", which the caller appends to the setting's name.
 
 use authmesh::ClaimNames;
 use authmesh_tower::policy::RoutePolicy;

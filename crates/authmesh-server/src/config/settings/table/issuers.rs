@@ -2,13 +2,16 @@
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
 //! is a fixed default, and `Unset` means that there is none. A field without `=` is a nested section. A block without
-//! `pub struct` describes the fields of an SDK type, and takes their defaults from the value after `..`.
+//! `pub struct` describes the fields of an SDK type, and takes their defaults from the value after `..`. Numbers are a
+//! minimum and a maximum. `text` and `list` also take a noun for error messages, and a function that checks a string.
 
 use authmesh::{KeyPolicy, Rules, UpstreamRules};
 
 use super::*;
 use crate::config::engine::value::ToVariable;
 use crate::config::settings::fields::{AuthMethod, IssuerPreset, LogoutCovers, Recheck, Validate};
+
+// `rules::audience` also checks client IDs and scopes, which have the same syntax.
 
 /// Any `u32`. The SDK rejects values that contradict other settings.
 const ANY_COUNT: ValueKind = count(0, u32::MAX as u64);

@@ -2,7 +2,7 @@
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
 //! is a fixed default, and `Unset` means that there is none. `list` takes a noun for messages, the minimum and maximum
-//! length, and the check for each element. Roles have the same syntax as audiences.
+//! length, and the check for each element. Roles use `rules::audience`, because they have the same syntax.
 
 use super::*;
 use crate::config::base::rules::{conditions, identity, telemetry};

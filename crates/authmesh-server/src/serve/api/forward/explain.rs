@@ -19,9 +19,10 @@ pub(crate) struct RequestLine<'a> {
 impl ForwardState {
     /// Explains a token under the rules that apply to a request. Fails if the request is invalid or ambiguous.
     pub(crate) async fn explain(&self, token: &str, request: RequestLine<'_>) -> Result<Explanation, &'static str> {
-        let headers = self.describe(request)?;
+        let headers = self.forwarded_headers(request)?;
         let original = OriginalRequest::parse(&headers).map_err(|error| error.0)?;
         let mut last_acceptance = None;
+        // The request may match several routes. The token must then satisfy the rule of each, which its `guard` checks.
         for rule in self.settings.routes.rules_for(&original, &headers)? {
             let verifier = rule.guard.policy_verifier();
             let (mut explanation, verdict) = verifier.explain_with_verdict(token.as_bytes()).await;
@@ -44,7 +45,7 @@ impl ForwardState {
     }
 
     /// The headers in which a proxy would describe the request.
-    fn describe(&self, request: RequestLine<'_>) -> Result<HeaderMap, &'static str> {
+    fn forwarded_headers(&self, request: RequestLine<'_>) -> Result<HeaderMap, &'static str> {
         let host = match request.host {
             Some(host) => host,
             None if self.settings.routes.differ_by_host() => {

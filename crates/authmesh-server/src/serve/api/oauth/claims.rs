@@ -10,10 +10,11 @@ use serde_json::{Map, Value, json};
 /// until then, so this is also how long a revocation can take to reach them.
 pub(super) const MAX_RESPONSE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Returns the token's claims with an earlier `exp`. Adds the claims that the issuer's configuration names, such as
-/// `tenant`, unless the token has a claim of that name.
+/// Returns the token's claims with an earlier `exp`, and the real one in `token_exp`. Also adds the *named claims*:
+/// aliases such as `tenant` that the issuer's configuration defines. They do not replace a claim of the same name.
 pub(super) fn for_response(verdict: &Verdict, now: Unix) -> Map<String, Value> {
     let named_claims = verdict.named_claims();
+    // `all` returns every claim of the token, not only the named ones.
     let mut claims = named_claims.all().clone();
     claims.retain(|_, value| !value.is_null());
     for (name, _) in named_claims.names().iter() {

@@ -50,7 +50,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         result => result,
     };
     let response = match result {
-        Ok(Ok(result)) => active_response(&result),
+        Ok(Ok(answer)) => active_response(&answer),
+        // The token is invalid. Any other fault means that the node cannot decide.
         Ok(Err(error)) if error.fault() == Fault::Token => {
             client.verifier.log_refusal(&Refusal {
                 reason: error.code(),
@@ -94,7 +95,7 @@ impl OAuthState {
             let result = self.verify(client, token).await?;
             match (wait_result, result) {
                 (Err(_), Ok(new_answer)) if next_check < deadline => answer = new_answer,
-                // A shutdown also ends the wait. The token is then reported as active, so the client polls again.
+                // `revoked` also returns when the node shuts down. The token is then active, so the client polls again.
                 (_, result) => return Ok(result),
             }
         }
@@ -110,12 +111,12 @@ fn parse_wait(text: Option<&str>) -> Result<Duration, &'static str> {
         .ok_or("`wait` must be an integer number of seconds between 0 and 300")
 }
 
-fn active_response(result: &Answer) -> Response {
+fn active_response(answer: &Answer) -> Response {
     // A token that is bound to a key or certificate needs a proof of possession, which this request does not have.
-    if result.verdict.binding().is_some() {
+    if answer.verdict.binding().is_some() {
         return inactive_response();
     }
-    Json(claims::for_response(&result.verdict, SystemClock.exactly().wall)).into_response()
+    Json(claims::for_response(&answer.verdict, SystemClock.exactly().wall)).into_response()
 }
 
 /// Has no other fields, so that it reveals nothing about the token (RFC 7662 section 2.2).

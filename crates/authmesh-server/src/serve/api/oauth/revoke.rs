@@ -19,13 +19,14 @@ use crate::serve::observe::trail::with_source;
 const PATH: &str = "/revoke";
 
 pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
-    let address = PeerAddr::for_audit(&request);
+    let client_address = PeerAddr::for_audit(&request);
     let request = match app.read_request(PATH, request).await {
         Ok(request) => request,
         Err(response) => return response,
     };
     let (target, records) = app.node.resolve_token(&request.token);
-    // `records` selects the token's rows in authmesh's own database. A refresh token has no audience to check.
+    // `records` selects the token's rows in authmesh's own database (*token records*). It names an issuer only for a
+    // refresh token from that database, and such a token has no audience to check.
     let is_own_refresh_token = records.issuer.is_some();
     if !is_own_refresh_token {
         let check = app.is_for_other_service(request.client, &request.token);
@@ -43,6 +44,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         }
     }
     let order = RevocationOrder::new(target).by(format!("client {}", request.client.name));
+    // A *sign-out* is a revocation together with its follow-up work, such as revoking the token records.
     let sign_out = SignOutRequest {
         records: app.node.tokens.is_some().then_some(records),
         ..SignOutRequest::new(order.why("POST /revoke"))
@@ -51,7 +53,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         let results = app.node.sign_out(vec![sign_out], Wait::default()).await;
         results.map_err(|batch| batch.error)
     };
-    match timeout(app.limits.request_timeout, with_source(address, revocation)).await {
+    match timeout(app.limits.request_timeout, with_source(client_address, revocation)).await {
         Ok(Ok(results)) if results.iter().all(SignOutResult::is_committed) => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(
             Duration::from_secs(1),

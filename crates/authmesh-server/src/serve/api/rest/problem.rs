@@ -114,6 +114,7 @@ const DEFAULT_RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProblemName(pub(crate) &'static str);
 
+// Describes the JSON of a `Problem` for the OpenAPI document.
 /// An error (RFC 9457).
 #[derive(JsonSchema)]
 #[schemars(rename = "Problem")]

@@ -1,8 +1,9 @@
 //! The HTTP API for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
 //!
 //! Services call this API on its own listener, and authenticate with an API key that is itself a token record.
-//! Operators call it through the admin API, and only they may grant scopes such as `tokens:issue`. The JWKS for the
-//! tokens that authmesh signs is served on the forward-auth listener.
+//! Operators call it through the admin API, and only they may grant scopes such as `tokens:issue`. [`public`] serves
+//! the JWKS for the tokens that authmesh signs, on the forward-auth listener. [`restored`] finds the API keys
+//! that must be revoked again after the database was restored from a backup.
 
 mod api;
 mod caller;

@@ -22,8 +22,9 @@ pub(crate) struct IdCheck {
 }
 
 impl IdCheck {
-    /// Compares the target with the IDs that this node has seen in tokens. `suspicion` says why the ID looks like a
-    /// mistake at any issuer. `count_cached` counts the matching tokens in L1, and one match drops the suspicion.
+    /// Compares the target with the IDs that this node has seen in tokens. `suspicion` is the caller's reason to think
+    /// that the ID is a mistake, whatever the issuer. `warning` is only passed through. With `count_cached`, this also
+    /// counts the matching tokens in L1 (`preview`), and ignores the suspicion if there are any.
     pub(crate) async fn run(
         mesh: &AuthMesh,
         target: &Target,

@@ -24,6 +24,7 @@ struct ProviderClient {
     /// Facts about this provider's API, such as how long it still issues tokens after a sign-out (`settles`).
     plan: SignOutPlan,
     min_call_interval: Duration,
+    /// The earliest time for the next call, under the rate limit.
     earliest_call: Mutex<Option<Instant>>,
 }
 
@@ -67,6 +68,7 @@ impl Providers {
         Ok(Self(Arc::new(providers)))
     }
 
+    /// For development mode: one provider, with 100 calls per second.
     pub(crate) fn for_issuer(issuer: &str, client: SignOut) -> Self {
         let provider = ProviderClient::new(Arc::new(client), SignOutPlan::default(), 100);
         Self(Arc::new(BTreeMap::from([(issuer.to_owned(), provider)])))
@@ -76,8 +78,9 @@ impl Providers {
         self.0.contains_key(issuer)
     }
 
-    /// Why the provider cannot terminate exactly the sessions that a revocation covers. `owner.ids` are spellings of
-    /// one ID. A *condition* narrows the revocation, for example to one client, and an *exception* spares one session.
+    /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot. `owner` describes
+    /// the revoked user or session, and its `ids` are spellings of one ID. A *condition* narrows the revocation, for
+    /// example to one client, and an *exception* spares one session.
     pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
         let client = &self.0.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));
@@ -173,6 +176,7 @@ impl ProviderClient {
 
     fn explain_unknown_user(&self, subject: &str) -> ProviderError {
         let reason = "the provider did not find this user";
+        // `plan.user` is the claim by which the provider's API identifies users, if that is not `sub`.
         match &self.plan.user {
             // `subject` is probably the user's `sub`, which this API does not take. The user may still have sessions.
             Some(claim) if self.plan.user_is_uuid && !is_uuid(subject) => ProviderError::Other(format!(

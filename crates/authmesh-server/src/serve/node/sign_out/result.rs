@@ -1,4 +1,5 @@
-//! The result of a sign-out: what it did to the tokens, to the provider's sessions and to authmesh's own token records.
+//! The result of a *sign-out*, which revokes tokens, and also terminates the matching sessions at the provider and the
+//! matching *token records* (the API keys and sessions in authmesh's own database).
 //! The CLI and the status page both show its [effects](SignOutResult::list_effects), so they always say the same.
 
 use authmesh::proto::time::Unix;
@@ -90,7 +91,7 @@ pub(crate) enum EffectStatus {
 use EffectStatus::{Done, Failed, Info, Warning};
 
 impl Effect {
-    /// The name of warnings about the revoked ID.
+    // Values of `name`. `ID_WARNING` is for warnings about the revoked ID.
     pub(crate) const ID_WARNING: &str = "warning";
     pub(crate) const MISSING_NODES: &str = "missing";
     pub(crate) const OTHER_ISSUERS: &str = "issuers";

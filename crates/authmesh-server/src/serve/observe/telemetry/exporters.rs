@@ -30,6 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Exporters {
     traces: Option<SdkTracerProvider>,
     metrics: Option<ExportTarget>,
+    /// The audit trail, which is exported as OTLP logs.
     logs: Option<audit::TrailLoggerProvider>,
     /// One client for each file of root certificates.
     clients: Vec<CollectorClient>,
@@ -77,6 +78,7 @@ impl Exporters {
             let Some(endpoint) = endpoint.filter(|_| variables.exports(signal)) else {
                 return Ok(None);
             };
+            // Only OTLP over HTTP is supported, and the variables may ask for gRPC.
             if !variables.allows_http(signal, settings.endpoint.is_some()) {
                 return Ok(None);
             }
@@ -123,6 +125,7 @@ impl Exporters {
         })
     }
 
+    /// Reloads the root certificates when their files change.
     pub(crate) fn watch(&self, files: &WatchedFiles) {
         for client in &self.clients {
             client.watch(files);

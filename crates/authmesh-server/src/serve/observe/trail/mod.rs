@@ -1,5 +1,5 @@
 //! The audit trail, including rejected requests. The newest events stay in memory for the status page, and all events
-//! go to the configured sinks.
+//! go to the configured sinks. A `tracing` event belongs to the trail if [`entry_kind`] knows its target.
 
 mod event;
 mod file;
