@@ -1,5 +1,6 @@
 //! The command line of `cargo xtask chaos`: runs the selected scenarios, prints their results and writes the report.
-//! A scenario is *staged* if its fault really happened, and it *held* if it violated no guarantee.
+//! A scenario is *staged* if its fault really happened, and it *held* if it violated no guarantee. A `Drill` is one run
+//! of a scenario, and a *figure* is a measurement with an optional goal.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used)]
@@ -118,7 +119,8 @@ fn has_name(scenario: &Scenario, name: &str) -> bool {
     scenario.name == name || scenario.number == name
 }
 
-/// Runs a scenario and shows its progress. A panic counts as a violation of the rule `ended`.
+/// Runs a scenario and shows its progress. A panic counts as a violation of the rule `ended`: every scenario must run
+/// to its end.
 fn run(scenario: &Scenario, options: &Options, label: &str) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -82,6 +82,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 async fn drop_notifications(drill: &mut Drill) {
+    // A relay is a TCP proxy in front of one Redis node, which can drop the notifications.
     let mut relays = Vec::new();
     let host = drill.world.spaces().host().into();
     for n in 0..REDIS_NODES {
@@ -115,6 +116,7 @@ async fn drop_notifications(drill: &mut Drill) {
 /// Revokes a user, lets the user log in again, and revokes the user again. Returns the datagrams of the first
 /// revocation, which covers fewer tokens. When they are replayed, they must not undo the second revocation.
 async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
+    // `scope` tells the checker what the revocation covers, and `body` is the request.
     let (user, scope, body) = drill.load.tokens().user_to_revoke();
     drill.load.revoke(0, scope, &body).await;
     drill.wait(Duration::from_millis(300)).await;

@@ -1,7 +1,8 @@
 //! Scenarios in which Redis loses nodes, writes, or all data. A `Drill` is a running scenario, and a `Shape` describes
 //! its cluster. `drill.time` reports a duration with its goal. The methods of `drill.load` set requests per second.
 //! A *space* is the network namespace of one process. A *proof* is evidence that a fault happened; without one, the
-//! scenario is *not staged* and tests nothing.
+//! scenario is *not staged* and tests nothing. `drill.check` takes a condition and the name of the rule that it tests,
+//! and `drill.dice` is the seeded random number generator.
 
 use std::time::{Duration, Instant};
 
@@ -165,7 +166,7 @@ async fn promote_replicas(drill: &mut Drill) {
     let before = redis.primaries().await;
     for primary in &before {
         let replica = redis.replica_of(*primary).await;
-        redis.failover(replica, false).await;
+        redis.failover(replica, /* takeover */ false).await;
         drill.wait(Duration::from_secs(2)).await;
     }
     let after = redis.primaries().await;
@@ -309,8 +310,8 @@ async fn lost_writes(drill: &mut Drill) {
     let redis = drill.world.redis();
     let primary = redis.primary_of(0).await;
     let replica = redis.replica_of(primary).await;
-    // By default, a replica does not take over once it has been cut off for about 20 node timeouts. On a slow machine,
-    // the revocations below take that long.
+    // By default, a replica does not take over once it has been cut off for about 20 times `cluster-node-timeout`. On a
+    // slow machine, the revocations below take that long.
     let any_data_age = ["CONFIG", "SET", "cluster-replica-validity-factor", "0"];
     redis.cli(replica, &any_data_age).await.unwrap();
     let fault = drill.begin_fault("a primary dies before its replica has received all writes");
@@ -331,8 +332,10 @@ async fn lost_writes(drill: &mut Drill) {
         drill.not_staged(format!("only {acknowledged} revocations were committed"));
     } else if lost_bytes > 0 {
         // A node either detects the loss itself, or adopts the restarted log of a node that has detected it.
-        let channels = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
-        drill.check(channels > 0, "noticed", || "no node noticed the lost writes".to_owned());
+        let detections = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
+        drill.check(detections > 0, "noticed", || {
+            "no node noticed the lost writes".to_owned()
+        });
     }
     drill.figure(
         "revocations committed while the replica was cut off",
@@ -347,6 +350,7 @@ async fn isolate_primary(drill: &mut Drill) {
     let fault = drill.begin_fault("one primary and one authmesh node are cut off from all others");
     let primary = drill.world.redis().primary_of(0).await;
     let spaces = drill.world.spaces();
+    // Space 0 is that of authmesh node 0.
     let minority = [0, drill.world.space_of_redis(primary)];
     let majority: Vec<usize> = (0..spaces.count()).filter(|space| !minority.contains(space)).collect();
     spaces.partition(&minority, &majority);
@@ -365,6 +369,7 @@ async fn isolate_primary(drill: &mut Drill) {
 }
 
 async fn cut_l2_connections(drill: &mut Drill) {
+    // `changes` are writes to cached records, which use L2.
     drill.load.verifications(10).changes(16);
     let fault = drill.begin_fault("connections of the cluster client are cut one after the other");
     let (began, mut cuts, mut dice) = (Instant::now(), 0, drill.dice.clone());

@@ -1,4 +1,4 @@
-//! The adapter's counters.
+//! Counters of the gossip traffic, in UDP datagrams and TCP streams.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

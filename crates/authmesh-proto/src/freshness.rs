@@ -1,9 +1,10 @@
 //! Freshness: whether an L1 entry may still be served.
 //!
 //! Entries are hashed into 4,096 [`Slot`]s, and each slot has a counter, its *invalidation version*. Before a fill
-//! reads the source, it captures the versions of the entry and its tags as *stamps*. The entry is valid while its
-//! **stamps are current**, so invalidating an entry does not require removing it. An entry also stores the revocation
-//! counter at its last check against the revocations. If the counter has changed, the revocations are checked again.
+//! reads the source, it captures the versions of the entry and its *tags* (labels that invalidate groups of entries) as
+//! *stamps*. The entry is valid while its **stamps are current**, so invalidating an entry does not require removing
+//! it. An entry also stores the revocation counter at its last check against the revocations. If the counter has
+//! changed, the revocations are checked again.
 //!
 //! This relies on two orderings. Code that *applies* a revocation changes the revocation table **first**, and then
 //! increments the version or the counter. Code that *reads* loads the counter **first**, and then checks the table.
@@ -14,8 +15,8 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 use crate::ident::{CHANNELS, ChannelId, STRIPES, Slot};
 
-/// The invalidation versions: one counter for each slot, 64 (*stripes*) in each of the 64 channels. They take 32 KiB
-/// and only grow. A value that was stamped with an older version is invalid.
+/// The invalidation versions: one counter for each slot. Each of the 64 channels has 64 slots, its *stripes*. The
+/// counters take 32 KiB, and only increase. A value that was stamped with an older version is invalid.
 pub struct InvalidationVersions {
     counters: Box<[AtomicU64; CHANNELS * STRIPES]>,
     /// How often any version of each channel was incremented. Incremented *before* the version itself.
@@ -75,7 +76,7 @@ impl InvalidationVersions {
         Stamp::new(slot, self.counters[slot.index()].load(Ordering::Acquire))
     }
 
-    /// Captures each channel's count of invalidations, for a short read that learns its tags only from the source. Much
+    /// Captures each channel's count of invalidations, for a short fill that learns its tags only from the source. Much
     /// cheaper than [`InvalidationVersions::capture_all`]. Call it **before** reading the source, and
     /// [`InvalidationVersions::capture_since`] afterwards.
     #[must_use]
@@ -87,7 +88,8 @@ impl InvalidationVersions {
     #[must_use]
     pub fn capture_since(&self, snapshot: &VersionSnapshot, slot: Slot) -> Option<Stamp> {
         // A bump increments the channel's count and then the version, so this reads them in the opposite order. A bump
-        // that began after the snapshot thus cannot go unnoticed. One that began earlier precedes the source's read.
+        // that began after the snapshot thus cannot go unnoticed. A bump that began earlier is harmless, because the
+        // fill reads the source afterwards.
         let stamp = self.capture(slot);
         let channel = slot.channel.index();
         (self.channel_bumps[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)

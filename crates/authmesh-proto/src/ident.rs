@@ -1,5 +1,6 @@
 //! Identifiers: channels, epochs, origins, entries, scopes and positions. A *statement* is the wire message that
-//! carries one revocation or one invalidation of a cache key.
+//! carries one revocation or one invalidation of a cache key. A *scope* is what a revocation applies to, such as one
+//! subject, and is unrelated to OAuth scopes.
 
 use core::fmt;
 
@@ -108,8 +109,8 @@ opaque!(
     EntryName, 32
 );
 opaque!(
-    /// The cluster-wide name of a scope of revocations (`sub`, `jti` and others of one issuer, RFC 7519), or of a cache
-    /// tag. Keyed, 128 bits.
+    /// The cluster-wide name of a scope, such as one `sub` or `jti` of one issuer, or of a tag that groups cache
+    /// entries. It is a keyed 128-bit hash.
     ScopeId, 16
 );
 opaque!(
@@ -216,8 +217,8 @@ impl fmt::Debug for Position {
     }
 }
 
-/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A rejected statement takes no
-/// number, and neither does a [restatement](StatementName::RESTATED).
+/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A statement that its origin
+/// rejects takes no number, and neither does a [restatement](StatementName::RESTATED).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StatementName {
     /// The run of the node that made the statement.

@@ -32,7 +32,7 @@ pub enum Remembered {
     /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
     ForAWeek,
     /// One day, and the guarantee applies to all earlier tokens too. Used while the cluster may have members of an
-    /// older release, which do not announce their limit.
+    /// older release, which do not announce their maximum token lifetime.
     ForADay,
 }
 
@@ -90,7 +90,7 @@ pub fn hours_of(mark: &Mark) -> (u16, Unix) {
 }
 
 /// Whether a revocation is a guarantee. Guarantees share the kind `KeySet` with the announcements of a new JWKS, but
-/// only guarantees have a condition.
+/// only guarantees have a condition. In a real revocation, `Except` exempts a session; here it stores the hours.
 #[must_use]
 pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
     matches!((kind, condition), (ScopeKind::KeySet, Condition::Except(_)))
@@ -123,6 +123,7 @@ pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Du
 /// The guarantee that a member with a maximum token lifetime of `hours` must publish now; `None` if the known
 /// `guarantees` suffice. `shorter_at` is when the newest revocation with a shorter lifetime was made
 /// ([`Revocations::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
+/// `term` selects how long the new guarantee stays valid.
 #[must_use]
 pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term: Remembered) -> Option<Guarantee> {
     let (latest_now, now) = (now.latest, now.earliest);
@@ -135,7 +136,9 @@ pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, t
         Some(since) if since == 0 || shorter_at < since => since,
         // There is no sign that any member ever had a shorter limit.
         None if unexpired().next().is_none() => 0,
+        // A shorter revocation has broken the guarantee.
         Some(_) => shorter_at + 1,
+        // Only shorter guarantees exist, so the limit is being raised, and applies from now on.
         None => latest_now.max(shorter_at + 1),
     };
     let current = unexpired().find(|entry| entry.hours == hours);

@@ -47,9 +47,9 @@ pub struct Part {
 pub enum SnapshotError {
     /// The file does not begin like a snapshot.
     NotOne,
-    /// It has another version.
+    /// The file has another format version.
     Version(u8),
-    /// It ends early.
+    /// The file ends early.
     Truncated,
     /// More bytes follow the last part.
     TrailingBytes,

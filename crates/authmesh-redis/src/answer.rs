@@ -93,6 +93,7 @@ fn parse_entry(channel: ChannelId, value: Value) -> Option<StreamEntry> {
     let entry = fields(content).and_then(|[name, content]| {
         let (name, content) = (bytes(name)?, bytes(content)?);
         let entry = LogEntry::decode(&content).ok()?;
+        // A stream entry has a single field, `e`, with the encoded log entry.
         (name == b"e" && entry.channel == channel && entry.head.position.id == id).then_some(entry)
     });
     if entry.is_none() {

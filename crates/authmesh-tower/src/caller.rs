@@ -1,4 +1,5 @@
-//! The authenticated caller of a request (the token's user or client), for extractors of any framework.
+//! The authenticated caller of a request (the token's user or client), for extractors of any framework. A
+//! `RequestScope` is the verification state that the middleware stores in a request, and is unrelated to OAuth scopes.
 
 use std::fmt;
 use std::ops::Deref;
@@ -98,7 +99,6 @@ where
     /// # Errors
     /// If the request is rejected. Without a guard, returns [`Rejection::not_protected`] and logs an error.
     pub async fn find(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Option<Self>, Rejection> {
-        // The verification state that a guard has stored in the request. It is unrelated to OAuth scopes.
         let scope = RequestScope::demanded(head)?;
         let answer = scope.authenticate(head, max_age).await?;
         answer.map(|answer| Self::from_answer(&scope, answer)).transpose()

@@ -43,8 +43,8 @@ struct Layers<'a> {
     folder: &'a str,
     /// Module path of the root in its crate.
     root_path: Vec<&'a str>,
-    /// Position of each module in the list, from the top. A layer has the position of its highest module, and a name
-    /// that the root re-exports has the position of its module.
+    /// Position of each layer and module in the list, from the top. A layer comes just before its first module, and a
+    /// name that the root re-exports has the position of its module.
     depths: BTreeMap<&'a str, usize>,
 }
 
@@ -88,7 +88,7 @@ impl<'a> Layers<'a> {
     /// Returns a message and a line number for each import of a module that comes earlier in the list.
     fn check(&self, file: &str, text: &str) -> Vec<(usize, String)> {
         let file_module = module_path(file);
-        // The path continues with a layer and a module. The root and the tests may import anything.
+        // After the root's path come a layer and a module. The root and the tests may import anything.
         let module = file_module.get(self.root_path.len() + 1);
         let module = module.filter(|_| file.starts_with(self.folder) && !file_module.contains(&"tests"));
         let Some((module, module_depth)) = module.and_then(|module| self.depths.get_key_value(module)) else {
@@ -137,9 +137,9 @@ fn module_path(file: &str) -> Vec<&str> {
 }
 
 /// Returns the modules that a root declares, each with its layer.
-fn declared_modules(root: &str) -> BTreeSet<(&str, &str)> {
+fn declared_modules(root_text: &str) -> BTreeSet<(&str, &str)> {
     let (mut layer, mut modules) = ("", BTreeSet::new());
-    for line in root.lines() {
+    for line in root_text.lines() {
         let line = line.trim_start().trim_start_matches("pub(crate) ");
         let Some(module) = line.trim_start_matches("pub ").strip_prefix("mod ") else {
             continue;

@@ -25,7 +25,8 @@ pub struct Cleaned {
 }
 
 /// Removes expired entries from L1. With `is_cleared` (after `AuthMesh::clear`), it also removes invalidated verdicts.
-/// Otherwise those stay, because the concurrency limit for the provider reserves calls for tokens that are in L1.
+/// Otherwise those stay, because they show that a token was once valid: calls to the provider for such tokens have
+/// reserved capacity, which a flood of invalid tokens cannot use up.
 pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Cleaned {
     let shared = Arc::clone(shared);
     // Scanning every entry would delay the requests on this thread.
@@ -33,11 +34,12 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
         let (now, versions) = (shared.node.now(), &shared.node.validity.versions);
         Cleaned {
             verdicts: shared.verdicts.remove_if(|entry| match &entry.source {
-                // `stamps` are the invalidation versions that the verdict was cached with.
+                // `stamps` are the values of the invalidation counters (`versions`) when the verdict was cached.
                 _ if is_cleared && !versions.all_current(&entry.stamps) => true,
                 VerdictSource::Provider(state) if !state.may_serve_stale(now.boot) => true,
                 _ => entry.until <= now.wall,
             }),
+            // `until` is the expiry: by the wall clock for verdicts, and by the monotonic clock (`boot`) here.
             entries: shared.caches.entries.remove_if(|entry| entry.until <= now.boot),
         }
     });

@@ -4,8 +4,9 @@
 //! tag (1) | origin (16) | session (16) | sequence (8) | kind (1) | length (2) | body | zeros
 //! ```
 //!
-//! Sizes are in bytes, and all of it is encrypted. A node answers an unknown sender with a *challenge*. The zeros pad
-//! each datagram to the size of a challenge, so that a forged source address cannot amplify traffic.
+//! Sizes are in bytes, and all of it is encrypted. A node answers an unknown sender with a *challenge*, which assigns a
+//! session that the sender must use from then on. The zeros pad each datagram to the size of a challenge, so that a
+//! forged source address cannot amplify traffic.
 
 mod limits;
 mod links;
@@ -35,14 +36,15 @@ const HEADER_BYTES: usize = 1 + 16 + 16 + 8 + 1 + 2;
 /// A challenge holds the new session, and echoes the session and sequence number of the datagram that it answers.
 const CHALLENGE_BODY_BYTES: usize = 16 + 16 + 8;
 
-/// The size of an encrypted challenge. Shorter datagrams are padded to this size.
+/// The size of an encrypted challenge; `ENVELOPE_OVERHEAD` is what encryption adds. Shorter datagrams are padded to
+/// this size.
 pub(crate) const MIN_DATAGRAM_BYTES: usize = HEADER_BYTES + CHALLENGE_BODY_BYTES + ENVELOPE_OVERHEAD;
 
 pub(crate) const MAX_BODY_BYTES: usize = MAX_DATAGRAM_BYTES - ENVELOPE_OVERHEAD - HEADER_BYTES;
 
 pub(crate) const TARGET_BODY_BYTES: usize = TARGET_DATAGRAM_BYTES - ENVELOPE_OVERHEAD - HEADER_BYTES;
 
-/// A response shares the body with the 8-byte number of its request.
+/// The body of a response begins with the 8-byte number of its request.
 pub(crate) const TARGET_RESPONSE_BYTES: usize = TARGET_BODY_BYTES - 8;
 
 const NO_SESSION: Session = [0; 16];

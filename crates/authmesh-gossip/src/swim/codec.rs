@@ -4,12 +4,13 @@
 //! identity  origin (16) | family (1): 4 or 6 | address (4 or 16) | port (2) | rank (8) | renewals (1)
 //!           | length of the name (1) | name
 //! header    identity of the sender | its incarnation (2) | identity of the receiver | message
-//! message   kind (1) | for 0, 1: number (1) | for 2 to 5: identity, number (1)
+//! message   kind (1) | kinds 0, 1: probe number (1) | kinds 2 to 5: identity, probe number (1)
 //! member    identity | incarnation (2) | state (1): 0 alive, 1 suspect, 2 down
 //! ```
 //!
 //! An identity's `origin` is the random ID of a node's process. Of two identities at one address, the one with the
-//! higher `rank` wins, and `renewals` counts how often the node has raised its rank.
+//! higher `rank` wins, and `renewals` counts how often the node has raised its rank. `incarnation` is SWIM's counter
+//! for refuting a suspicion.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -28,8 +29,8 @@ pub(crate) enum CodecError {
     Full,
 }
 
-/// The codec for foca. A joining node knows only a seed's address, so it writes a placeholder (*unknown*) identity as
-/// the receiver. Such a message counts as addressed to this node.
+/// The codec for foca. A joining node knows only the address of a *seed*, the node that it contacts first, so it writes
+/// a placeholder (*unknown*) identity as the receiver. Such a message counts as addressed to this node.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
     /// Where others reach this node.
@@ -143,7 +144,7 @@ fn decode_message(bytes: &mut impl Buf) -> Result<Message<Identity>, CodecError>
 }
 
 fn write_whole(bytes: &[u8], mut buf: impl BufMut) -> Result<(), CodecError> {
-    // All or nothing, because foca keeps what is in the buffer.
+    // All or nothing, because foca would send a partly written value.
     if buf.remaining_mut() < bytes.len() {
         return Err(CodecError::Full);
     }
@@ -152,7 +153,8 @@ fn write_whole(bytes: &[u8], mut buf: impl BufMut) -> Result<(), CodecError> {
 }
 
 impl Codec {
-    /// Shortens a message to `limit` bytes by removing its last members. Returns the message and the removed members.
+    /// Shortens a message to `limit` bytes by removing the last entries from its list of members. Returns the message
+    /// and the removed members.
     pub(crate) fn shorten(
         &mut self,
         message: &[u8],

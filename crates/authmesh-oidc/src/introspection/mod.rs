@@ -43,7 +43,7 @@ use crate::headers;
 /// | --- | --- |
 /// | `Unreachable`, `Timeout` | as for [`HttpKeySource`](crate::HttpKeySource) |
 /// | `Configuration` | the endpoint rejects the credentials: 401, 403, or 400 with `invalid_client` or `unauthorized_client` |
-/// | `Answer` | any other status, a redirect, a body that is too long, HTML, or an invalid response |
+/// | `Answer` (a bad response) | any other status, a redirect, a body that is too long, HTML, or an invalid response |
 ///
 /// This type does not check `iss`, `aud` and `client_id`; the node's verifier does.
 pub struct Introspection {

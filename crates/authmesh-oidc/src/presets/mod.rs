@@ -151,7 +151,7 @@ impl Preset {
         self.data.sign_out.as_ref().map(|sign_out| &*sign_out.needs)
     }
 
-    /// Explains why the preset has its token requirements.
+    /// The reasons for the preset's checks of tokens.
     #[must_use]
     pub fn why(&self) -> &str {
         &self.data.tokens.why
@@ -308,6 +308,7 @@ impl Preset {
             token_url: fill_optional(&data.token_url)?,
             scope: fill_optional(&data.scope)?,
             audience: fill_optional(&data.audience)?,
+            // How long the provider may still issue tokens after a sign-out.
             settles: Duration::from_secs(data.settles_seconds),
             user: data.user.clone(),
             user_is_uuid: data.user_is_uuid,
@@ -330,7 +331,8 @@ impl Preset {
         Ok(IssuerTemplate { preset: self })
     }
 
-    /// The provider for an issuer that matches the template. Validates the extracted values like configured ones.
+    /// The provider for an issuer that matches the template. Extracts the parameters, such as the tenant, from
+    /// `issuer`, and validates them like configured ones.
     fn for_issuer(&self, issuer: &str) -> Option<Provider> {
         let mut preset = self.clone();
         for (name, value) in template::extract(&self.data.issuer, issuer)? {

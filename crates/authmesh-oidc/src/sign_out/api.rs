@@ -67,6 +67,7 @@ impl Api {
     }
 
     async fn attempt(&self, call: &Call<'_>, renew_token: bool) -> Result<Option<Response>, FailedAttempt> {
+        // If no access token could be obtained, retries only if the token endpoint said when to.
         let authorization = self.access.header(&self.http, renew_token).await.map_err(|error| {
             let recovery = error.retry_after.map_or(Recovery::None, |_| Recovery::Retry);
             FailedAttempt { error, recovery }
@@ -105,7 +106,7 @@ fn transport_failure(error: &reqwest::Error, template: &Request) -> FailedAttemp
         let cause = root_cause(error);
         (format!("no connection to {template}: {cause}"), Recovery::Retry)
     } else {
-        // `execute_repeatable` has already retried on a new connection.
+        // The HTTP client (`execute_repeatable`) has already retried on a new connection.
         (format!("the connection broke during {template}"), Recovery::None)
     };
     let error = UpstreamError::new(UpstreamFault::Unreachable, message);

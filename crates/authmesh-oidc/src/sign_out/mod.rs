@@ -57,7 +57,7 @@ pub struct SignOut {
     session_requests: Vec<Request>,
     subject_body: Option<Value>,
     session_body: Option<Value>,
-    /// Together, these lists contain all sessions of a user.
+    /// The requests that list a user's sessions. Together, they return all sessions.
     lists: Vec<SessionList>,
 }
 
@@ -87,7 +87,8 @@ impl SignOut {
         }
     }
 
-    /// Uses all requests of a preset, including those that list a user's sessions. Add the credentials separately.
+    /// Uses all requests of a preset (the built-in settings for a provider), including those that list a user's
+    /// sessions. Add the credentials separately.
     ///
     /// # Errors
     /// As [`subject`](Self::subject).
@@ -268,6 +269,7 @@ impl SignOut {
                     }
                 }
             }
+            // After ending any session, list again: only the next list shows which errors matter.
             match last_error {
                 _ if has_new_sessions => {}
                 Some(error) => return Err(error),
@@ -284,8 +286,8 @@ impl SignOut {
         )))
     }
 
-    /// Sends the requests in order. The ID is unknown only if no request finds it: a session at Keycloak, for example,
-    /// is online, offline or both.
+    /// Sends the requests in order, with `id` in place of `placeholder`. The result is `Unknown` only if no request
+    /// finds the ID: Keycloak, for example, has one request for online sessions and one for offline sessions.
     async fn send_all(
         &self,
         requests: &[Request],

@@ -42,7 +42,7 @@ struct HubState {
     /// The pairs of sender and receiver that are disconnected.
     cut_links: BTreeSet<(SocketAddr, SocketAddr)>,
     assigned_addresses: u32,
-    /// The seeds of all nodes. With `None`, nodes report no seeds.
+    /// See [`Hub::name_seeds`]. With `None`, nodes report no seeds.
     seeds: Option<Vec<SocketAddr>>,
 }
 
@@ -110,7 +110,7 @@ impl HubState {
         let (Some(sender), Some(receiver)) = (self.nodes.get(&from), self.nodes.get(&to)) else {
             return false;
         };
-        // Only nodes with the same key ring and cluster name can decrypt (`open`) each other's messages.
+        // Only nodes with the same key ring and cluster name can decrypt (`open`) what the other encrypts (`seal`).
         from != to
             && !sender.has_left
             && !receiver.has_left

@@ -1,6 +1,7 @@
 //! The wall clocks of the other nodes (*members*). Without Redis, a node checks its own clock against theirs before it
 //! treats a revocation as expired. Each gossip response lists the message *kinds* that its sender supports (`Speaks`).
-//! Numbers that no kind uses carry the sender's clock, because older releases would reject a new field.
+//! The sender appends its clock and its maximum token lifetime to that list, encoded as numbers that no kind uses,
+//! because older releases would reject a new field.
 
 use alloc::vec::Vec;
 
@@ -10,7 +11,7 @@ use crate::announced;
 use crate::time::{Moment, Unix};
 
 impl Gossip {
-    /// What this node announces in each response. It adds its clock only if it also announces a token lifetime.
+    /// What this node announces in each response. It adds its clock only if the list has the token lifetime.
     pub(super) fn announcement(&self, wall: Unix) -> Speaks {
         let mut speaks = self.config.speaks.clone();
         if announced::lifetime_in(&speaks.kinds).is_some() {

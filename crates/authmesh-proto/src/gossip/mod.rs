@@ -7,7 +7,9 @@
 //! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
 //! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
 //! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
-//! Redis. While Redis renews its lease, a node is *calm*, and polls less often.
+//! Redis. While Redis proofs keep renewing its lease, a node is *calm*, and polls less often. `now.boot` is the
+//! monotonic clock. `Action::Tell` reports an event to the operator, and `speaks` lists the protocol versions and
+//! statement kinds that a node supports.
 //!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
 //! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
@@ -15,9 +17,9 @@
 //!
 //! | the response reports | reaction |
 //! | --- | --- |
-//! | a statement that this node does not know | the response contains it, and the node applies it. If not, the node reads all changes by stream |
+//! | a statement that this node does not know | the node applies it. If the statement did not fit the response, the node reads all changes by stream |
 //! | revocations without a statement | the node reads that *bucket* (part) of the member's revocation table |
-//! | a channel was invalidated | the node invalidates it too, once for each reason |
+//! | a channel was invalidated | the node invalidates it too, once for each invalidation ID |
 //! | more changes than the member remembers | a *full sync*: the two compare all counters and digests. The node copies what it lacks, and invalidates the affected channels |
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -74,6 +76,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(2);
 pub struct Gossip {
     config: GossipConfig,
     me: Peer,
+    /// The statements that this node has applied lately, which it keeps for its members' polls.
     recent: RecentStatements,
     view: View,
     actions: VecDeque<Action>,
@@ -89,11 +92,13 @@ pub struct Gossip {
     unsent: Vec<StatementName>,
     flush_at: Moment,
     last_flush: Moment,
+    /// Rate-limits *pushes*: datagrams that send new statements directly to each member.
     push_budget: PushBudget,
+    /// Broadcasts that are sent only if some member does not respond to the push.
     deferred_broadcasts: Vec<DeferredBroadcast>,
     pace: Pace,
     next_round: Moment,
-    /// Counts rounds of polls from a random start, and so decides whose turn it is.
+    /// Counts rounds of polls from a random start, and so decides which members are polled next.
     rounds: u64,
     next_trim: Moment,
     rng_state: u64,
@@ -115,6 +120,7 @@ impl Gossip {
     /// A node that knows no members. It is not coherent until it has joined.
     #[must_use]
     pub fn new(mut config: GossipConfig, me: Peer, now: Moment) -> Self {
+        // Two feature flags, which are announced as if they were protocol versions.
         config.speaks.versions.extend([COMPARES_MEMBERS, FETCHES_EVIDENCE]);
         Self {
             recent: RecentStatements::new(config.ring_life, config.ring_cap, config.origin_cap, config.has_log),
@@ -163,8 +169,8 @@ impl Gossip {
         by_redis.max(by_gossip)
     }
 
-    /// Like [`Gossip::coherent_until`], for a node that has a lease until `old_end`. A new member does not shorten that
-    /// lease, although this node has no evidence of that member yet.
+    /// The new end of the lease, as in [`Gossip::coherent_until`], for a node that has a lease until `old_end`. A new
+    /// member does not shorten that lease, although this node has no evidence of that member yet.
     #[must_use]
     pub fn renewed(&self, old_end: Moment, now: Moment, redis_end: Moment) -> Moment {
         match self.forgotten() {
@@ -198,8 +204,9 @@ impl Gossip {
         self.view.forgotten
     }
 
-    /// Sets the resolved seeds. Without Redis, the node does not bootstrap a cluster until most seeds have responded.
-    /// If this is never called, the node bootstraps as soon as it has met the expected number of nodes.
+    /// Sets the resolved *seeds*, the addresses that a node contacts first. Without Redis, the node does not bootstrap
+    /// a cluster until most seeds have responded. If this is never called, the node bootstraps as soon as it has met
+    /// the expected number of nodes.
     pub fn set_seeds(&mut self, seeds: Seeds) {
         self.view.seeds = Some(seeds);
     }
@@ -231,7 +238,7 @@ impl Gossip {
         self.last_departure <= proof_time && members.all(|(_, member)| member.completed_at > Some(since))
     }
 
-    /// Whether a member has a gossip address, so that it polls this node. It may be down nonetheless.
+    /// Whether a member takes part in gossip: it has a gossip address, and polls this node. It may currently be down.
     #[must_use]
     pub fn reaches(&self, origin: &Origin) -> bool {
         let member = self.view.get(origin);
@@ -257,8 +264,9 @@ impl Gossip {
         unaware.filter_map(|(origin, _)| self.view.peer(origin))
     }
 
-    /// The members that this node's registration may list. Empty while this node has applied a statement that the log
-    /// lacks: a new node that is admitted by the registration alone knows only what the log has.
+    /// The members that this node's registration may list. A new node that finds itself listed there counts that as
+    /// this node's confirmation, and learns only what the log has. So the list is empty while this node has applied a
+    /// statement that the log lacks.
     #[must_use]
     pub fn vouches_for(&self) -> Vec<Origin> {
         match self.config.has_log && !self.recent.store.all_positioned() {
@@ -362,6 +370,7 @@ impl Gossip {
                 self.view.on_registrations(at, sent_at, list, &self.config);
             }
             Input::Unregistered => self.view.on_unregistered(),
+            // This node has written its own registration. `Registered` is a read of all registrations.
             Input::Announced(sent_at) => self.view.on_registered(at, sent_at),
             Input::Proven(proven) => {
                 self.follower_until = proven.plus(self.config.lease);
@@ -381,7 +390,7 @@ impl Gossip {
                 self.confirm(at, &confirmed);
             }
             Input::Logged(statement) => {
-                if self.recent.offer(at, &statement, true) == OfferOutcome::Duplicate {
+                if self.recent.offer(at, &statement, /* is_in_log */ true) == OfferOutcome::Duplicate {
                     self.recent.store.mark_positioned(&statement.name);
                 }
             }
@@ -430,6 +439,7 @@ impl Gossip {
             self.give_up_lost(at);
         }
         if self.view.try_join(at, &self.config) {
+            // This node has joined the cluster.
             self.actions.push_back(Action::Tell(Event::TakenIn));
         }
         self.report_view_changes(at);
@@ -498,8 +508,8 @@ impl Gossip {
     }
 
     fn on_made(&mut self, now: Moment, statement: &Statement) {
-        // Own statements are never rejected, because fewer of them can be uncommitted than `recent` can keep.
-        self.recent.offer(now, statement, false);
+        // `recent` never rejects an own statement: its capacity exceeds the node's limit on uncommitted statements.
+        self.recent.offer(now, statement, /* is_in_log */ false);
         self.made_count += 1;
         self.unsent.push(statement.name);
         self.flush_at = self.flush_at.min(self.last_flush.plus(BATCH_DELAY).max(now));
@@ -544,7 +554,7 @@ impl Gossip {
             }
             self.compare_clock(now, statement.name.origin, made_at);
         }
-        match self.recent.offer(now.boot, &statement, false) {
+        match self.recent.offer(now.boot, &statement, /* is_in_log */ false) {
             OfferOutcome::New => {
                 self.actions.push_back(Action::Apply(statement));
                 true
@@ -565,6 +575,7 @@ impl Gossip {
         }
     }
 
+    /// Records that members have applied statements. `whole` says that every node has now confirmed the statement.
     fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementName)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
         for (origin, name) in confirmations {
@@ -600,12 +611,13 @@ impl Gossip {
         self.awaited.keys().copied().collect()
     }
 
-    /// Drops old statements from `recent`. The loop handles those that were dropped although the log lacks them.
+    /// Drops old statements from `recent`. Its `trim` returns those that were dropped although the log lacks them.
     fn trim(&mut self, now: Moment) {
         let (view, recent) = (&self.view, &mut self.recent);
         for statement in recent.trim(now, |origin| view.contains(origin)) {
             let channel = statement.name.channel;
-            // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere.
+            // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere
+            // else. Invalidating its whole channel replaces it.
             let is_invalidation = crate::commit::Voids::of(&statement.body).is_some();
             if is_invalidation {
                 self.actions.push_back(Action::InvalidateChannel(channel));

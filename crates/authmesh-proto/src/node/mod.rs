@@ -8,7 +8,9 @@
 //! run keeps a *registration* in Redis. The *follower* applies the logs, and its *watermark* is the last entry that it
 //! has applied. A *proof* is a read that shows that it has missed nothing. A log gets a new *epoch* (`incarnation`)
 //! when it has lost writes, which invalidates (*voids*) the channel's cached entries. `now.boot` is the monotonic
-//! clock, and `Moment::ORIGIN` is its zero. *Rules* are safety rules that only tests switch off.
+//! clock, and `Moment::ORIGIN` is its zero. *Rules* are safety rules that only tests switch off. A statement has a
+//! *position* once the node has read it from the log. The *ports* are the adapters for Redis and gossip, and the
+//! *driver* is the event loop.
 //!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
@@ -71,7 +73,7 @@ pub use statements::Rejected;
 use statements::{PendingNotices, Statements};
 use tables::Tables;
 
-/// How long an earlier run must be silent in gossip before it is removed.
+/// How long an earlier run of this node must be silent in gossip before it is removed.
 const OLD_RUN_SILENCE: Duration = Duration::from_secs(5);
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// After a log has lost writes, how long members get to show that this node has missed none. Less than a lease.
@@ -115,6 +117,7 @@ impl Default for NodeConfig {
 /// An input that one part of the machine has queued for another.
 #[derive(Debug, Clone)]
 enum Work {
+    /// `None` runs the follower's timers.
     Follow(Option<follower::Input>),
     Commit(commit::Input),
     Gossip(gossip::Input),
@@ -128,6 +131,7 @@ pub struct NodeMachine<S = AllOn> {
     origin: Origin,
     started: Moment,
     follower: Follower,
+    /// Retries each statement's commit until the log has it.
     commits: Commits,
     gossip: Option<Gossip>,
     /// Invalidations whose statements have no position yet, so an L2 read cannot tell whether a value predates them.
@@ -135,6 +139,7 @@ pub struct NodeMachine<S = AllOn> {
     statements: Statements,
     tables: Tables,
     registration: Registration,
+    /// When this node may next try to remove its own earlier runs from the cluster.
     next_run_removal: Moment,
     /// Acknowledgements of other nodes' revocations that wait to be sent through Redis.
     notices: PendingNotices,
@@ -142,12 +147,14 @@ pub struct NodeMachine<S = AllOn> {
     deferred: Option<DeferredInvalidations>,
     calls: Calls,
     outage: Outage,
+    /// The readiness and lease that were last published to request threads.
     standing: Standing,
     has_snapshot: bool,
     /// Whether the node must get the revocations from Redis or a member, and may not bootstrap without them.
     awaits_cluster: bool,
     /// What was last forwarded to gossip: the channels that wait for a new epoch, and the newest Redis proof.
     sent_to_gossip: (Vec<ChannelId>, Option<Moment>),
+    /// The wall-clock time as a second clock (of Redis or the members) confirms it, to decide what has expired.
     confirmed_time: ConfirmedTime,
     /// When to check whether this node must publish a *guarantee* of how long revocations live (see `expiry`).
     next_guarantee: Moment,
@@ -273,7 +280,8 @@ impl<S: Rules> NodeMachine<S> {
         self.unpositioned.len()
     }
 
-    /// Whether all statements are committed. If only gossip reaches the members, no caller may be waiting either.
+    /// Whether all statements are committed. Without Redis, the members must also have confirmed every statement that a
+    /// caller waits for.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.commits.is_empty() && (self.log_covers_all() || self.unconfirmed() == 0)
@@ -302,7 +310,8 @@ impl<S: Rules> NodeMachine<S> {
             .min(self.deferred_timeout())
     }
 
-    /// Like [`NodeMachine::poll_timeout`], for the timers that use the clock of [`SharedState::elapsed`].
+    /// Like [`NodeMachine::poll_timeout`], for the timers of commits, registrations and acknowledgements. These use the
+    /// clock of [`SharedState::elapsed`], which keeps running when a test stops the node's clock.
     #[must_use]
     pub fn poll_elapsed(&self) -> Moment {
         let due = self.commits.poll_timeout().min(self.registration.poll_timeout());
@@ -395,6 +404,8 @@ impl<S: Rules> NodeMachine<S> {
     /// Runs all queued work, then publishes the node's [`Standing`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
+        // These complete the work that waits for a condition: that all members know this node, that a lease has passed
+        // since a commit, and that the members have responded after a log lost writes.
         self.settle_unvouched(now);
         self.settle_after_lease(now);
         self.settle_deferred(now, shared);
@@ -448,7 +459,8 @@ impl<S: Rules> NodeMachine<S> {
         self.forward_proof();
     }
 
-    /// Reports an event. If the follower switched epochs or skipped entries, members must invalidate the channel too.
+    /// Reports an event. If the follower switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
+    /// invalidated the channel, and members must do so too.
     fn on_follower_event(&mut self, event: follower::Event) {
         let head = |channel| self.follower.watermark(channel);
         let log_switch = match event {
@@ -477,6 +489,7 @@ impl<S: Rules> NodeMachine<S> {
         // A *restated* revocation is already in force, and was committed again because Redis lacked it.
         let is_restated = name.counter == StatementName::RESTATED;
         let is_expired = self.is_expired(now, statement);
+        // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
             || name.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&name));
@@ -537,14 +550,17 @@ impl<S: Rules> NodeMachine<S> {
         }
         while let Some(action) = self.commits.poll() {
             match action {
+                // The commit would create the log without the cluster's revocations. It fails, and is retried later.
                 commit::Action::Commit { statement, .. } if self.follower.awaits_log(statement.name.channel) => {
                     let failed = commit::Input::Answered(statement.name, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
+                // `announced`: the log already has the statement, but the table in Redis does not.
                 commit::Action::Commit { statement, announced } => {
                     let purpose = CallPurpose::Commit(statement.name);
                     self.queue_call(Call::Commit { statement, announced }, purpose);
                 }
+                // Looks for pending statements in the part of the log that precedes the watermark.
                 commit::Action::Search(channel) => {
                     if let Some(watermark) = self.follower.watermark(channel) {
                         self.search(channel, self.commits.past(&watermark));
@@ -745,6 +761,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.call(now, Call::Forget(origin), CallPurpose::RemoveOldRun(origin));
                 }
                 Some(false) => {}
+                // Only a new read of the registrations can tell.
                 None => self.request_members(None),
             }
         }

@@ -29,10 +29,10 @@ impl Link {
     /// Reads all heads, in the order of the channels. All primaries are read concurrently, each after a *probe* that it
     /// still accepts writes. Fails as a whole if any read or probe fails.
     pub(crate) async fn read_heads(&self, keys: &Keys) -> Result<Vec<Option<Head>>, PortError> {
-        let map = self.map().await?;
+        let slot_map = self.map().await?;
         let mut by_server: BTreeMap<&Address, Vec<ChannelId>> = BTreeMap::new();
         for channel in ChannelId::all() {
-            let address = map.primary(SlotId::for_channel(channel));
+            let address = slot_map.primary(SlotId::for_channel(channel));
             let address = address.ok_or_else(|| self.unserved_error())?;
             by_server.entry(address).or_default().push(channel);
         }
@@ -52,7 +52,7 @@ impl Link {
         Ok(heads.into_iter().map(|(_, head)| head).collect())
     }
 
-    /// Takes what heads it can from the client-side cache (`CLIENT TRACKING`), and reads the other heads one by one.
+    /// Takes what heads it can from the client-side cache (`CLIENT TRACKING`), and reads the others in one pipeline.
     async fn read_heads_of(
         &self,
         server: &RedisServer,

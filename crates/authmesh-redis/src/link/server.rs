@@ -31,7 +31,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The next connection is opened at 5/6 of the maximum age (`reconnect_after`), so that it is ready in time.
 const RENEW_AFTER_SIXTHS: u32 = 5;
-/// The shortest life of a connection whose server rejects writes. Without it, every failed write would reconnect.
+/// A rejected write renews only a connection that is at least this old. Otherwise every failed write would reconnect.
 const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
 
 /// Sends commands to one server. Clones share the connection.
@@ -45,7 +45,7 @@ struct ServerState {
     certificate_name: CertificateName,
     config: Arc<RedisConfig>,
     state: Mutex<ConnectionState>,
-    has_warned_of_isolated_writes: AtomicBool,
+    has_warned_of_split_brain: AtomicBool,
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
     /// Notifies the pub/sub subscriptions that the shared connection was replaced.
@@ -56,7 +56,7 @@ struct ServerState {
     commits: CommitPool,
     /// The client-side cache of each log's last entry.
     tracking: Mutex<TrackingState>,
-    /// The connection for L2 values. It is stored with the shared connection's `number` at the time that it was opened.
+    /// The connection for L2 values, with the `number` that the shared connection had when this one was opened.
     values_connection: tokio::sync::Mutex<Option<(u64, CommandConnection)>>,
 }
 
@@ -69,6 +69,7 @@ struct ConnectionState {
 
 struct OpenConnection {
     connection: CommandConnection,
+    /// What the server reported about itself when the connection was opened.
     facts: ServerFacts,
     opened_at: Instant,
     /// The server has rejected a write, so the connection is due for renewal regardless of its age.
@@ -146,7 +147,7 @@ impl RedisServer {
             certificate_name: CertificateName::default(),
             config,
             state: Mutex::default(),
-            has_warned_of_isolated_writes: AtomicBool::new(false),
+            has_warned_of_split_brain: AtomicBool::new(false),
             is_renewing: AtomicBool::new(false),
             reconnections,
             attempts: tokio::sync::Mutex::new(ConnectBackoff {
@@ -237,10 +238,10 @@ impl RedisServer {
         let mut replies = self.send_on(&mut shared, &batch, is_importing).await?;
         let command_replies = replies.split_off(probe::COMMAND_COUNT);
         let mut replies = replies.into_iter();
-        let (Some(script), Some(role)) = (replies.next(), replies.next()) else {
+        let (Some(script_reply), Some(role_reply)) = (replies.next(), replies.next()) else {
             return Err(PortError::Unknown(format!("{} sent too few replies", self.peer())).into());
         };
-        let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, script, role);
+        let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, script_reply, role_reply);
         match &probe {
             ProbeOutcome::Passed { replicas } => self.commits().set_replicas(*replicas),
             ProbeOutcome::Refused { demoted: true, .. } => self.discard(&shared),
@@ -378,7 +379,7 @@ impl RedisServer {
     }
 
     /// The current connection, unless it is closed, or so old that its address may now lead to another server.
-    /// Connections to cluster nodes do not age, because those nodes redirect instead.
+    /// Connections to a Redis Cluster have no maximum age, because a server there redirects commands after a failover.
     fn current_connection(&self) -> Option<SharedConnection> {
         let max_age = self.config().reconnect_after;
         let state = self.0.state.lock();
@@ -440,8 +441,7 @@ impl RedisServer {
                 let number = state.number;
                 drop(state);
                 self.0.reconnections.send_modify(|count| *count += 1);
-                if facts.accepts_isolated_writes && !self.0.has_warned_of_isolated_writes.swap(true, Ordering::Relaxed)
-                {
+                if facts.accepts_isolated_writes && !self.0.has_warned_of_split_brain.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
                         server = self.peer(),
                         "if this primary is cut off from its replicas, it keeps accepting writes, and nodes on its \
@@ -472,6 +472,7 @@ impl RedisServer {
         let mut connection = self.open_command_connection().await?;
         // Check every new connection: the address may now lead to another server, or its configuration may have
         // changed.
+        // The probe script needs some key that the node may access. Both `EVAL` and `EVALSHA` must be allowed.
         let keys = Keys::new(&self.config().prefix, &self.config().cluster);
         let key = keys.map(|keys| keys.members()).unwrap_or_default();
         let mut checks = redis::pipe();

@@ -37,8 +37,9 @@ pub(super) struct TrackingState {
 
 /// A connection on which Redis tracks the logs, and the heads that were read on it.
 ///
-/// Unlike the *shared connection* for other commands, it is not replaced at intervals. Redis remembers a closed
-/// connection until the tracked key changes, so that would grow its memory for as long as the logs are idle.
+/// Unlike the *shared connection* for other commands, it is not replaced at intervals. Redis remembers each closed
+/// connection until the tracked key changes, so replacements would use more and more of its memory while the logs are
+/// idle.
 struct Tracker {
     connection: CommandConnection,
     /// Identifies the Redis process. The tracker is used only while the shared connection leads to the same one.
@@ -84,7 +85,8 @@ impl Tracker {
     /// Parses the reply to a tracked read of a head, and caches the head. `version` is the entry's version from before
     /// the read. `None`: the reply is malformed. `Some(None)`: the log does not exist.
     ///
-    /// A missing log is not cached: while its slot migrates, it is created on another server.
+    /// A missing log is not cached: while its slot migrates, the log would be created on another server, and this
+    /// server would send no invalidation.
     fn store(&self, channel: ChannelId, version: u64, reply: Value) -> Option<Option<Head>> {
         let head = answer::head(channel, reply)?;
         let mut cache = self.cache.lock();
@@ -234,7 +236,7 @@ impl RedisServer {
             }
         }
         let mut replies = self.send_tracked(&shared, &tracker, &mut pipeline).await?.into_iter();
-        let (Some(script), Some(info)) = (replies.next(), next_value(&mut replies)) else {
+        let (Some(probe_reply), Some(info)) = (replies.next(), next_value(&mut replies)) else {
             return Ok(Vec::new());
         };
         let text = redis::from_redis_value::<String>(info.clone()).unwrap_or_default();
@@ -244,10 +246,12 @@ impl RedisServer {
             self.stop_tracking(&tracker);
             return Ok(Vec::new());
         }
-        let ProbeOutcome::Passed { replicas } = probe::evaluate(self.peer(), shared.facts.is_cluster, script, Ok(info))
+        let ProbeOutcome::Passed { replicas } =
+            probe::evaluate(self.peer(), shared.facts.is_cluster, probe_reply, Ok(info))
         else {
             return Ok(Vec::new());
         };
+        // Commits need the current number of replicas, which the probe has reported.
         self.commits().set_replicas(replicas);
 
         let mut heads = Vec::with_capacity(channels.len());

@@ -16,7 +16,7 @@ pub(super) const RECOVERY_TIME: Nanos = 3 * SECOND;
 const UPGRADE_GRACE_HOURS: u64 = 26;
 
 impl Scenario {
-    /// A scenario in which tokens live for up to a week.
+    /// A scenario in which tokens live for up to a week. `transports` selects Redis, gossip or both.
     #[must_use]
     pub fn limits(seed: u64, transports: Transports) -> Self {
         let mut rng = Rng::new(seed ^ 0x0011_3175);
@@ -25,7 +25,7 @@ impl Scenario {
         scenario.clear_faults();
         scenario.call_interval = 12 * MS;
         scenario.subjects = 2;
-        scenario.lifetimes = vec![1, 24, 168];
+        scenario.lifetimes = vec![1, 24, 168]; // Of tokens, in hours.
         // No random revocations: a later one would hide that an earlier one expires too soon.
         scenario.write_rate = 0;
         let has_mixed_limits = rng.per_mille(500);
@@ -46,7 +46,7 @@ impl Scenario {
         if has_upgrade {
             scenario.older_nodes = rng.between(1, nodes as u64) as usize;
             scenario.upgraded_at = at;
-            at = scenario.restart_all(&mut rng, nodes, at, transports, false);
+            at = scenario.restart_all(&mut rng, nodes, at, transports, /* raises_limits */ false);
             // After 12 s, all nodes have read what the older nodes last wrote to Redis about themselves.
             at = scenario.add_skip(at + 12 * SECOND, UPGRADE_GRACE_HOURS);
         }
@@ -71,6 +71,7 @@ impl Scenario {
         at + RECOVERY_TIME
     }
 
+    /// Adds a few revocations after `from`. In a `Burst`, a node submits one revocation and one invalidation.
     fn add_revocations(&mut self, rng: &mut Rng, nodes: usize, from: Nanos) {
         for _ in 0..rng.between(1, 5) {
             let burst = Fault::Burst(rng.index(nodes));

@@ -9,11 +9,12 @@ impl Scenario {
     /// A scenario in which some nodes learn of revocations late.
     #[must_use]
     pub fn receipts(seed: u64) -> Self {
+        // The constant gives this scenario other random numbers than other scenarios with the same seed.
         let mut rng = Rng::new(seed ^ 0x4ece);
         let nodes = rng.between(3, 5) as usize;
         let mut scenario = Self::with_nodes(seed, nodes + 1);
         scenario.clear_faults();
-        // The rate is low, so that no later write hides a cached value that missed its invalidation.
+        // Writes are rare, because a later write would invalidate, and so hide, a value that was wrongly kept cached.
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
         // The last node joins late, and cannot register for a while.
         let joiner = nodes;
@@ -24,13 +25,13 @@ impl Scenario {
         let mut at = rng.between(5 * SECOND, 7 * SECOND);
         while at < scenario.faults_end - 5 * SECOND {
             let node = rng.index(nodes);
-            let revoker = (node + 1 + rng.index(nodes - 1)) % nodes;
+            let revoking_node = (node + 1 + rng.index(nodes - 1)) % nodes;
             let duration = rng.between(SECOND, 5 * SECOND);
             scenario.add_late_node(&mut rng, at, duration, node);
             // Meanwhile, another node submits revocations and invalidations: one of each per `Burst`.
             for burst in 1..10 {
                 let burst_at = at + burst * duration / 10 + rng.below(100 * MS);
-                scenario.faults.push((burst_at, Fault::Burst(revoker)));
+                scenario.faults.push((burst_at, Fault::Burst(revoking_node)));
             }
             at += rng.between(2 * SECOND, 5 * SECOND);
         }

@@ -42,6 +42,7 @@ impl World {
         self.skipped_secs += seconds;
         self.last_skip_at = self.now;
         if seconds >= 3600 {
+            // Each Redis replica catches up with its primary.
             self.shards.iter_mut().for_each(Shard::catch_up);
             // No message stays in flight for that long, but its timeout still fires.
             self.queue
@@ -56,7 +57,8 @@ impl World {
         }
     }
 
-    /// Checks that a node has not written an expired revocation back to Redis. Such writes have the counter `RESTATED`.
+    /// Checks that a node has not written an expired revocation back to Redis. A log entry (*statement*) that writes a
+    /// revocation back has the counter `RESTATED`. `expiry_lag` is how far slow clocks may delay expiry, in seconds.
     pub(super) fn check_not_revived(&mut self, node: usize, entry: &Entry) {
         let Payload::Statement { statement, .. } = &entry.payload else {
             return;
@@ -66,11 +68,13 @@ impl World {
         if statement.name.counter != StatementName::RESTATED || expired_secs == 0 {
             return;
         }
-        if self.hosts[node].is_older {
+        let runs_older_version = self.hosts[node].is_older;
+        if runs_older_version {
             self.excuse(Excuse::OlderVersion);
         } else if expired_secs <= self.expiry_lag(node) {
             self.excuse(Excuse::ExpiryWithWrongClock);
         } else if !self.hosts[node].node.as_ref().is_some_and(Node::was_coherent) {
+            // The node is starting, and has not yet compared its clock with that of Redis or another node.
             self.excuse(Excuse::NoSecondClock);
         } else if self.now <= self.last_skip_at + FAST_FORWARD_GRACE {
             self.excuse(Excuse::FastForward);

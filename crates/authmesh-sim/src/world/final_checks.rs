@@ -2,7 +2,9 @@
 //!
 //! A *mark* is a revocation, and a *statement* carries a revocation or an invalidation. A *view* is the members that a
 //! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check.
-//! A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats.
+//! A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats. A *run* lasts from a
+//! node's start to its stop, and a `Topic` selects the trace lines that a failure shows. A failure's name starts with
+//! the number or the kind of the violated invariant.
 
 use std::collections::BTreeMap;
 
@@ -36,6 +38,7 @@ impl World {
             let Some(node) = &self.hosts[n].node else { continue };
             let is_coherent = node.is_coherent(now);
             let uncommitted = node.machine.uncommitted();
+            // A channel is *settled* once the node has caught up with its log.
             let unrepaired =
                 ChannelId::all().find(|id| self.has_log() && node.machine.follower().settled(*id).is_none());
             if !is_member(node) {
@@ -67,7 +70,8 @@ impl World {
         }
     }
 
-    /// Checks that neither L1 nor L2 would serve an invalidated value.
+    /// Checks that neither L1 nor L2 would serve an invalidated value. A cached value is just a version number, and
+    /// `required` is the oldest version of each key that is still valid.
     pub(super) fn check_values(&mut self) {
         let required = self.checker.required_versions(|run| self.is_alive(run));
         for n in 0..self.hosts.len() {
@@ -110,6 +114,7 @@ impl World {
             }
             cutoffs
         };
+        // For each table: its name in messages, its node (`None` for Redis), and the cutoff time of each revocation.
         let mut tables: Vec<(String, Option<usize>, BTreeMap<MarkKey, u64>)> = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             if let Some(node) = host.node.as_ref().filter(|node| is_member(node)) {

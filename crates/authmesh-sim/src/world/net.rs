@@ -1,6 +1,8 @@
-//! Calls to Redis, their responses, and pub/sub notifications. A *deposed* primary still responds after a failover.
-//! The *head* is the last entry of a log. The *probe* precedes a read, and checks that the server is a primary. A `run`
-//! is a node's index and the number of its start. A `job` is the number that pairs a call with its response.
+//! Calls to Redis, their responses, and pub/sub notifications. A *deposed* primary is one that a failover has replaced,
+//! but that still responds. The *head* is the last entry of a log. The *probe* precedes a read, and checks that the
+//! server is a primary. A `run` is one lifetime of a node: its index, and a counter that changes at each start and
+//! stop. A `job` is the number that pairs a call with its response. A `Defect` is a bug that a test injects on purpose,
+//! and a *statement* carries one revocation or invalidation.
 
 use std::rc::Rc;
 
@@ -31,7 +33,7 @@ impl Link {
 }
 
 impl World {
-    fn draw_redis_latency(&mut self, node: usize, shard: usize) -> Nanos {
+    fn random_redis_latency(&mut self, node: usize, shard: usize) -> Nanos {
         let (low, high) = self.scenario.latency;
         let latency = self.rng.between(low, high);
         match self.hosts[node].links[shard].fault {
@@ -40,7 +42,7 @@ impl World {
         }
     }
 
-    /// Draws whether a node's next call goes to the shard's former primary.
+    /// Whether a node's next call goes to the shard's deposed primary. A link that `alternates` chooses at random.
     fn calls_deposed(&mut self, node: usize, shard: usize) -> bool {
         let Some(deposed) = &self.shards[shard].deposed else {
             return false;
@@ -54,7 +56,8 @@ impl World {
     }
 
     pub(super) fn send(&mut self, run: RunId, job: u64, op: Op, timeout: Nanos) {
-        if !self.has_log() {
+        let has_redis = self.has_log();
+        if !has_redis {
             return self.run_on_local_log(run, job, &op);
         }
         // The timeout is always delivered. The node ignores it if the response came first.
@@ -109,7 +112,7 @@ impl World {
         if is_dropped || !self.hosts[run.0].links[shard].can_send() {
             return;
         }
-        let delay = self.draw_redis_latency(run.0, shard);
+        let delay = self.random_redis_latency(run.0, shard);
         let call = RedisCall {
             from: run,
             job,
@@ -134,6 +137,7 @@ impl World {
     /// Executes a call that has reached a server. A server that was demoted to a replica rejects most calls.
     pub(super) fn on_call(&mut self, call: RedisCall, op: Op) {
         let RedisCall { from, shard, .. } = call;
+        // If the roles were swapped while the call was in flight, it reaches a server with the other role.
         let at_deposed = call.at_deposed != self.roles_swapped(call);
         let is_demoted = at_deposed && self.shards[shard].deposed.as_ref().is_some_and(|server| server.demoted);
         let needs_probe = matches!(op, Op::Heads | Op::Read(..) | Op::Load(_) | Op::List | Op::IsListed(_));
@@ -153,7 +157,8 @@ impl World {
         self.send_back(call, answer.ok());
     }
 
-    /// For the injected defect `ProbeBehindHeads`: a replica reads its heads first, and gets the probe later.
+    /// For the injected defect `ProbeBehindHeads`: a replica returns its heads first, and gets the probe later, when it
+    /// may have become the primary.
     fn read_before_probe(&mut self, call: RedisCall) {
         let shard = &self.shards[call.shard];
         let Ok(heads) = shard.heads(&self.channels_of(call.shard), true, self.now) else {
@@ -176,7 +181,7 @@ impl World {
         };
         let is_connected = self.hosts[from].links[shard].can_send() && self.hosts[node].links[shard].is_notified();
         if is_connected && self.now >= self.shards[shard].down_until {
-            let delay = self.draw_redis_latency(from, shard) + self.draw_redis_latency(node, shard);
+            let delay = self.random_redis_latency(from, shard) + self.random_redis_latency(node, shard);
             let run = (node, self.hosts[node].run);
             self.after(delay, Event::Deliver(run, Delivery::Notice(sender, notice)));
         }
@@ -188,7 +193,7 @@ impl World {
         if is_lost || !self.hosts[from.0].links[shard].can_receive() {
             return;
         }
-        let delay = self.draw_redis_latency(from.0, shard);
+        let delay = self.random_redis_latency(from.0, shard);
         self.after(delay, Event::Deliver(from, Delivery::Response { job, answer }));
     }
 
@@ -225,6 +230,7 @@ impl World {
         Ok(answer)
     }
 
+    /// Traces, checks and publishes an entry that the node `writer` has appended to a log.
     fn on_append(&mut self, writer: usize, shard: usize, at_deposed: bool, entry: &Rc<Entry>) {
         let mut topics = vec![Topic::Channel(entry.channel), Topic::Node(writer)];
         match &entry.payload {
@@ -262,7 +268,8 @@ impl World {
                     .on_new_epoch((writer, self.hosts[writer].run), entry, visible_at);
                 // A log starts a new *epoch* after it has lost writes.
                 self.tally.epochs += 1;
-                self.epoch_starts[entry.channel.index()].0 += 1;
+                let (started_epochs, _allowed) = &mut self.epoch_starts[entry.channel.index()];
+                *started_epochs += 1;
             }
         }
         self.notify(shard, at_deposed, entry);
@@ -277,7 +284,7 @@ impl World {
                 continue;
             }
             let run = (node, host.run);
-            let at = (self.now + self.draw_redis_latency(node, shard))
+            let at = (self.now + self.random_redis_latency(node, shard))
                 .max(self.hosts[node].links[shard].last_notified_at + 1);
             self.hosts[node].links[shard].last_notified_at = at;
             let subscription = self.hosts[node].links[shard].subscription;
@@ -304,7 +311,7 @@ impl World {
             .partition(|waiter| waiter.name == *name && !state.holds(name, waiter.nonce, now));
         self.waiters = remaining;
         for waiter in woken {
-            let delay = self.draw_redis_latency(waiter.from.0, shard);
+            let delay = self.random_redis_latency(waiter.from.0, shard);
             let delivery = Delivery::LeaseEnded { flight: waiter.flight };
             self.after(delay + MS / 10, Event::Deliver(waiter.from, delivery));
         }

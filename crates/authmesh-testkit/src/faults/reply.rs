@@ -1,4 +1,4 @@
-//! The responses and errors of calls, for faults that change them.
+//! The responses and errors of a node's calls to Redis, gossip and providers, for injected faults that change them.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ pub enum Reply<'a> {
     Slice(&'a mut Result<LogSlice, PortError>),
     /// A table of revocations.
     Table(&'a mut Result<MarkTable, PortError>),
-    /// The result of `Mint`, `Renew`, `StoreValue`, `InsertIfAbsent` or `IsRegistered` (see [`Op`](super::Op)).
+    /// The result of `Mint` (starting an epoch), `Renew`, `StoreValue`, `InsertIfAbsent` or `IsRegistered` (see
+    /// [`Op`](super::Op)).
     Flag(&'a mut Result<bool, PortError>),
     /// The result of a call that returns no value.
     Done(&'a mut Result<(), PortError>),
@@ -34,7 +35,7 @@ pub enum Reply<'a> {
     Number(&'a mut Result<i64, PortError>),
     /// The value of a counter, if there is one.
     Counter(&'a mut Result<Option<i64>, PortError>),
-    /// The result of writing a member's registration: the wall clock time of Redis.
+    /// The result of registering a node as a member of the cluster in Redis: the wall clock time of Redis.
     Time(&'a mut Result<Duration, PortError>),
     /// The list of members.
     Members(&'a mut Result<Vec<MemberEntry>, PortError>),

@@ -81,7 +81,8 @@ async fn run_statements(session: &mut (dyn Statements + Send), row: &Row) -> Pro
         && session.get(row.id).await?.as_ref() == Some(row)
         && !session.list(&row.owner, Some(&row.kind), 1).await?.is_empty()
         && session.swap(&changed_row).await?
-        // `end` revokes the owner's tokens of two kinds. At the time 0, the row has not expired yet.
+        // `swap` is a compare-and-swap on the version. `end` revokes the owner's tokens and always takes two kinds. It
+        // skips expired rows, so it runs at the time 0, before this row expires.
         && session.end(&row.owner, [&row.kind, &row.kind], 0).await? == [row.id];
     let message = "it ignores writes or hides rows: check the row-level security policies and the triggers of the \
         table authmesh_tokens";

@@ -25,7 +25,7 @@ const FILE_PARAMETERS: [&str; 3] = ["sslcert", "sslkey", "sslrootcert"];
 /// A URL such as `postgres://user@a.example.com:5432,b.example.com/db?sslmode=verify-full`. `Debug` shows no password.
 #[derive(Clone, Default)]
 pub struct PostgresUrl {
-    /// Raw, and may include a password.
+    /// The part before `@`, still percent-encoded. It may include a password.
     user_info: String,
     hosts: Vec<Host>,
     /// Includes the leading slash.
@@ -81,11 +81,13 @@ impl PostgresUrl {
         match key {
             "host" => {
                 self.hosts.truncate(value.split(',').count());
+                // A host may be the directory of a Unix socket, whose slashes must be encoded in a URL.
                 self.set_per_host(value, |host, name| host.name = name.replace('/', "%2F"));
             }
             "hostaddr" => self.set_per_host(value, |host, address| host.address = address),
             "port" => self.set_per_host(value, |host, port| host.port = port),
-            // Only the primary is ever used, because a replica may show a revoked token as valid.
+            // These values need no action: only the primary is ever used, as a replica may show a revoked token as
+            // valid.
             "target_session_attrs" if matches!(value, "any" | "primary" | "read-write") => {}
             // Needs no parameter, because the driver always trusts the public certificate authorities.
             "sslrootcert" if value == "system" => {}

@@ -40,6 +40,7 @@ pin_project! {
             body: Option<B>,
             service: S,
         },
+        /// The inner service is running. `changes` are the headers to add to its response.
         Admitted { #[pin] future: F, changes: Option<ResponseChanges> },
         Rejected { response: Option<Response<Bytes>> },
     }
@@ -90,7 +91,7 @@ where
     S: Service<Request<B>>,
 {
     fn admitted(service: &mut S, mut request: Request<B>, admission: Admission) -> Self {
-        // The first auth layer stores the request's verification state, so that inner layers and handlers reuse it.
+        // The first auth layer stores the verification state (`scope`), so that inner layers and handlers reuse it.
         if admission.is_new {
             request.extensions_mut().insert(admission.scope);
         }

@@ -28,7 +28,7 @@ use crate::base::limits;
 use crate::cluster::node::{COMMIT_WAIT, Ticket, WriteGuard};
 use crate::ports::{BoxFuture, PortError, Store};
 
-/// How often a write tries to hold and invalidate its keys. If it loses the hold each time, it continues unprotected.
+/// Attempts to hold and invalidate a write's keys. If the hold is lost each time, the write continues unprotected.
 const MAX_HOLD_ATTEMPTS: usize = 2;
 /// How long a write may continue after the shutdown has begun. Then its keys are invalidated, and stay on hold.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -232,7 +232,8 @@ impl SourceWriter {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
             let tickets = self.invalidate_keys();
-            // Without Redis (no log), invalidations take effect at once, and the in-process L2 cannot lose a hold.
+            // Without Redis (`has_log` is false), invalidations take effect at once, and the in-process L2 cannot lose
+            // a hold.
             if !self.shared.node.ports.has_log {
                 return state != HoldState::Missing;
             }
@@ -273,7 +274,8 @@ impl SourceWriter {
             match outcome {
                 Some(HoldOutcome::Taken) if state != HoldState::Missing => state = HoldState::Taken,
                 Some(HoldOutcome::Renewed | HoldOutcome::Taken) => {}
-                // The channel has no log yet, the key has too many holds, or the call failed.
+                // The key's channel has no log in Redis yet (`Unborn`), the key has too many holds (`Crowded`), or the
+                // call failed.
                 Some(HoldOutcome::Unborn | HoldOutcome::Crowded) | None => state = HoldState::Missing,
             }
         }
@@ -299,6 +301,7 @@ impl SourceWriter {
 
     async fn release_holds(&self) {
         if !self.rules.linger.is_zero() {
+            // Instead of releasing the holds, lets them expire after `linger`.
             self.hold(self.rules.linger).await;
             return;
         }

@@ -18,18 +18,21 @@ const SHARDS: usize = 64;
 /// A shard with room for at most this many rows is never shrunk.
 const MIN_CAPACITY: usize = 64;
 
-/// Rows by the first 64-bit *word* of their key, and of their alias (a second key). A lookup compares the whole key.
+/// Rows by the first 64-bit *word* of their key, which is already a hash. A row with an *alias* (a second key) appears
+/// twice. A lookup compares the whole key.
 type Map<R> = HashMap<u64, Arc<R>, FirstWordHasher>;
 
 /// Aligned, so that locking a shard does not slow down its neighbours.
 #[repr(align(128))]
 struct Shard<R> {
     rows: RwLock<Map<R>>,
+    /// See `Index::lock_writes`.
     write_order: Mutex<()>,
 }
 
 pub(super) struct Index<R: Row> {
     shards: Box<[Shard<R>]>,
+    /// The memory limit that several L1 caches share, which mini-moka enforces.
     pool: Arc<Pool>,
     row_count: AtomicU64,
     bytes: AtomicU64,
@@ -82,7 +85,8 @@ impl<R: Row> Index<R> {
         &self.shards[key.second_word() as usize % SHARDS]
     }
 
-    /// Hold this lock to insert a row into mini-moka or remove it. mini-moka could otherwise reorder the two.
+    /// Hold this lock to insert a row into mini-moka or remove it. Otherwise mini-moka could process a row's removal
+    /// before its insertion.
     pub(super) fn lock_writes(&self, key: &RowKey) -> MutexGuard<'_, ()> {
         self.shard(key).write_order.lock()
     }
@@ -143,8 +147,7 @@ impl<R: Row> Index<R> {
             return;
         }
         drop(self.insert_key(&alias, row));
-        // `remove` checks for an alias after removing the row. An alias that was added too late for that is removed
-        // here.
+        // A concurrent `remove` may have looked for the row's alias before it was inserted, so remove the alias here.
         if !self.maps_to(&row.state().key, row) {
             self.remove_key(&alias, &**row);
         }

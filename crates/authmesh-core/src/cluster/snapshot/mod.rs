@@ -68,6 +68,7 @@ impl Snapshot {
         let (owner, state) = task.await.map_err(to_build_error)?;
         let is_readable = state.is_readable();
         match &owner {
+            // `on_disk` says that the node's revocations survive a restart.
             Owner::ThisNode(_) => node.on_disk.store(is_readable, Ordering::Relaxed),
             Owner::OtherNode => tracing::warn!(
                 target: "authmesh::snapshot", path = %self.0.display(),
@@ -94,10 +95,10 @@ impl Snapshot {
             node.apply_from_snapshot(marks);
         });
         if count > 0 {
-            // Makes the members fetch these revocations, even if the rest of the file was unreadable.
+            // Makes the other nodes fetch these revocations, even if the rest of the file was unreadable.
             node.machine().restored();
         }
-        // The flag says whether the file exists.
+        // The `bool` says whether the file exists.
         let state = match result {
             Ok(false) => SnapshotState::Absent,
             Ok(true) => {
@@ -114,6 +115,7 @@ impl Snapshot {
             }
         };
         if let SnapshotState::Unreadable(cause) | SnapshotState::Foreign(cause) = &state {
+            // Counts data that could not be decrypted.
             node.counters.unopened.add();
             tracing::error!(target: "authmesh::audit", marks = count, "{cause}");
         }

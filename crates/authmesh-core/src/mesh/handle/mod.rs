@@ -158,7 +158,8 @@ impl AuthMesh {
         self.0.revoker.issuers_accepting(subject)
     }
 
-    /// The configured issuers, and those that this node has learned from a template.
+    /// The configured issuers, and those that this node has *learned*: a token's `iss` matched the URL pattern of an
+    /// [`IssuerTemplate`](crate::IssuerTemplate).
     #[must_use]
     pub fn known_issuers(&self) -> Vec<String> {
         self.0.shared.issuer_urls()
@@ -173,8 +174,8 @@ impl AuthMesh {
         node.machine().latest_civil(node.now(), &**node)
     }
 
-    /// A page of the revocations in effect. A revocation that exists while all pages are read is on exactly one of
-    /// them.
+    /// A page of the revocations in effect. A revocation that exists from the first page to the last appears on exactly
+    /// one page.
     #[must_use]
     pub fn marks(&self, query: MarkQuery) -> MarkPage {
         self.0.revoker.marks(query)
@@ -292,8 +293,9 @@ impl AuthMesh {
     /// # Errors
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
-        let statement = cache::tag_mark(self.node(), self.0.shared.all_verdicts);
-        let confirmed = self.node().submit_and_wait(statement).await?;
+        // Every verdict has the cache tag `all_verdicts`.
+        let invalidation = cache::tag_mark(self.node(), self.0.shared.all_verdicts);
+        let confirmed = self.node().submit_and_wait(invalidation).await?;
         let remove_invalidated = true;
         clean(&self.0.shared, remove_invalidated).await;
         Ok(confirmed)
@@ -306,8 +308,8 @@ impl AuthMesh {
     }
 
     /// Temporarily limits the age of verdicts on this node, for debugging. A `max_age` of zero verifies the token on
-    /// every request. The limit ends after `duration`, and zero ends it now. Stale responses are not served meanwhile,
-    /// so a provider outage causes errors.
+    /// every request. The limit ends after `duration`, and a `duration` of zero ends it now. Stale responses are not
+    /// served meanwhile, so a provider outage causes errors.
     pub fn limit_verdict_age(&self, max_age: Duration, duration: Duration) {
         self.0.shared.limit_age(max_age, duration);
     }
@@ -343,6 +345,7 @@ impl AuthMesh {
         V: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let cache = Cache::new(self.node(), &self.0.shared.caches, namespace)?;
+        // Preloads, in the background, the entries that another node uses most.
         cache.warm_from_a_member();
         Ok(cache)
     }
@@ -376,7 +379,7 @@ impl AuthMesh {
     }
 
     /// Waits up to `at_most` until the node has loaded the revocations and is coherent, and returns whether it is.
-    /// Until then, the node rejects all requests.
+    /// A node rejects all requests until it is ready ([`AuthMesh::is_ready`]).
     pub async fn wait_for_revocations(&self, at_most: Duration) -> bool {
         let wait = async {
             let mut poll_interval = tokio::time::interval(Duration::from_millis(5));
@@ -417,7 +420,8 @@ impl AuthMesh {
     #[must_use]
     pub fn forgets_at_restart(&self) -> bool {
         let node = self.node();
-        !node.ports.has_log && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
+        let has_redis = node.ports.has_log;
+        !has_redis && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
     }
 
     /// Whether all members of the cluster support this kind of wire message (statement). In a rolling upgrade, a new
@@ -427,7 +431,7 @@ impl AuthMesh {
         self.node().may_send(kind)
     }
 
-    /// The members of the cluster, ordered by name, from their registrations and from gossip.
+    /// The members of the cluster, ordered by name, from their registrations in Redis and from gossip.
     ///
     /// # Errors
     /// When the registrations cannot be read and there is no gossip.
@@ -467,8 +471,8 @@ impl AuthMesh {
     /// Checks a sample of this node's L1 against its revocations, Redis and other members. See [`Report`] for what this
     /// proves.
     ///
-    /// If there are differences, it waits until they disappear, at most about `Observation::settle`. It scans all of L1
-    /// on its own thread, about 0.1 s for a million entries.
+    /// One call is a *round*. If the round finds differences, it waits up to about `Observation::settle` for them to
+    /// disappear. It scans all of L1 on its own thread, about 0.1 s for a million entries.
     ///
     /// Cancel safety: the round continues, and its findings are counted and logged.
     ///
@@ -497,9 +501,9 @@ impl AuthMesh {
         self.node().tasks.stopping.cancel();
     }
 
-    /// Resolves this long after [`AuthMesh::begin_shutdown`]. Limits the time that a server waits for open connections:
-    /// a client that does not read, or a handler that ignores [`Answer::revoked`](crate::Answer::revoked), could block
-    /// it forever.
+    /// Resolves when the time `after` has passed since [`AuthMesh::begin_shutdown`]. Limits the time that a server
+    /// waits for open connections: a client that does not read, or a handler that ignores
+    /// [`Answer::revoked`](crate::Answer::revoked), could block it forever.
     ///
     /// Cancel safety: it can be called again.
     pub async fn shutdown_overdue(&self, after: Duration) {

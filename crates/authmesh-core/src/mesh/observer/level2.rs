@@ -1,4 +1,5 @@
-//! Compares a sample of the L1 entries of the user's own cached data with L2, for the background consistency check.
+//! Compares a sample of the L1 entries of the user's own cached data with L2, for the background consistency check. A
+//! mismatch may be temporary, so it is only a *suspect* until a later comparison confirms it.
 
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ enum Comparison {
     Different(ValueSummary),
 }
 
+/// Whether an entry has neither expired, by the monotonic clock (`boot`), nor been invalidated.
 pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
     node.boot() < entry.until && entry.is_current(&node.validity)
 }

@@ -12,7 +12,8 @@ const FINGERPRINT_BYTES: usize = 8;
 /// Change this if the stream starts to carry revocations that it used to omit, so that older cursors match nothing.
 const FINGERPRINT_LABEL: &[u8] = b"follow cursor 1";
 
-/// The state of the revocation table at one position of the feed, which lists revocations as this node applies them.
+/// The state of the revocation table at one position of the *feed*: the list of revocations in the order in which this
+/// node applied them, from which followers are served.
 pub(super) struct Checkpoint {
     /// A follower that has read the feed up to this position has every revocation that `roots` covers.
     pub(super) feed_end: u64,

@@ -1,4 +1,5 @@
-//! Limits the revocations that one user can cause by logging in and out all the time.
+//! Limits the revocations that one user can cause by logging in and out all the time, by *collapsing* them into one. A
+//! `ScopeId` is the keyed hash of a subject, session or token, and is unrelated to OAuth scopes.
 //!
 //! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
 //! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay
@@ -19,9 +20,9 @@ const MAX_SUBJECTS: usize = 4096;
 /// The suffix of the issuer name under which `authmesh-tokens` issues API keys.
 pub const API_KEYS_SUFFIX: &str = "/api-keys";
 
-/// A made-up session hash that every token record (a session or API key in the database) has, and no token has. A
-/// collapsed revocation makes an exception for this session. It therefore covers the subject's tokens but not the
-/// records, because the caller did not ask to sign the user out.
+/// A made-up session hash that counts as a session of every token record (a session or API key in the database), but of
+/// no access token. A collapsed revocation exempts this session, so it covers the subject's access tokens and spares
+/// the records. The caller asked to revoke one token, not to sign the user out.
 pub(super) const TOKEN_RECORDS_SCOPE: ScopeId = ScopeId([0xff; 16]);
 
 /// The subject and `iat` of a verified token, for collapsing its revocation into a revocation of the subject.

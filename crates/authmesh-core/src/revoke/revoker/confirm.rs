@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::cluster::node::{COMMIT_WAIT, Node, Ticket};
 
-/// One lease (3 s) plus the longest time that a commit takes.
+/// One lease (3 s), plus 1 s for the commit.
 const ALL_LIVE_WAIT: Duration = Duration::from_secs(4);
 
 /// What a call to revoke waits for.
@@ -53,6 +53,7 @@ impl From<Peer> for Confirmer {
     }
 }
 
+/// What one call to revoke waits for, and for how long.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Wait {
     pub(super) confirm: Confirm,
@@ -72,7 +73,8 @@ impl Wait {
     }
 }
 
-/// This node as a confirmer. A receipt lists it as missing when the unconfirmed members are unknown.
+/// This node as a confirmer. If the node cannot tell which members have confirmed, its receipt lists the node itself as
+/// missing, because an empty list would claim that all have.
 pub(super) fn this_node(node: &Node) -> Confirmer {
     let address = node.gossip().and_then(|gossip| gossip.address());
     Confirmer {

@@ -3,7 +3,8 @@
 //! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds a `Mark`, the stored
 //! form of a revocation, and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
 //! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). An *order* is the
-//! caller's description of a revocation, and *tickets* report its progress after it was submitted.
+//! caller's description of a revocation, and *tickets* report its progress after it was submitted. A revocation's
+//! `not_before` is its cutoff time: it covers the tokens that were issued up to then.
 
 mod bulk;
 mod collapse;
@@ -64,7 +65,7 @@ pub(crate) struct Revoker {
     pub(crate) max_token_lifetime: Duration,
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
     allows_claim_revocations: bool,
-    /// Finds the stored plans to repeat a revocation later.
+    /// Builds and finds *reminders*: entries in the revocation table that make a node repeat a revocation later.
     pub(crate) reminders: Reminders,
     /// Counts the revoked tokens of each subject, for [`Receipt::collapsed`].
     subjects: SubjectCounts,
@@ -92,8 +93,8 @@ impl Revoker {
     }
 
     /// The current time for a revocation of an issuer's tokens. If our clock is far behind, the revocation would miss
-    /// the newest tokens, or already have expired on other nodes. So if the clocks of Redis and the issuer agree that
-    /// ours is behind, their time is used.
+    /// the newest tokens, or already have expired on other nodes. So if the clocks of Redis (`shared_clock`) and the
+    /// issuer agree that ours is behind, their time is used.
     fn now(&self, issuer: &str) -> Now {
         let shared = &self.verifier.shared;
         let now = shared.node.now();
@@ -103,7 +104,7 @@ impl Revoker {
             .filter(|(issuer, redis)| issuer.abs_diff(*redis) <= MAX_CLOCK_DIFFERENCE)
             .map(|(issuer, redis)| issuer.max(redis))
             .filter(|agreed_time| *agreed_time > now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()));
-        // Some providers, such as the table of token records, know the time better than this node does.
+        // Some token sources report their own time, such as the database of token records. Tokens carry that time.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
         let remote_time = agreed_time.max(provider_time);
         Now {
@@ -120,13 +121,14 @@ impl Revoker {
         let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
             (Some(issuer), _) => Some(issuer.time(now, max_time)),
             (None, Some(upstream)) => Some(upstream.provider.time(now)),
-            // The issuer may match a URL pattern. This node has seen none of its tokens, but another node may have.
+            // An issuer that only matches a template (a URL pattern) is valid too: another node may have its tokens.
             (None, None) => shared.find_issuer(issuer).map(|_| now.wall),
         };
         estimate.map(|estimate| estimate.max(redis_time))
     }
 
-    /// The issuers from which this node has accepted a token of the subject that no revocation of the subject covers.
+    /// The issuers at which the subject is not revoked: the newest of its tokens that this node has accepted from the
+    /// issuer is covered by no revocation of the subject.
     pub(crate) fn issuers_accepting(&self, subject: &str) -> Vec<String> {
         let shared = &self.verifier.shared;
         let Some(seen_subjects) = &shared.id_formats.subjects else {
@@ -462,8 +464,10 @@ impl PendingReceipt {
             Deduplication::Pending(names) => node.statements.uncommitted.wait_committed(&names, deadline).await,
             Deduplication::Committed => true,
         };
+        // A node with a snapshot and no Redis must also have written the revocation to its disk.
         let committed = committed && node.write_queue.last_write().wait(deadline).await;
-        // Only the first submitter knows which members have applied it. This node is listed as missing to show that.
+        // Only the first submitter learns which members have applied the revocation. An empty `missing` would claim
+        // that all have, so this node lists itself.
         let progress = Progress {
             committed,
             ..Progress::default()

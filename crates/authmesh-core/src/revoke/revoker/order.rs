@@ -91,7 +91,7 @@ impl RevocationOrder {
     /// Repeats the revocation after this time, at most one hour, to cover the tokens that were issued meanwhile. Use it
     /// if the provider keeps issuing tokens for a while after a sign-out. Until then, newer tokens are accepted.
     ///
-    /// A reminder is committed together with the revocation, so any node of the cluster can do the repetition.
+    /// A reminder to repeat it is committed together with the revocation, so any node of the cluster can do that.
     #[must_use]
     pub fn repeat_after(mut self, delay: Duration) -> Self {
         self.repeat_after = delay;
@@ -135,6 +135,7 @@ impl RevocationOrder {
                 ));
             }
         };
+        // The extension holds what only revocations by claim or by two IDs need.
         let extension = (scope.only.is_some() || !scope.claims.is_empty()).then(|| {
             Arc::new(Extension {
                 claims: scope.claims,
@@ -149,17 +150,17 @@ impl RevocationOrder {
         let node = revoker.node();
         // `not_before` is the cutoff: tokens issued in or before that second are revoked.
         let now = revoker.now(&scope.issuer);
-        let latest = now.wall.saturating_add(MAX_TIME_AHEAD.as_secs());
+        let max_cutoff = now.wall.saturating_add(MAX_TIME_AHEAD.as_secs());
         let is_unrestricted = self.not_before.is_none() && condition == Condition::None;
         let not_before = match self.not_before {
-            Some(at) if at > latest => {
+            Some(at) if at > max_cutoff => {
                 return Err(RevokeError::AbsurdTime {
                     max_skew: MAX_TIME_AHEAD,
                 });
             }
             Some(at) => at,
             None => revoker
-                .issuer_time(&scope.issuer, now, latest)
+                .issuer_time(&scope.issuer, now, max_cutoff)
                 .ok_or(RevokeError::UnknownIssuer)?,
         };
         let expires = node.revocation_expires(now, not_before);
@@ -174,7 +175,8 @@ impl RevocationOrder {
             note: Note { at: now.wall, by, why },
             extension,
         };
-        // After too many single tokens of a subject, revoke the subject, unless the order has a time or a condition.
+        // If too many single tokens of a subject are revoked, one revocation of the subject takes the place of this
+        // one. That does not apply to an order with its own cutoff time or a condition.
         let subject_revocation = scope
             .token_subject
             .filter(|_| is_unrestricted)
@@ -210,7 +212,8 @@ async fn exception_scope(
             if verified.issuer != issuer {
                 return Err(RevokeError::BadValue("the token to exclude belongs to another issuer"));
             }
-            // `authmesh-tokens` would revoke the token's session in its database unless the whole session is exempt.
+            // If `authmesh-tokens` issued the token for a session, exempt that whole session. Otherwise a revocation
+            // that covers several sessions would revoke this one in the database.
             let spans_sessions = matches!(
                 target.kind,
                 ScopeKind::Subject | ScopeKind::Client | ScopeKind::Claim | ScopeKind::Issuer

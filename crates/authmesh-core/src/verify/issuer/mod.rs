@@ -3,7 +3,8 @@
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
 //! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
 //! version number. Nodes announce a new generation by storing it in an entry (*mark*) of the revocation table, in the
-//! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster.
+//! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster. `boot` is
+//! the node's monotonic clock.
 
 mod pattern;
 mod refresh;
@@ -41,9 +42,10 @@ pub(crate) use templates::{Factory, Template};
 
 /// Callers wait this much longer than a refresh's deadline, because a node may have died holding the fetch lock.
 const LOCK_GRACE: Duration = Duration::from_millis(1_500);
-/// The node's clock can differ from the runtime's, so it is read at least this often.
+/// The background task wakes at least this often, because the node's clock can run differently from tokio's timers.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Names the argument `may_ask_owners` at call sites. See `await_refresh`.
 const MAY_ASK_OWNERS: bool = true;
 
 /// An issuer that is configured, or *learned*: added when a token's `iss` matched an [`IssuerTemplate`].
@@ -56,7 +58,7 @@ pub(crate) struct Issuer {
     /// The state machine that decides when to refresh the JWKS, and for how long to trust it.
     machine: Mutex<KeyMachine>,
     current: ArcSwapOption<Keys>,
-    /// The *edition*: this node's count of changes to the JWKS. 0 if there is no JWKS.
+    /// This node's own count of changes to the JWKS, unlike the cluster-wide generation. 0 if there is no JWKS.
     edition: AtomicU64,
     /// Until when the current JWKS is trusted, in nanoseconds of the monotonic clock.
     trusted_until: AtomicU64,
@@ -85,6 +87,7 @@ pub(crate) struct Issuer {
     is_for_logout_only: bool,
     /// `None` for a configured issuer.
     learned: Option<LearnedState>,
+    /// Whether the node has removed this learned issuer.
     is_retired: AtomicBool,
     /// Limits the concurrent JWKS requests from other nodes.
     request_slots: Arc<Semaphore>,
@@ -267,9 +270,9 @@ impl Issuer {
         self.await_refresh(node, completed.number, may_ask_owners, want).await
     }
 
-    /// Starts or joins a refresh, as `want` decides, and waits for it to complete. If `last_seen` is not 0, every
-    /// refresh with a higher number is known to begin after this call. Without `may_ask_owners`, a new refresh does not
-    /// wait for the nodes that fetch this JWKS for the cluster.
+    /// Starts or joins a refresh, as `want` decides, and waits for it to complete. `last_seen` is the number of a
+    /// refresh that the caller has already waited for, or 0. Any later refresh has begun after the caller arrived.
+    /// Without `may_ask_owners`, a new refresh does not wait for the nodes that fetch this JWKS for the cluster.
     async fn await_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
@@ -289,8 +292,9 @@ impl Issuer {
                 self.spawn_refresh(node, refresh, may_ask_owners);
                 (refresh.number, true)
             }
+            // `proves`: that refresh has not begun yet, so it will prove that a missing key does not exist.
             Need::Wait { refresh, proves } => {
-                // The machine may have moved a planned refresh forward.
+                // The machine may have rescheduled a planned refresh to an earlier time.
                 self.schedule_changed.notify_one();
                 (refresh, proves || (last_seen > 0 && refresh > last_seen))
             }
@@ -309,7 +313,8 @@ impl Issuer {
     }
 
     /// Asks the machine for a JWKS with this `kid`. A learned issuer is *on trial* until it has had a valid token, and
-    /// its fetches are charged to a separate rate limit. The charge is settled with the number of the refresh, if any.
+    /// its fetches are charged to a separate rate limit. `settle` refunds the charge unless the call causes a new
+    /// fetch.
     fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> Need {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,
@@ -410,6 +415,7 @@ impl Issuer {
             machine.ended(node.boot(), end, jitter);
             self.trusted_until
                 .store(machine.trusted_until().as_nanos(), Ordering::SeqCst);
+            // Checked after the store, so that the store cannot undo a concurrent `retire`.
             if self.is_retired.load(Ordering::SeqCst) {
                 self.trusted_until.store(0, Ordering::SeqCst);
             }
@@ -442,10 +448,10 @@ impl Issuer {
             let mut announcements = node.validity.wakes.listen(&scopes);
             let Some(this) = issuer.upgrade() else { return };
             let now = node.boot();
-            let newest = this.announced_generation(&node);
+            let newest_generation = this.announced_generation(&node);
             let (refresh, next_tick) = {
                 let mut machine = this.machine.lock();
-                machine.heard(now, newest);
+                machine.heard(now, newest_generation);
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
@@ -466,8 +472,8 @@ impl Issuer {
     }
 
     /// An upper estimate of the issuer's time: the latest of the wall clock, the highest accepted `iat`, and the last
-    /// `Date` header plus the time since. `Date` is capped at `latest`, so that a wrong one cannot revoke future
-    /// tokens.
+    /// `Date` header plus the time since. Revocations use it as their cutoff time, so `Date` is capped at `latest`: a
+    /// wrong header must not revoke future tokens.
     pub(crate) fn time(&self, now: Now, latest: Unix) -> Unix {
         let by_date = self.date(now).unwrap_or(0).min(latest);
         now.wall.max(self.highest_iat.load(Ordering::Acquire)).max(by_date)
@@ -590,6 +596,7 @@ impl Issuer {
             node.counters.keys_added.add();
             tracing::info!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key), "a signing key was added");
         }
+        // With the sets swapped, `added_to` returns the removed keys.
         for key in current.set.added_to(&parsed.set) {
             node.counters.keys_removed.add();
             if key.kid().is_some() && parsed.set.iter().any(|other| other.kid() == key.kid()) {

@@ -2,7 +2,7 @@
 //!
 //! Anyone can write a token that names a matching issuer, so an issuer is *on trial* until one of its tokens has been
 //! verified. Issuers on trial share one *budget* (rate limit) for JWKS fetches, and are removed if no valid token
-//! arrives soon. They never evict a verified issuer.
+//! arrives soon. They never evict a verified issuer. `boot` is the node's monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -145,6 +145,7 @@ struct TemplateState {
     failures: HashMap<Box<str>, FetchFailure>,
     /// The rate limit for the fetches of all issuers on trial.
     budget: Budget,
+    /// The node's list of all issuers, to which learned ones are added.
     registry: Arc<Registry>,
 }
 
@@ -316,7 +317,8 @@ impl Template {
         Ok(issuer)
     }
 
-    /// Ends an issuer's trial after its first valid token.
+    /// Called after an issuer's first valid token. Refunds one fetch, and evicts another verified issuer if verified
+    /// issuers now occupy a slot that is reserved for trials.
     fn promote(&self, node: &Node, issuer: &Issuer) {
         let mut state = self.state.lock();
         if !state.has(issuer) {
@@ -413,7 +415,8 @@ const fn trial_slots(max_issuers: usize) -> usize {
     max_issuers.div_ceil(16)
 }
 
-/// The background task of a learned issuer. It does not keep the issuer alive.
+/// The background task of a learned issuer: refreshes its JWKS, and removes the issuer if it fails its trial or becomes
+/// idle. The task does not keep the issuer alive.
 async fn maintain_issuer(template: Weak<Template>, issuer: Weak<Issuer>, node: Arc<Node>, cancel: CancellationToken) {
     let removal = async {
         let Some(mut refreshes) = issuer.upgrade().map(|issuer| issuer.refreshes()) else {

@@ -26,7 +26,8 @@ impl Advice {
         if misses < MIN_MISSES {
             return None;
         }
-        // `tally` sums up the client's misses: `short_lived` and `just_issued` count those with such a token.
+        // `tally` sums up the client's misses. `short_lived` counts those whose token lives less than a minute, and
+        // `just_issued` those whose token was at most seconds old.
         let lifetime = tally.lifetime_sum / misses;
         let is_rarely_reused = tally.hits < 2 * misses;
         // Many new tokens are normal if they belong to different users.
@@ -79,7 +80,8 @@ impl fmt::Display for Advice {
     }
 }
 
-/// The L1 size that this many tokens need, or `None` if they already fit. `usage` describes L1 as it is now.
+/// The L1 size that this many tokens need, or `None` if they already fit or L1 is less than 90 % full. `usage`
+/// describes L1 as it is now.
 pub(super) fn suggest_l1_bytes(tokens: u64, usage: Usage) -> Option<u64> {
     let is_full = usage.bytes >= usage.limit / 10 * 9;
     let verdict_size = usage.bytes / usage.verdicts.max(1);

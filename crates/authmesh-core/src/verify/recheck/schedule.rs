@@ -34,7 +34,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// A token that needs a response from the provider.
+    /// A token that needs a response from the provider. `Moment::ORIGIN` is time zero, so all deadlines have passed.
     pub(crate) const UNCONFIRMED: Self = Self {
         confirmed_until: Moment::ORIGIN,
         refresh_at: Moment::ORIGIN,
@@ -50,6 +50,7 @@ impl Schedule {
         }
         Self {
             confirmed_until: now.plus(remaining),
+            // The recheck starts in the last tenth of the lifetime.
             refresh_at: now.plus(remaining.saturating_sub(lifetime / 10)),
             ..Self::UNCONFIRMED
         }
@@ -95,7 +96,8 @@ impl Schedule {
         };
     }
 
-    /// Records that the recheck that began at `started_at` got no response.
+    /// Records that the recheck that began at `started_at` got no response. `lifetime` is how long a response counts as
+    /// a confirmation, and `jitter` is a random number.
     pub(crate) fn fail(&mut self, started_at: Moment, now: Moment, lifetime: Duration, jitter: u32) {
         if self.failures == 0 {
             // The time in which no one used the token does not count as overdue.
@@ -104,8 +106,9 @@ impl Schedule {
         let backoff = FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.failures));
         let backoff = backoff.min(lifetime - lifetime / 10);
         self.failures = self.failures.saturating_add(1);
-        // The jitter spreads the retries of tokens that failed together.
+        // Waits 50 to 100 % of the backoff, which spreads the retries of tokens that failed together.
         self.refresh_at = now.plus(backoff.mul_f64(0.5 + f64::from(jitter) / f64::from(u32::MAX) / 2.0));
+        // If no request starts the retry by then, the token is idle, and its next request waits for the provider.
         self.overdue_until = self.refresh_at.plus(FIRST_RETRY_DELAY.max(lifetime / 10));
     }
 }

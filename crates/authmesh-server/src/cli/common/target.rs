@@ -158,8 +158,8 @@ impl Target<'_> {
         fields.map(to_entry).collect()
     }
 
-    /// The value that a request must repeat in `confirm` to revoke a broad target. `None` if the target is a whole
-    /// issuer and `--issuer` was not given.
+    /// The value that a request must repeat in its field `confirm` to revoke a broad target. `None` if the target is a
+    /// whole issuer and `--issuer` was not given.
     pub(crate) fn confirmation_value<'a>(&'a self, issuer: Option<&'a str>) -> Option<&'a str> {
         let claim = self
             .condition
@@ -180,7 +180,7 @@ impl Target<'_> {
     }
 }
 
-/// Reads the token from standard input. The inner `Err` says why the token is rejected.
+/// Reads the token from standard input. The inner `Err` rejects input that is too long for a token.
 pub(crate) fn read_token_text(io: &mut Io<'_>) -> Result<Result<String, String>, Failure> {
     let result = io.read_token()?;
     Ok(result.map(Token::into_text).map_err(|rejection| rejection.reason))

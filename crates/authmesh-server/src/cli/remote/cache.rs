@@ -1,4 +1,5 @@
-//! `authmesh cache`: clears, limits or disables the token cache.
+//! `authmesh cache`: clears, limits or disables the token cache. `Exit::Yes` is exit code 0, and `Exit::Unknown` is 2.
+//! The argument of `check_status` lists secrets to hide in error messages, of which these commands have none.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Checks the headers and routes that refer to claims by the names that `issuers[].claims` or a preset defines.
+//! Checks the headers and routes that refer to claims by name. `issuers[].claims` defines such names, as in
+//! `tenant=/org_id`, and so do *presets*, the built-in settings for well-known providers.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +9,14 @@ use crate::config::base::problem::Diagnostics;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::preset;
 
-const HEADERS: &str = "server.claim_headers";
+const CLAIM_HEADERS_SETTING: &str = "server.claim_headers";
 
 /// Rejects claim names that no issuer defines: the header would always be empty, or the route would reject all tokens.
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
     let mut claim_names = BTreeSet::from([ClaimNames::ROLES.to_owned()]);
     for index in 0..settings.count("issuers") {
         let path = format!("issuers[{index}].claims");
-        // That error is already reported, and would make valid names look unknown.
+        // An invalid list is already reported. Without its names, correct uses of them would be reported too.
         if settings.is_invalid(&path) {
             return;
         }
@@ -33,7 +34,7 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
         }
     }
     let routes = (0..settings.count("routes")).map(|index| format!("routes[{index}].claims"));
-    for path in routes.chain([HEADERS.to_owned()]) {
+    for path in routes.chain([CLAIM_HEADERS_SETTING.to_owned()]) {
         for (number, text) in settings.list(&path).iter().enumerate() {
             let name = text.split_once('=').map_or(text.as_str(), |(name, _)| name);
             if !claim_names.contains(name) {

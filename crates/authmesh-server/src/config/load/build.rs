@@ -51,12 +51,14 @@ pub(crate) fn config(
     })
 }
 
-/// The file in the setting `path`, unless `overriding_setting` is set.
-fn file_unless_set(settings: &ValueMap, path: &str, overriding_setting: &str) -> Option<PathBuf> {
+/// The file that `file_setting` names, unless `overriding_setting` is set.
+fn file_unless_set(settings: &ValueMap, file_setting: &str, overriding_setting: &str) -> Option<PathBuf> {
     let is_overridden = settings.value(overriding_setting).is_some();
-    settings.file(path).filter(|_| !is_overridden).map(PathBuf::from)
+    let file = settings.file(file_setting);
+    file.filter(|_| !is_overridden).map(PathBuf::from)
 }
 
+/// Builds a section that is not repeated, so its index is 0.
 fn section<T: FromSettings>(settings: &ValueMap) -> Result<T, ConfigProblem> {
     T::from_settings(settings, 0)
 }
@@ -65,6 +67,7 @@ fn section<T: FromSettings>(settings: &ValueMap) -> Result<T, ConfigProblem> {
 /// settings are unset.
 fn section_if<T: FromSettings>(settings: &ValueMap, switch: &str) -> Result<Option<T>, ConfigProblem> {
     let is_enabled = match settings.value(switch) {
+        // `Address(None)` is an address that is switched off.
         None | Some(Value::Address(None)) => false,
         Some(Value::List(items)) => !items.is_empty(),
         Some(_) => true,

@@ -81,6 +81,7 @@ pub fn default_file() -> String {
         let is_optional = GROUPS
             .iter()
             .any(|group| group.min == 0 && section.path.starts_with(group.name));
+        // A section without a description continues the previous one, and has no header.
         if !section.doc.is_empty() {
             out.push('\n');
             write_comment(&mut out, section.doc);
@@ -98,7 +99,7 @@ pub fn default_file() -> String {
     out
 }
 
-fn write_setting(out: &mut String, setting: &Setting, is_optional: bool) {
+fn write_setting(out: &mut String, setting: &Setting, is_section_optional: bool) {
     write_comment(out, setting.doc);
     // For a repeated section, this is the environment variable of its first entry.
     let variable = setting.variable(0);
@@ -113,6 +114,7 @@ fn write_setting(out: &mut String, setting: &Setting, is_optional: bool) {
         return;
     }
     let default = match &setting.fallback {
+        // A fixed default, or that of the SDK, already appears in the `#key = value` line.
         Fallback::Is(_) | Fallback::Sdk(_) => String::new(),
         Fallback::Computed { description, .. } => format!(" Default: {description}."),
         Fallback::Unset { .. } => " Default: not set.".to_owned(),
@@ -121,7 +123,7 @@ fn write_setting(out: &mut String, setting: &Setting, is_optional: bool) {
     write_comment(out, &format!("Value: {}.{default}", setting.kind.describe()));
     write_comment(out, &format!("Variable: {variable}"));
 
-    let is_required = !is_optional && matches!(setting.fallback, Fallback::Required { .. });
+    let is_required = !is_section_optional && matches!(setting.fallback, Fallback::Required { .. });
     out.push_str(&match is_required {
         true => format!("{} = \"\"\n", setting.key()),
         false => format!("#{} = {}\n", setting.key(), example(setting)),

@@ -39,12 +39,12 @@ pub(crate) static SECTIONS: &[Section] = &[
     Logout::SECTION,
     Redis::SECTION,
     Gossip::SECTION,
-    Marks::SECTION,
+    Marks::SECTION, // `[revocations]`
     Cache::SECTION,
     CacheApi::SECTION,
     Tokens::SECTION,
     Issuer::SECTION,
-    PRESET,
+    PRESET, // `[issuers.preset]`
     IssuerHttp::SECTION,
     IssuerLogout::SECTION,
     IssuerSignOut::SECTION,
@@ -65,7 +65,8 @@ pub(crate) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     settings.flatten().copied().collect()
 });
 
-/// The setting with this path, in the form of [`Setting::path`]. The path may use an alias.
+/// The setting with this path, such as `redis.url` or `issuers[].url`. The path may use another name (*alias*) of its
+/// section.
 pub(crate) fn setting(path: &str) -> Option<&'static Setting> {
     let path = alias::preferred_path(path);
     SETTINGS.iter().find(|setting| setting.path == path)

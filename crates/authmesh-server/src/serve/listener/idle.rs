@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::header_limit::HeaderLimit;
 use super::slots::Slots;
 
-/// Longer than Envoy's idle timeout of one hour.
+/// For HTTP/1 connections. Longer than Envoy's idle timeout of one hour.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3900);
 /// The idle timeout while all slots are taken. Also the timeout for the headers of the first request.
 const SHORT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,6 +41,7 @@ pub(crate) struct Activity {
     write_count: AtomicUsize,
 }
 
+/// When to close a connection that has timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Close {
     /// The next request did not arrive in time.
@@ -122,9 +123,9 @@ pub(crate) struct TrackedStream {
     stream: TcpStream,
     activity: Arc<Activity>,
     awaits_first_bytes: bool,
-    /// Replaces hyper's empty 431.
+    /// Writes a 431 response with a body, in place of the empty one that hyper sends if the headers are too large.
     header_limit: Option<Arc<HeaderLimit>>,
-    /// How much of that replacement is written, once it has begun.
+    /// How many bytes of that response are written. `None` until it begins.
     replacement_written: Option<usize>,
 }
 

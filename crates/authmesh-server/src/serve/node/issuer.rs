@@ -1,5 +1,6 @@
 //! Creates the HTTP clients and the token rules of an issuer from its configuration. *Upstream* is the provider's
-//! introspection or userinfo endpoint, and a *preset* has the defaults for a well-known provider.
+//! introspection or userinfo endpoint, and a *preset* has the defaults for a well-known provider. `Danger` is the
+//! configuration section with the settings that weaken security.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -120,6 +121,7 @@ impl IssuerClients {
     /// Creates the introspection or userinfo client.
     pub(crate) fn token_source(&self, upstream: &IssuerUpstream) -> Result<Arc<dyn TokenSource>, ServeError> {
         let (issuer, http) = (&self.issuer, &self.http);
+        // `or_recheck` returns the endpoint that the node calls, whether to validate tokens or to recheck them.
         if issuer.validate.or_recheck(issuer.recheck) == Validate::Userinfo {
             let source = match (&upstream.endpoint, preset(issuer)?) {
                 (Some(url), _) => UserInfo::at(url, http),
@@ -207,6 +209,7 @@ impl IssuerClients {
         let key_file = settings.private_key_file.as_deref();
         let credential = self.load_credential(&client, settings.client_secret.as_ref(), key_file)?;
         let auth = client.auth(&credential).map_err(|error| issuer_error(issuer, &error))?;
+        // Without a URL, `client_of` finds the token endpoint by discovery.
         let with_client = match &plan.token_url {
             Some(url) => sign_out.client_at(url, auth),
             None => sign_out.client_of(&issuer.url, auth),
@@ -326,7 +329,7 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
     };
     rules = match (issuer.audience_optional, rules.audiences().map(<[String]>::to_vec)) {
         (true, _) => rules.danger_without_audience(),
-        // Overrides a preset that makes the audience optional.
+        // Setting the audiences again makes them required, even if the preset made them optional.
         (false, Some(audiences)) => rules.with_audiences(audiences),
         (false, None) => rules,
     };
@@ -338,6 +341,7 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
     for (name, location) in &issuer.claims {
         rules = rules.named_claim(name, location);
     }
+    // A *bound* token needs a proof of possession: DPoP or a client certificate.
     if issuer.require_bound {
         rules = rules.require_bound();
     }

@@ -25,7 +25,7 @@ pub(crate) fn key_ring(config: &Config) -> Result<Option<KeyRing>, ServeError> {
     ring.transpose().map_err(ServeError::new)
 }
 
-/// Configures the node. Reads files, but opens no connections.
+/// Configures the node. Reads files, but opens no connections. `config.danger` has the settings that weaken security.
 pub(crate) fn builder(
     config: &Config,
     issuers: &[IssuerClients],
@@ -69,7 +69,8 @@ pub(crate) fn builder(
         builder = builder.join(Arc::new(RedisAdapter::lazy(settings).map_err(ServeError::new)?));
     }
     if let Some(adapter) = gossip::adapter(config).map_err(ServeError::new)? {
-        // Without Redis, a new cluster forms only once this many nodes have met. Redis itself lists the members.
+        // Without Redis, a new cluster forms only once this many nodes have met. With Redis, a node finds the others
+        // there, and need not wait.
         let expected_members = config.gossip.as_ref().and_then(|gossip| gossip.expect);
         builder = builder.gossip(Arc::new(adapter)).gossip_config(GossipConfig {
             expect: expected_members.filter(|_| config.redis.is_none()).unwrap_or(1),

@@ -10,8 +10,8 @@
 //! | `/admin`, `/news/` | `/admin.php`, `/news/index.html` | web servers |
 //! | `/index.php/admin`, `/admin.php/users` | `/admin`, `/admin/users` | PHP and CGI |
 //!
-//! Aliases are ordinary behaviour of a server. In contrast, differing [`interpretations`](super::interpretations) of a
-//! path indicate an attack.
+//! Aliases are ordinary behaviour of a server. In contrast, a path that servers decode or normalize in different ways
+//! ([`interpretations`](super::interpretations)) indicates an attack.
 
 use super::interpretations::rewrite;
 use crate::config::covers;
@@ -109,6 +109,7 @@ impl Prefix {
     }
 
     /// Returns the modes in which no other prefix may match, because this prefix matches the path exactly.
+    /// `matching_modes` is the result of [`Prefix::covers`].
     ///
     /// If `/logo.png` has its own route, the route for `/logo` does not apply to that file. Likewise, if `/docs` has
     /// its own route, the route for `/docs/` does not apply to `/docs`.
@@ -117,7 +118,7 @@ impl Prefix {
             return 0;
         }
         let exact_bits = matching_modes & (EXACT | EXACT << CASE_SHIFT);
-        // Multiplying sets both modes in each half of the bit set that has an exact match.
+        // `EXACT` is the lowest bit of each half, so multiplying sets both modes in each half with an exact match.
         exact_bits * (NO_EXTENSION | NO_FINAL_SLASH)
     }
 }

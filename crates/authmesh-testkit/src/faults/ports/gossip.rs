@@ -1,5 +1,6 @@
-//! Injects faults into the `Gossip` port. `forward` passes a call to the wrapped adapter, and may run more than once.
-//! `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is an incoming event, such as a broadcast.
+//! Injects faults into an adapter of the `Gossip` trait. `forward` passes a call to the wrapped adapter, and runs more
+//! than once if a fault duplicates the call. `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is
+//! an incoming event, such as a broadcast.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Stores in L2 each issuer's JWKS with its *generation* (a cluster-wide version number), and its rate limit for
 //! fetches. A third entry holds the *lease* (single-flight lock) during a fetch, and then the *ticket* (its outcome).
-//! In names, a *set* is a JWKS, and `asked` is the time at which it was fetched from the issuer.
+//! In names, a *set* is a JWKS, and `asked` is the time at which it was fetched from the issuer. `seal` encrypts,
+//! `open` decrypts, and `has_log` says that the cluster has Redis.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,8 +65,8 @@ pub(super) struct L2State {
 #[derive(Debug, Default)]
 pub(super) struct StoredSet {
     bytes: Option<Vec<u8>>,
-    /// The version of the revocation log, which changes when Redis loses writes or L2 is cleared. An L2 value is only
-    /// valid under the version that it was stored with. `None` if L2 did not report a version.
+    /// The ID of the channel's log and its L2 version. They change when Redis loses writes or L2 is cleared, and an L2
+    /// value is valid only with the pair that it was stored with. `None` if L2 did not report them.
     place: Option<Place>,
     /// The generation of the stored JWKS, even if this node rejected that JWKS.
     pub(super) generation: u64,
@@ -94,7 +95,7 @@ impl Issuer {
             generation: decrypted.as_ref().map_or(0, |set| set.generation),
             bytes: read.value,
         };
-        let set = decrypted.and_then(|set| self.accept_shared(node, set, false, has_key));
+        let set = decrypted.and_then(|set| self.accept_shared(node, set, /* is_new_fetch */ false, has_key));
         L2State { set, ticket, stored }
     }
 
@@ -175,6 +176,7 @@ impl Issuer {
             return TicketState::Nothing(None);
         };
         let Ok(stored) = Stored::decode(&bytes) else {
+            // `Nothing` means that there is no valid entry. Its bytes let a compare-and-swap replace the invalid one.
             return TicketState::Nothing(Some(bytes));
         };
         let place = (stored.incarnation, stored.generation);
@@ -186,6 +188,7 @@ impl Issuer {
             Content::Lease(nonce) => TicketState::By(nonce),
             Content::Record { expires, sealed } => {
                 match Ticket::open(&node.codec.sealer(), &self.names.ticket, place, expires, &sealed) {
+                    // `left` is the remaining backoff, if the fetch failed.
                     Ok(ticket) => TicketState::Ticket(ticket.lease, ticket.left(expires, node.now().wall)),
                     Err(error) => {
                         self.report_undecryptable(node, &error);
@@ -193,7 +196,7 @@ impl Issuer {
                     }
                 }
             }
-            // A writer's block on a key. Only cached application data has these.
+            // A hold keeps a key uncached during a database write. Only the application's own data has holds.
             Content::Hold(_) => TicketState::Unknown,
         }
     }
@@ -269,6 +272,7 @@ impl Issuer {
             .shared
             .seal(&codec.sealer(), &self.names.set, place, expires, codec.nonce());
         let store = &node.ports.store;
+        // Also replaces the entry if it still has the bytes that were read.
         let call = store.insert_if_absent(self.names.set, sealed.encode(), stored_set.bytes, ttl);
         let was_stored = node.call_l2("insert", call).await;
         if was_stored == Some(false) {
@@ -295,7 +299,8 @@ impl Issuer {
         let lifetime = max_trust_age + (max_trust_age / 4).min(MAX_ANNOUNCEMENT_MARGIN);
         let body = scope_mark(node, ScopeKind::KeySet, self.names.scope, generation, lifetime);
         // Generation 1 has no older JWKS to exclude. An issuer is *on trial* if it only matched a URL pattern and has
-        // had no valid token yet, so an attacker may have invented it.
+        // had no valid token yet, so an attacker may have invented it. `may_send` is false while some node is too old
+        // to understand the message.
         if is_standalone || self.on_trial() || generation <= 1 || !node.may_send(body.kind()) {
             return;
         }

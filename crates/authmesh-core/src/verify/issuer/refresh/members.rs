@@ -1,6 +1,7 @@
 //! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, a few nodes chosen by
 //! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version, and `asked` is
 //! the time at which it was fetched. A `SharedSet` summarizes a received JWKS for the state machine of the refresh.
+//! `boot` is the node's monotonic clock, and `set.names(kid)` says whether a JWKS has that key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +57,8 @@ impl Issuer {
             .collect()
     }
 
-    /// Requests the JWKS from an owner. `Err(None)`: no usable response. `Err(Some(wait))`: retry after `wait`.
+    /// Requests the JWKS from an owner. `why` is the reason for the refresh. `Err(None)`: no usable response.
+    /// `Err(Some(wait))`: retry after `wait`.
     pub(super) async fn ask_owner(
         &self,
         node: &Node,
@@ -68,7 +70,7 @@ impl Issuer {
         let needed_kid = self.wanted_kid().filter(|_| why == Why::UnknownKid);
         let question = KeyQuestion {
             issuer: self.scope(),
-            // Zeros mean that this node has no trusted JWKS (`Cold`).
+            // The generation and fetch time of this node's JWKS. Zeros mean that it has no trusted one (`Cold`).
             have: current.map_or((0, 0), |keys| match why {
                 Why::Cold => (0, 0),
                 _ => (keys.generation(), keys.shared.asked),
@@ -144,6 +146,7 @@ impl Issuer {
     async fn ask_for_cached(&self, node: &Node, member: &GossipPeer) -> Option<(SharedSet, ParsedJwks)> {
         let question = KeyQuestion {
             issuer: self.scope(),
+            // A special value that requests only the cached JWKS, and never causes a fetch.
             have: KeyQuestion::HELD,
             generation: 0,
             kid: None,
@@ -151,7 +154,7 @@ impl Issuer {
         };
         let answer = send_request(node, &**node.gossip()?, member, question.encode()).await?;
         match KeyAnswer::decode(&answer) {
-            Ok(KeyAnswer::Set { set, .. }) => self.accept_shared(node, set, false, &|_| false),
+            Ok(KeyAnswer::Set { set, .. }) => self.accept_shared(node, set, /* is_new_fetch */ false, &|_| false),
             Ok(KeyAnswer::NotNow(_) | KeyAnswer::Nothing) => None,
             Err(_) => {
                 node.counters.gossip_malformed.add();
@@ -189,9 +192,9 @@ impl Issuer {
         {
             return answer;
         }
-        // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
         let may_ask_owners = false;
-        let completed = match kid {
+        // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
+        let proves_absence = match kid {
             _ if !self.is_trusted(node.boot()) => self
                 .await_refresh(node, 0, may_ask_owners, |machine, now| machine.want_set(now))
                 .await
@@ -206,7 +209,7 @@ impl Issuer {
                 .await
                 .map(|completed| completed.proves_absence),
         };
-        let answer = match completed {
+        let answer = match proves_absence {
             Ok(proof) => cached(proof).map(|(_, answer)| answer),
             Err(VerifyError::CouldNotAsk { retry_after, .. }) => {
                 let millis = u32::try_from(retry_after.as_millis()).unwrap_or(u32::MAX);
@@ -221,12 +224,12 @@ impl Issuer {
     }
 }
 
-/// Sends a request, and retries if the member hangs up. That happens after a key rotation, when all nodes send their
-/// requests at once and exceed the member's limit on streams per address.
-async fn send_request(node: &Node, port: &dyn Gossip, owner: &GossipPeer, question: Vec<u8>) -> Option<Vec<u8>> {
+/// Sends a request over a TCP stream (`pull`), and retries if the member hangs up. That happens after a key rotation,
+/// when all nodes send their requests at once and exceed the member's limit on streams per address.
+async fn send_request(node: &Node, gossip: &dyn Gossip, member: &GossipPeer, question: Vec<u8>) -> Option<Vec<u8>> {
     for _ in 1..MAX_ATTEMPTS {
         let sent_at = Instant::now();
-        match port.pull(owner, question.clone()).await {
+        match gossip.pull(member, question.clone()).await {
             Ok(answer) => return Some(answer),
             Err(PortError::Unknown(_)) if sent_at.elapsed() < HANGUP_WINDOW => {}
             Err(_) => return None,
@@ -234,5 +237,6 @@ async fn send_request(node: &Node, port: &dyn Gossip, owner: &GossipPeer, questi
         let [jitter] = node.random();
         tokio::time::sleep(MIN_RETRY_DELAY + MIN_RETRY_DELAY * u32::from(jitter) / 64).await;
     }
-    port.pull(owner, question).await.ok()
+    // The last attempt.
+    gossip.pull(member, question).await.ok()
 }

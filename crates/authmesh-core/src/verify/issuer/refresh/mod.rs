@@ -3,14 +3,16 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! With L2, the node that holds a *lease* (a single-flight lock) fetches the JWKS. It then replaces the lease with a
-//! *ticket*, which records the outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes
-//! (*members*) for each issuer, and the first ones (its *owners*) fetch for the others. A node only asks members that
-//! rank before it, so no two nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
+//! With L2, the node that holds a *lease* (a single-flight lock, unrelated to the node's own lease) fetches the JWKS.
+//! It then replaces the lease with a *ticket*, which records the outcome. Without L2, rendezvous hashing (Thaler and
+//! Ravishankar, 1998) ranks the nodes (*members*) for each issuer, and the first ones (its *owners*) fetch for the
+//! others. A node only asks members that rank before it, so no two nodes wait for each other. If nodes disagree about
+//! who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 //!
-//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members.
+//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members. `boot` is
+//! the node's monotonic clock, and `asked` is when the request to the issuer was sent.
 
 mod fetch;
 mod level2;
@@ -57,8 +59,9 @@ pub(super) struct Refresh {
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
-    /// The L2 version (`Place`) under which this refresh took the lease, if it did. The ticket is written under the
-    /// same version, so it is void if Redis has lost writes or the channel was invalidated since.
+    /// The version of L2 (`Place`) when this refresh took the lease, if it did. That version changes when Redis loses
+    /// writes or the channel is invalidated. The ticket is written with it, so such a change also invalidates the
+    /// ticket.
     lease_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
@@ -71,14 +74,17 @@ pub(super) struct Refresh {
 
 enum ActionResult {
     L2Read(Box<L2State>),
+    /// The result of trying to take the lease.
     Lease(LeaseEnd, Option<Place>),
     /// How long to wait if the cluster's rate limit for fetches is reached.
     BudgetDelay(Option<Duration>),
+    /// Another node's lease has ended.
     LeaseGone,
     /// Another node's JWKS. The error holds the retry delay, if that node gave one.
     PeerJwks(Box<Result<(SharedSet, ParsedJwks), Option<Duration>>>),
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
     LeaseRenewed(bool),
+    /// Whether the JWKS was stored in L2.
     Published(bool),
     NoInput,
 }
@@ -177,19 +183,21 @@ impl Refresh {
     /// Executes an action immediately, or returns a future for it.
     fn start_action(&mut self, action: Action) -> Option<BoxFuture<'static, ActionResult>> {
         let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
-        let (nonce, lease) = (self.machine.nonce(), self.config.lease);
+        let (nonce, lease_ttl) = (self.machine.nonce(), self.config.lease);
         Some(match action {
             Action::Look => {
                 let kid = issuer.wanted_kid();
                 Box::pin(async move {
+                    // `names` says whether the JWKS has a key with this `kid`.
                     let has_key = move |set: &KeySet| kid.as_ref().is_some_and(|kid| set.names(kid));
                     ActionResult::L2Read(Box::new(issuer.read_l2(&node, &has_key).await))
                 })
             }
             Action::Lease(replaces) => Box::pin(async move {
-                let (end, place) = issuer.take_fetch_lease(&node, nonce, replaces, lease).await;
+                let (end, place) = issuer.take_fetch_lease(&node, nonce, replaces, lease_ttl).await;
                 ActionResult::Lease(end, place)
             }),
+            // Charges the fetch to the cluster's rate limit (*budget*) for unknown `kid`s.
             Action::Draw => Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) }),
             Action::Wait(holder) => Box::pin(async move {
                 // If this fails, the next read of L2 shows whether the lease is gone.
@@ -209,9 +217,10 @@ impl Refresh {
                 };
                 Box::pin(ask.instrument(span))
             }
+            // Asks random members for their cached JWKS.
             Action::Search => Box::pin(async move { ActionResult::PeerJwks(Box::new(issuer.search(&node).await)) }),
             Action::Fetch { no_cache } => {
-                // If the refresh expects a new JWKS, a 304 response would be useless.
+                // A refresh that bypasses HTTP caches expects a new JWKS, so a 304 response would be useless.
                 let use_etag = !self.request.why.no_cache();
                 Box::pin(async move {
                     let fetch_result = issuer.fetch_timed(&node, no_cache, use_etag).await;
@@ -220,13 +229,14 @@ impl Refresh {
             }
             Action::Renew => {
                 let renew = async move {
-                    node.renew_lease(issuer.names.ticket, nonce, lease).await;
+                    node.renew_lease(issuer.names.ticket, nonce, lease_ttl).await;
                 };
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
+            // Checks that this node still has the lease. Unlike `Renew`, it waits for the result.
             Action::Hold => Box::pin(async move {
-                let is_renewed = node.renew_lease(issuer.names.ticket, nonce, lease).await;
+                let is_renewed = node.renew_lease(issuer.names.ticket, nonce, lease_ttl).await;
                 ActionResult::LeaseRenewed(is_renewed)
             }),
             Action::Take(source) => {
@@ -241,6 +251,7 @@ impl Refresh {
                 let stored_set = std::mem::take(&mut self.stored_set);
                 Box::pin(async move { ActionResult::Published(issuer.publish(&node, changed, stored_set).await) })
             }
+            // Replaces the lease with a ticket, which keeps other nodes from fetching again until it expires.
             Action::Settle { failed } => {
                 let place = self.lease_place?;
                 let ttl = match failed {
@@ -319,6 +330,7 @@ impl Refresh {
             asked: response.sent_at,
             max_age: response.max_age,
             changed: self.assign_generation(&response, changed),
+            // Makes a second fetch confirm the JWKS, because an HTTP cache may have served an old one.
             removed: keys_removed || is_outdated,
         }
     }
@@ -374,6 +386,7 @@ impl Refresh {
             // Another node fetched the JWKS.
             End::Taken { .. } => "taken",
             End::Failed { .. } => "failed",
+            // The issuer was not called, because of the rate limit or another node's recent failure.
             End::Refused { .. } => "refused",
         };
         Span::current().record("authmesh.end", outcome);
@@ -414,8 +427,8 @@ fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: b
     };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
     let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.boot());
-    let (count, start) = (owners.len(), Moment::ORIGIN);
-    let machine = KeyRefresh::among(config, request, nonce, count, may_ask_any_member, has_l2, start);
+    let (owner_count, start) = (owners.len(), Moment::ORIGIN);
+    let machine = KeyRefresh::among(config, request, nonce, owner_count, may_ask_any_member, has_l2, start);
     (owners, machine)
 }
 

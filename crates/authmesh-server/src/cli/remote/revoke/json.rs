@@ -1,4 +1,5 @@
-//! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API. A *row* is one element.
+//! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API. A *row* is one element of the
+//! list, and the *column* is the field of a row that has the ID.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! `authmesh tokens`: manages token records (API keys, sessions and the like in a database) through the admin API.
+//! `authmesh tokens`: manages token records (API keys, sessions and the like in a database) through the admin API. To
+//! *end* a token is to revoke it. `Exit::Yes` is exit code 0, and `Exit::No` is 1.
 
 mod end;
 mod import;
@@ -196,6 +197,7 @@ struct TokenSummary {
 }
 
 impl TokenSummary {
+    /// Whether the token is still valid, but has not been used from `since` on.
     fn is_unused(&self, since: Unix, now: Unix) -> bool {
         let is_live = self.ended_at.is_none() && self.expires_at.is_none_or(|at| now < at);
         is_live && self.used_at.unwrap_or(self.created_at) < since

@@ -49,9 +49,12 @@ struct AdminState {
     history: History,
     /// The node (`mesh`), its own API keys and sessions (`tokens`), and the methods that sign users out.
     node: SignOutService,
+    /// The files that the node reloads when they change, such as secrets.
     files: WatchedFiles,
     limits: Limits,
+    /// The cached list of the cluster's nodes.
     member_cache: members::MemberCache,
+    /// The role that each endpoint requires, and its extra timeout.
     rules: EndpointRules,
 }
 
@@ -99,6 +102,7 @@ pub(crate) fn router(
     // The endpoints that a browser needs before it has signed in.
     let open_routes = Endpoint::routes(open_routes).layer(middleware::from_fn_with_state(app.clone(), enforce_timeout));
     let guarded_routes = Endpoint::all_routes(guarded_routes)
+        // Tells the token endpoints, which also serve services, that the caller is an operator.
         .layer(Extension(Caller::Operator))
         // The guard covers everything, including unknown paths, so nothing is revealed without the credential. Requests
         // that it rejects create no trace.
@@ -129,7 +133,7 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
     no_store(with_challenge(response, "Bearer realm=\"authmesh admin\""))
 }
 
-/// Runs a request with a timeout, if the sender's role allows it.
+/// Runs a request with a timeout, if the role of the authenticated caller (`sender`) allows it.
 async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Request, next: Next) -> Response {
     let action = AuditedAction::new(&request, &sender);
     let (role, extra_time) = match app.rules.find(&request) {
@@ -142,6 +146,7 @@ async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Reques
     let response = if sender.has_role(role) {
         request.extensions_mut().insert(sender);
         let (peer, timeout) = (PeerAddr::for_audit(&request), app.limits.request_timeout + extra_time);
+        // Adds the client's address to the audit events of this request.
         with_timeout(timeout, trail::with_source(peer, next.run(request))).await
     } else {
         Problem::new(problem::ROLE, "the role of your credential does not allow this request")

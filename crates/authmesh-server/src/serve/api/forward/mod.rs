@@ -41,13 +41,15 @@ const VERIFY_PATH: &str = "/verify";
 pub(crate) struct ForwardState {
     mesh: AuthMesh,
     pub(crate) settings: ForwardSettings,
-    /// The headers that Envoy must remove from allowed requests, already encoded as protobuf.
+    /// The headers that Envoy must remove from allowed requests, such as look-alikes of the headers that carry the
+    /// caller's identity. Already encoded as protobuf.
     pub(crate) encoded_removals: Vec<u8>,
     metrics: Metrics,
     pub(crate) endpoint_metrics: Arc<EndpointMetrics>,
     pub(crate) limits: Limits,
 }
 
+/// Builds the listener's service. `sign_out` holds the node (`mesh`) and its token records (`tokens`).
 pub(crate) fn service(
     sign_out: SignOutService,
     mut settings: ForwardSettings,
@@ -55,8 +57,8 @@ pub(crate) fn service(
     limits: Limits,
 ) -> ListenerService<ForwardState> {
     let (mesh, tokens) = (sign_out.mesh.clone(), sign_out.tokens.clone());
-    let node = mesh.stats().node;
-    let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node);
+    let node_name = mesh.stats().node;
+    let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node_name);
     let clients = std::mem::take(&mut settings.clients);
     let oauth = oauth::router(sign_out, clients, Arc::clone(&endpoint_metrics), limits);
     let jwks_router = tokens.map(tokens::public_router);
@@ -69,8 +71,8 @@ pub(crate) fn service(
         endpoint_metrics,
         limits,
     });
-    rollouts::export(&app, &node, &app.metrics.meter());
-    process_metrics::export(&node, &app.metrics.meter());
+    rollouts::export(&app, &node_name, &app.metrics.meter());
+    process_metrics::export(&node_name, &app.metrics.meter());
     let router = Router::new()
         .route(VERIFY_PATH, any(verify_routed))
         .route("/verify/", any(verify_routed))
@@ -149,7 +151,7 @@ async fn resource(State(app): State<Arc<ForwardState>>, request: Request) -> Res
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let host = host.and_then(|host| host.to_str().ok()).or(authority);
     let (resources, path) = (&app.settings.routes.resources, request.uri().path());
-    // Many proxies replace the client's host with the address of authmesh, so also look without a host.
+    // Many proxies replace the client's host with the address of authmesh, so also look up the path alone.
     let metadata = resources.lookup(path, host).or_else(|| resources.lookup(path, None));
     respond(metadata.unwrap_or_else(|| Rejection::not_found().into_response()))
 }

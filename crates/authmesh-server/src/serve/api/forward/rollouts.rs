@@ -16,7 +16,7 @@ pub(crate) fn export(app: &Arc<ForwardState>, node: &str, meter: &Meter) {
     if app.settings.routes.rollouts().next().is_none() {
         return;
     }
-    // The node owns the meter, so a strong reference would form a cycle.
+    // `app` owns the meter, which owns this callback, so a strong reference would form a cycle.
     let (app, node) = (Arc::downgrade(app), node.to_owned());
     with_metadata(meter.u64_observable_counter("authmesh.rollout"))
         .with_callback(move |observer| {

@@ -39,7 +39,8 @@ struct OAuthState {
     limits: Limits,
 }
 
-/// Serves `/follow`, whose subscribers are *followers*. Also serves `/introspect` and `/revoke` if there are clients.
+/// Serves `/follow` to *followers*: services that verify tokens themselves, and subscribe to the revocations. Also
+/// serves `/introspect` and `/revoke` if OAuth clients are configured.
 pub(crate) fn router(
     node: SignOutService,
     clients: Clients,

@@ -32,9 +32,9 @@ pub(crate) trait Input {
 /// The handler continues if this extractor fails, so the extractor's problems are not listed.
 impl<T: Input> Input for Result<T, Problem> {
     fn describe(operation: &mut Operation, schemas: &mut Schemas) {
-        let problems = operation.problems.len();
+        let problem_count = operation.problems.len();
         T::describe(operation, schemas);
-        operation.problems.truncate(problems);
+        operation.problems.truncate(problem_count);
     }
 }
 
@@ -61,6 +61,7 @@ impl<T: JsonSchema> Input for JsonBody<T> {
     }
 }
 
+/// An empty body counts as `{}`.
 async fn read_body(body: Body) -> Result<Bytes, Problem> {
     let bytes = axum::body::to_bytes(body, BODY_LIMIT)
         .await

@@ -171,6 +171,7 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     }
     for parameter in &mut operation.parameters {
         if parameter["in"] == "path" {
+            // A path has at most one parameter, whose name is in braces.
             let name = endpoint.rule.path.split(['{', '}']).nth(1);
             parameter["name"] = name.into();
         }
@@ -273,7 +274,8 @@ fn contains(names: &Value, name: &str) -> bool {
         .is_some_and(|names| names.iter().any(|element| element == name))
 }
 
-/// Describes a field as absent rather than null, unless it is marked as `nullable`.
+/// Removes `null` from an optional field's schema, because the field is omitted instead. A field that is really sent as
+/// `null` has the marker `nullable`, which this function removes.
 fn omit_null(property: &mut Map<String, Value>) {
     if property.remove("nullable").is_some() {
         return;

@@ -1,5 +1,5 @@
-//! Finds revoked API keys in the audit trail, to revoke them again after a restore from a backup.
-//! [`EndedEarlier`] selects such keys: by ID, or by owner and time.
+//! Finds revoked API keys in the audit log. Restoring the database from a backup makes the keys that were revoked since
+//! valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and time.
 
 use authmesh::proto::time::Unix;
 use authmesh_tokens::EndedEarlier;
@@ -16,12 +16,12 @@ pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EndedEarlier> {
         return key(field("id")?);
     }
     // Otherwise, look for an API call that revoked keys. The field `about` has a key's ID, or names the keys' owner.
-    let subject = field("about")?;
+    let about = field("about")?;
     match field("action")? {
-        "DELETE /v1/tokens/{id}" => key(subject),
+        "DELETE /v1/tokens/{id}" => key(about),
         "DELETE /v1/tokens" => {
-            let owner = subject.strip_prefix("every api-key of ");
-            let owner = owner.or_else(|| subject.strip_prefix("everything of "))?.to_owned();
+            let owner = about.strip_prefix("every api-key of ");
+            let owner = owner.or_else(|| about.strip_prefix("everything of "))?.to_owned();
             let at = parse_unix_time(field("time").or_else(|| field("timestamp"))?)?;
             Some(EndedEarlier::Owner { owner, at })
         }

@@ -22,6 +22,7 @@ use crate::serve::base::reload::{WatchedFile, WatchedFiles};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 const MAX_QUOTED_CHARS: usize = 200;
+/// The `tracing` target of the log lines.
 const TARGET: &str = "authmesh::serve::telemetry::exporters";
 
 /// A file with additional root certificates for a collector.
@@ -75,10 +76,12 @@ impl CollectorClient {
         })
     }
 
+    /// Whether the client was created with this CA file, or both are `None`.
     pub(super) fn has_ca_file(&self, ca_file: Option<&CaFile>) -> bool {
         self.ca_file.as_ref() == ca_file
     }
 
+    /// Rebuilds the client whenever its CA file changes.
     pub(super) fn watch(&self, files: &WatchedFiles) {
         let Some(ca_file) = self.ca_file.clone() else {
             return;
@@ -186,7 +189,7 @@ fn describe_rejection(response: &Response<Bytes>, request_headers: &HeaderMap) -
     }
 }
 
-/// Logs when exports begin to fail and when they work again. The OpenTelemetry SDK drops such errors.
+/// Logs when exports begin to fail and when they work again. The OpenTelemetry SDK does not report such errors.
 #[derive(Debug)]
 struct ExportLog {
     started_at: Instant,

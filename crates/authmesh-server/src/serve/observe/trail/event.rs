@@ -1,4 +1,4 @@
-//! Converts a `tracing` event to an entry of the audit trail.
+//! Converts a `tracing` event to an entry of the *trail*, the record of audit events and rejected requests.
 
 use std::fmt::Debug;
 
@@ -42,6 +42,7 @@ impl TrailEntry {
         let kind = entry_kind(event.metadata().target())?;
         let mut fields = Fields::default();
         event.record(&mut fields);
+        // The address of the client whose request caused the event.
         if let Some(address) = source::current_source() {
             fields.values.entry("from").or_insert(Value::String(truncate(&address)));
         }

@@ -1,4 +1,4 @@
-//! An append-only log file that logrotate may move or truncate.
+//! The append-only file of the audit log. logrotate may move or truncate it.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
@@ -23,7 +23,8 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    /// `node` appears in notices about missing lines. With `stderr_has_copy`, standard error gets every line anyway.
+    /// `node` is the node's name, for notices about missing lines. `stderr_has_copy` says that the caller also writes
+    /// every line to standard error, so lines that fail here need not be repeated there.
     pub(super) fn open(path: &Path, node: &str, stderr_has_copy: bool) -> io::Result<Self> {
         let lines = LineQueue::default();
         let mut writer = FileWriter {
@@ -101,6 +102,7 @@ impl Destination for FileWriter {
         Ok(())
     }
 
+    /// The line that marks a gap in the file, where lines were dropped.
     fn notice(&self, drop_counts: DropCounts) -> String {
         let line = json!({
             "time": output::time(),

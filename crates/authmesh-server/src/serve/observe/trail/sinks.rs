@@ -1,4 +1,5 @@
-//! The destinations of the audit trail besides the log and the status page: standard error, a file and a collector.
+//! The *trail* consists of audit events and rejected requests. It appears in the server's log and on the status page.
+//! This module has its optional destinations: JSON lines on standard error, a file, and an OpenTelemetry collector.
 
 use std::time::SystemTime;
 
@@ -15,7 +16,7 @@ use crate::serve::observe::telemetry::{Exporters, TrailLogger};
 
 #[derive(Debug, Default)]
 pub(crate) struct Sinks {
-    /// Included in every line, because a collector receives the lines of many nodes.
+    /// The node's name. It is in every line, because a collector receives the lines of many nodes.
     node: String,
     stderr: bool,
     file: Option<LogFile>,
@@ -42,7 +43,7 @@ impl Sinks {
         })
     }
 
-    /// If true, the log omits audit events to avoid duplicates.
+    /// If true, the server's log, which also goes to standard error, omits audit events to avoid duplicates.
     pub(crate) const fn writes_to_stderr(&self) -> bool {
         self.stderr
     }
