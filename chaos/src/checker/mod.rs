@@ -1,5 +1,6 @@
 //! Checks a *history*, the recorded requests and responses of a run, against the guarantees of authmesh. All times are
 //! microseconds since the run began: `from` is when a request was sent, and `to` is when its response arrived.
+//! Here a `Verdict` is a node's response about a token, and a `Scope` is what a revocation covers.
 //!
 //! | rule | violated if |
 //! | --- | --- |
@@ -50,7 +51,8 @@ pub struct Findings {
     pub violations: Vec<Violation>,
     #[serde(rename = "questions")]
     pub verifications: usize,
-    /// Requests to a running node that got 503 or no response: valid tokens on ordinary routes, and reads of records.
+    /// Requests to a running node that got 503 or no response. Counts valid tokens on routes that are not sensitive,
+    /// and reads of cached database records.
     pub errors: usize,
     /// Tokens accepted by nodes that reported that they were blind.
     pub blind: usize,
@@ -58,7 +60,7 @@ pub struct Findings {
     pub withheld: usize,
     /// Committed revocations.
     pub revocations: usize,
-    /// Completed changes of records.
+    /// Completed changes of database records that the nodes cache.
     #[serde(default)]
     pub changes: usize,
     /// For each measured revocation: the time until the last node rejected the token, and when the revocation was
@@ -114,6 +116,7 @@ struct Revocation {
 
 impl Revocation {
     fn is_committed(&self) -> bool {
+        // `SingleCopy`: committed, but confirmed by neither a Redis replica nor a second node.
         matches!(self.receipt, Receipt::Committed | Receipt::SingleCopy)
     }
 }

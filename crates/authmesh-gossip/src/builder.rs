@@ -1,4 +1,4 @@
-//! The builder's `swim` methods.
+//! Adds SWIM gossip to a node's builder. `Builder::at_start` defers a step, and so its errors, until the node starts.
 
 use std::sync::Arc;
 

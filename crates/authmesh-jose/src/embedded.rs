@@ -11,10 +11,10 @@ use super::{SkipReason, VerificationKey, base64url, json, jwk};
 /// [`SkipReason`] if `jwk` is missing, contains a private key, or is not a valid signature key.
 pub fn embedded_key(token: &[u8]) -> Result<VerificationKey, SkipReason> {
     let header = token.split(|byte| *byte == b'.').next().unwrap_or_default();
-    let members = base64url::decode(header).and_then(|header| json::parse_object(&header).ok());
-    let members = members.ok_or(SkipReason::NotAnObject)?;
-    let mut key = jwk::parse(members.get("jwk").ok_or(SkipReason::Missing("jwk"))?)?;
-    // Verification rejects a key whose `kid` differs from the header's, but an embedded key need not have one.
-    key.kid = jwk::readable_kid(&members.into());
+    let header_fields = base64url::decode(header).and_then(|header| json::parse_object(&header).ok());
+    let header_fields = header_fields.ok_or(SkipReason::NotAnObject)?;
+    let mut key = jwk::parse(header_fields.get("jwk").ok_or(SkipReason::Missing("jwk"))?)?;
+    // Give the key the header's `kid`. Verification requires the two to match, but an embedded key need not have one.
+    key.kid = jwk::readable_kid(&header_fields.into());
     Ok(key)
 }

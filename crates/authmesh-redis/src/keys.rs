@@ -1,5 +1,6 @@
-//! Key names. A *channel* is one of 64 shards of the data, not a pub/sub channel. Its keys share a hash tag, and so a
-//! slot of a Redis Cluster. A *member* is a running node.
+//! The names of Redis keys. A *channel* is one of 64 shards of the data, not a pub/sub channel. Its keys share a hash
+//! tag, and so a slot of a Redis Cluster. A *member* is a running node, and an `Origin` is its ID. An `EntryName` is
+//! the keyed hash of a cache key. Its `slot()` is not a Redis slot: it selects a channel and an invalidation counter.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
 use authmesh_proto::marks::{BUCKETS, bucket_of_hour};
@@ -16,11 +17,12 @@ pub(crate) const TAGS: [&str; CHANNELS] = [
     "13", "6v", "6o", "6g", "5s", "26", "5b", "5j", "0m", "0e", "71", "0t", "a", "i", "p", "x",
 ];
 
+/// The hash tag of the keys that belong to no channel.
 pub(crate) const MEMBERS_TAG: &str = "members";
 
 #[derive(Clone)]
 pub(crate) struct Keys {
-    /// `prefix:version:cluster`.
+    /// `prefix:1:cluster`, where 1 is the version of the key layout.
     root: String,
 }
 
@@ -74,6 +76,7 @@ impl Keys {
         self.named_key("e:", name)
     }
 
+    /// The key of a counter that the application increments through the cache API.
     pub(crate) fn counter(&self, name: &EntryName) -> String {
         self.named_key("c:", name)
     }
@@ -110,7 +113,8 @@ impl Keys {
         &self.root
     }
 
-    /// The prefix of the scratch keys that [`survey`](crate::survey) writes. Nodes never use them.
+    /// The prefix of the scratch keys that [`survey`](crate::survey), the diagnosis of a Redis, writes. Nodes never use
+    /// them.
     pub(crate) fn survey(&self) -> String {
         format!("{}:{{survey}}:", self.root)
     }
@@ -122,10 +126,11 @@ impl Keys {
         Self { root }
     }
 
-    /// Every L2 read builds such a key, so this avoids `format!` and `hex::encode`, which goes character by character.
+    /// `kind`, followed by `name` in hexadecimal. Every L2 read calls this, so it avoids `format!` and `hex::encode`,
+    /// which are slower.
     fn named_key(&self, kind: &str, name: &EntryName) -> String {
         let mut digits = [0; 64];
-        // The buffer has two digits for each byte.
+        // Cannot fail, because the buffer has two digits for each byte.
         let _ = hex::encode_to_slice(name.as_bytes(), &mut digits);
         let digits = str::from_utf8(&digits).unwrap_or_default();
         self.key(name.slot().channel, &[kind, digits].concat())

@@ -1,5 +1,5 @@
-//! The Redis adapter of an authmesh cluster: revocation log, pub/sub, L2 cache and member registry. It works with a
-//! single server or a Redis Cluster, version 7.0 or newer.
+//! The Redis adapter of an authmesh cluster: revocation log, pub/sub, L2 cache and registry of nodes (*members*). It
+//! works with a single server or a Redis Cluster, version 7.0 or newer.
 //!
 //! [`WithRedis`] adds it to a builder in one line. To use the adapter directly:
 //!
@@ -49,9 +49,10 @@
 //!   [`replica_wait`](RedisConfig::replica_wait);
 //! - one for each pub/sub (*bus*) subscription, with a heartbeat every 250 ms, or every second while it is idle.
 //!
-//! Each new connection rereads the password and certificate files. Connections to a single server are replaced every 30
-//! s, immediately after a demotion, and up to twice a second while the server rejects writes, so that the node follows
-//! the address to a new primary. `authmesh-heads` is replaced only if the address leads to another server.
+//! Each new connection rereads the password and certificate files. Without Redis Cluster, a failover may point the
+//! configured address to a new primary. So connections are replaced every 30 s, immediately when the server becomes a
+//! replica, and up to twice a second while it rejects writes. `authmesh-heads` is replaced only if the address leads to
+//! another server.
 //!
 //! # Permissions
 //!
@@ -87,9 +88,9 @@
 //!
 //! Heads, logs, L2 values and counters have one key each, and stay available. A commit uses two keys, and Redis rejects
 //! it while they are on two servers. After three attempts within 100 ms, the statement is appended as a *log-only*
-//! entry, which invalidates the channel's L2 entries. That completes a key invalidation. For a revocation the caller
-//! gets [`PortError::Partly`](authmesh::ports::PortError::Partly), and a later retry of the commit adds it to the
-//! table. Fill leases and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a log
+//! entry, which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the
+//! caller gets [`PortError::Partly`](authmesh::ports::PortError::Partly), and a later retry of the commit adds it to
+//! the table. Fill leases and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a log
 //! gets its log only after the slot has moved.
 
 #![forbid(unsafe_code)]
@@ -137,10 +138,13 @@ use values::Values;
 pub struct RedisAdapter(Arc<AdapterState>);
 
 struct AdapterState {
+    /// The slot map and the connections to the servers.
     link: Link,
+    /// Sends the requests for L2 values.
     values: Values,
     keys: Keys,
     scripts: Scripts,
+    /// The commits that wait to be sent, for each channel.
     queues: Queues,
 }
 

@@ -1,6 +1,7 @@
 //! The keyed hashes that identify subjects, sessions, cache keys and tags. They are the same in all simulations.
-//! A *scope* is the hash of what a revocation (`Mark`) applies to. Each hash selects one of the 64 channels
-//! by the upper six bits of its first byte, and an invalidation counter by those of its second byte.
+//! A `Namer` computes them. A *scope* is the hash of what a revocation (`Mark`) applies to, and a *tag* invalidates a
+//! group of cache keys. The upper six bits of a hash's first byte select one of the 64 channels. Those of its second
+//! byte select a counter of that channel, which an invalidation increments to make L1 entries out of date.
 
 use std::sync::OnceLock;
 

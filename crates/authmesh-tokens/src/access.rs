@@ -12,10 +12,10 @@ use crate::signing::Claims;
 /// The JSON field of [`Access`] in the `data` column. Older releases do not know the field, but preserve it.
 pub(crate) const ACCESS_FIELD: &str = "access";
 
-/// The settings of a session's access tokens. For the server's token API.
+/// The settings of a session's access tokens. This type is public only for the server's token API.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Access {
-    /// The `aud` claim. Without it, no access token is signed.
+    /// The `aud` claim. If it is `None`, the session gets no signed access token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
     /// The service that requested the token, for the `client_id` claim.

@@ -7,7 +7,8 @@
 //!    [`Rejection`] into a response.
 //!
 //! An [`Answer`] is the result of verifying a token. A [`RequestProof`] remembers the DPoP proof that a request has
-//! used, so that a second check within the same request does not count as a replay.
+//! used, so that a second check within the same request does not count as a replay. `Demands` are a validated
+//! route policy, and a *presentation* is a token with its proof of possession.
 
 use std::fmt;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ struct Settings {
     demands: Demands,
     is_token_optional: bool,
     adds_explain_headers: bool,
-    /// `None` if all requests use the cache.
+    /// The state of [`Guard::share`] and [`Guard::shadow`]. `None` if all requests simply use the cache.
     rollout: Option<Arc<Rollout>>,
     /// For proof of possession: DPoP and mutual TLS.
     possession: PossessionSettings,
@@ -145,16 +146,16 @@ impl Guard {
         self.with(|settings| settings.map_rejection = Arc::new(map))
     }
 
-    /// Adds headers to responses that show how the answer was reached ([`explain_headers`]). They describe the cluster,
-    /// not the caller. Default: no.
+    /// Adds headers to responses that show how the token was verified ([`explain_headers`]). They reveal the state of
+    /// the cluster, but nothing about the caller. Default: no.
     #[must_use]
     pub fn explain(self, explain: bool) -> Self {
         self.with(|settings| settings.adds_explain_headers = explain)
     }
 
-    /// The public URL of the service, such as `https://api.example.com`. A DPoP proof names the URI of its request (RFC
-    /// 9449 section 4.3), and the sender can forge the `Host` header. So without an origin, **every token that is bound
-    /// to a DPoP key is rejected**. If there are several, the request's host selects one.
+    /// The public URLs (*origins*) of the service, such as `https://api.example.com`. A DPoP proof names the URI of its
+    /// request (RFC 9449 section 4.3), and the sender can forge the `Host` header. So without an origin, **every token
+    /// that is bound to a DPoP key is rejected**. If there are several origins, the request's host selects one.
     ///
     /// If a proxy or router removes a path prefix before this guard, include it: `https://api.example.com/v1`. Default:
     /// none.
@@ -243,7 +244,7 @@ impl Guard {
         let pending = match self.find_credentials(head) {
             Ok(Some(credentials)) if RequestScope::of(head).is_none() => return self.try_admit_first(&credentials),
             Ok(credentials) => self.begin_admission(head, credentials),
-            // One of several tokens may be valid, and only `admit` can wait to verify them all.
+            // The request has several tokens. One may be valid, and only `admit` can wait to verify them all.
             Err(CredentialError::TwoCookies | CredentialError::TwoPlaces) => return None,
             Err(error) => Err(error.into()),
         };

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::pages::{links, resolve};
-use crate::shell::{capture, run as call};
+use crate::shell::{capture, run as run_command};
 use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result};
@@ -31,7 +31,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let _ = fs::remove_dir_all(&folder);
     stage_sources(workspace.root(), &folder.join("src"))?;
     copy(&workspace.root().join("docs/book.toml"), &folder.join("book.toml"))?;
-    call(tools.program(workspace, program).arg("build").arg(&folder))?;
+    run_command(tools.program(workspace, program).arg("build").arg(&folder))?;
     println!("\n    open {}", folder.join("site/index.html").display());
     Ok(Exit::Passed)
 }
@@ -55,7 +55,7 @@ fn find_or_install_mdbook(workspace: &Workspace, tools: &Tools) -> Result<PathBu
         install
             .args(["install", "mdbook", "--locked", "--version", MDBOOK_VERSION, "--root"])
             .arg(&folder);
-        call(&mut install)?;
+        run_command(&mut install)?;
     }
     Ok(local_program)
 }

@@ -33,7 +33,8 @@ pub struct CredentialError(pub(crate) String);
 /// no one can probe for valid tokens.
 ///
 /// If you keep secrets in files, remove the line break at the end. Secrets are overwritten in memory when the last copy
-/// is dropped, except for copies that the HTTP client makes for a request. `Debug` shows only method and name.
+/// is dropped, except for copies that the HTTP client makes for a request. `Debug` shows only the method and the
+/// client ID.
 #[derive(Clone)]
 pub struct ClientAuth(AuthMethod);
 
@@ -133,8 +134,8 @@ impl ClientAuth {
         Self(AuthMethod::PrivateKeyJwt(assertion))
     }
 
-    /// A bearer token for this service (RFC 6750). `name` identifies its owner in `Debug` and in
-    /// [`TokenSource::identity`](authmesh::ports::TokenSource::identity), and is not sent.
+    /// A bearer token for this service (RFC 6750). `name` takes the place of a client ID in `Debug` and in the prefix
+    /// of cache keys ([`TokenSource::identity`](authmesh::ports::TokenSource::identity)). It is not sent.
     ///
     /// # Errors
     /// As [`client_secret_basic`](Self::client_secret_basic).

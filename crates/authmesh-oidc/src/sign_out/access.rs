@@ -1,4 +1,4 @@
-//! The credential for requests to a provider's management API.
+//! The credential for requests to a provider's management API, through which authmesh terminates a user's sessions.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -40,6 +40,7 @@ pub(super) enum Access {
 
 /// Gets access tokens by the client credentials grant.
 pub(super) struct OAuthClient {
+    /// A fixed URL, or the issuer whose discovery document has the URL.
     token_endpoint: Location,
     auth: RwLock<ClientAuth>,
     scope: Option<String>,
@@ -131,17 +132,19 @@ impl OAuthClient {
             );
             response_error(message)
         };
-        let members = json::parse_object(&json::document(&body)).map_err(|_| no_token_error())?;
-        let token = members
+        let body_fields = json::parse_object(&json::document(&body)).map_err(|_| no_token_error())?;
+        let token = body_fields
             .get("access_token")
             .and_then(|token| token.as_str())
             .ok_or_else(no_token_error)?;
         let value = authorization_header("Bearer", token).map_err(|_| no_token_error())?;
         // Some providers write the number as a string.
-        let seconds = members.get("expires_in").and_then(|seconds| match seconds.as_str() {
-            Some(text) => text.parse().ok(),
-            None => seconds.as_u64(),
-        });
+        let seconds = body_fields
+            .get("expires_in")
+            .and_then(|seconds| match seconds.as_str() {
+                Some(text) => text.parse().ok(),
+                None => seconds.as_u64(),
+            });
         let lifetime = seconds
             .map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs)
             .min(Duration::from_secs(86_400));

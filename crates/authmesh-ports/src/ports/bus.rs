@@ -1,5 +1,6 @@
 //! The bus (pub/sub). A *log notification* carries a new entry of the revocation log to all nodes. A *notice*, such
-//! as the acknowledgement of a revocation, goes to one member, identified by the ID of its run (its [`Origin`]).
+//! as the acknowledgement of a revocation, goes to one node (*member*), identified by the ID of its process (its
+//! [`Origin`]).
 
 use std::fmt;
 use std::pin::Pin;
@@ -24,8 +25,8 @@ pub trait Bus: fmt::Debug + Send + Sync {
     fn subscribe(&self) -> BoxFuture<'_, Result<BusStream, PortError>>;
 
     /// Like [`Bus::subscribe`], but also delivers the notices that other members send to `me` with [`Bus::tell`], as
-    /// [`BusEvent::Bell`]. The default delivers no notices. Without acknowledgements, a receipt can confirm that a
-    /// revocation is in effect on all nodes only after a whole lease (3 s).
+    /// [`BusEvent::Bell`]. The default delivers no notices. The node then gets no acknowledgements, so a receipt must
+    /// wait for a whole lease (3 s) before it can confirm that a revocation is in effect on all nodes.
     ///
     /// # Errors
     /// As [`Bus::subscribe`].

@@ -6,7 +6,9 @@
 //! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
 //! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
 //! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
-//!   the revocation table.
+//!   the revocation table. Its request is `Everything`.
+//! - A member *confirms* a statement when it has applied it. A run is *gone* once it has left or was removed.
+//! - `Response::Tell` is the response to a poll, and `Action::Tell` reports an event to the operator.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -20,8 +22,8 @@ use crate::marks::{BUCKETS, Revocations};
 use crate::statement::MarkKey;
 use crate::time::{Moment, Now};
 
-/// How many statements a member may have made since its response. If this node's count of the member's statements is
-/// further ahead of the member's own count, this node's count is wrong.
+/// How many statements a member can plausibly have made since it sent its response. If this node has counted more than
+/// this beyond the member's own count, this node's count is wrong.
 const MAX_COUNT_LAG: u64 = 16_384;
 
 /// What a member's answer proves once this node has applied everything that the member had applied.
@@ -31,7 +33,7 @@ pub(super) struct Claim {
     /// The version of the member's newest change, and how many statements it has made.
     pub(super) version: u64,
     pub(super) made_count: u64,
-    /// The ages of the member's evidence of other members, and of its newest confirmed read of Redis.
+    /// How long ago the member last caught up with each other member, and with Redis.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
     /// Whether the member has confirmed, since this node last registered in Redis, that this node is in its view.
@@ -100,6 +102,7 @@ impl Gossip {
             true => self.view.decode_ages(&state.evidence),
             false => Vec::new(),
         };
+        // A member with the same view knows of every removal that this node knows of.
         if state.view == self.view.digests().all {
             self.view.removed.note_aware(&from);
         }
@@ -109,6 +112,7 @@ impl Gossip {
         member.heard_at = member.heard_at.max(sent_at);
         member.coherent = state.coherent;
         member.joined = state.joined;
+        // The wire versions and statement kinds that the member supports.
         member.speaks.clone_from(&state.speaks);
         member.announced_at = sent_at;
         Some(Claim {
@@ -148,6 +152,7 @@ impl Gossip {
         if tell.state.origin != from || self.is_outdated(&tell.state) {
             return;
         }
+        // `tell.confirmed` has one bit for each statement of `to_confirm`.
         let requested = to_confirm.iter().enumerate();
         let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, name)| (from, *name)).collect();
@@ -192,8 +197,8 @@ impl Gossip {
         let has_all_changes = tell
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
-        // Older releases omit the revocations from their snapshots from their changes. So the changes suffice only
-        // after a full sync, or once this node has `loaded` the cluster's revocations.
+        // An older release does not list the revocations that it loaded from its snapshot as changes. So the changes
+        // suffice only after a full sync, or once this node has `loaded` the cluster's revocations.
         if has_all_changes && (has_full_sync || self.view.loaded) {
             self.finish_pull(now, pending, marks);
         } else if self.is_calm() && !to_confirm.is_empty() {
@@ -226,7 +231,8 @@ impl Gossip {
         all_applied
     }
 
-    /// Requests a page of a full sync. `after`: the counters of the first request, and where the page begins.
+    /// Requests a page of a full sync. `after` is `None` for the first page. For later pages, it has the counters of
+    /// the first request, and the last statement that was received.
     fn full_sync(
         &mut self,
         now: Moment,
@@ -297,6 +303,7 @@ impl Gossip {
                     }
                     return;
                 }
+                // `reached` is the member's version at the end of this page.
                 let target = pending.claim.as_ref().map_or(0, |claim| claim.version);
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
@@ -328,7 +335,8 @@ impl Gossip {
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
                 }
-                // A *dirty* channel was invalidated as a whole, and Redis does not show that yet.
+                // A *dirty* channel was invalidated as a whole, and Redis does not show that yet. `InvalidateChannel`
+                // invalidates it on every node.
                 for channel in dirty.into_iter().filter_map(ChannelId::new) {
                     if !self.dirty.contains(&channel) {
                         self.actions.push_back(Action::InvalidateChannel(channel));
@@ -425,8 +433,8 @@ impl Gossip {
             (member.synced_version, member.synced) = (0, false);
             return;
         }
-        // Not set earlier: until the member knew this node, its receipts did not wait for it, so this node had to
-        // catch up first.
+        // This is recorded only after the pull. Until the member knew this node, the member's receipts did not wait
+        // for this node, which may therefore have lacked revocations from that time.
         member.knows_me |= claim.knows_me;
         member.synced_version = claim.version;
         member.synced |= is_full_sync;

@@ -1,6 +1,7 @@
 //! The changes that this node applied recently, numbered by *version*, and counters of all applied *statements*
-//! (revocations and invalidations). Each *origin* (run of a node) numbers its statements in each channel. A statement
-//! is *positioned* once this node has read it from the log in Redis.
+//! (revocations and invalidations). Each *origin* (run of a node) numbers its statements in each channel, and that
+//! number is the statement's *counter*. Origin, channel and counter together are its *name*. A statement is
+//! *positioned* once this node has read it from the log in Redis. A *member* is another node.
 //!
 //! The changes answer "what have you applied since version v?". The counters answer "have you applied this statement?".
 //! A change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Marks`), or the
@@ -70,6 +71,7 @@ pub(super) struct OriginCounters {
     pub(super) updated_at: Moment,
 }
 
+/// The result of [`RecentStatements::offer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OfferOutcome {
     New,
@@ -80,6 +82,7 @@ pub(super) enum OfferOutcome {
 
 #[derive(Debug, Clone)]
 pub(super) struct RecentStatements {
+    /// How long changes and statements are kept.
     pub(super) retention: Duration,
     /// The limit on changes and, separately, on statements.
     pub(super) cap: usize,
@@ -94,6 +97,7 @@ pub(super) struct RecentStatements {
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
     /// The IDs of recent invalidations of whole channels.
     pub(super) invalidation_ids: BTreeSet<VoidId>,
+    /// The same IDs, oldest first.
     pub(super) ids_by_age: VecDeque<VoidId>,
 }
 
@@ -139,7 +143,7 @@ impl RecentStatements {
     /// Counts a statement as applied, and keeps it for other members. `positioned`: the log has it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
         let name = statement.name;
-        // A restatement only writes a known revocation back to Redis, so it is not counted.
+        // A *restated* statement only writes a known revocation back to Redis. It has no counter of its own.
         if name.counter == StatementName::RESTATED || self.contains(&name) {
             return OfferOutcome::Duplicate;
         }
@@ -163,6 +167,7 @@ impl RecentStatements {
         self.store.is_positioned(name) == Some(true)
     }
 
+    /// Records that revocations from another copy of the table were merged into a bucket.
     pub(super) fn note_merged(&mut self, now: Moment, channel: ChannelId, bucket: usize) {
         let (channel, bucket) = (channel.number(), bucket as u8);
         self.push(now, Change::Marks { channel, bucket });
@@ -212,6 +217,7 @@ impl RecentStatements {
         sets.fold(0, |sum, set| sum.saturating_add(set.count()))
     }
 
+    /// The counters of all origins, in the form (`Counted`) in which they are sent to members.
     pub(super) fn counters(&self) -> Vec<Counted> {
         let to_wire = |(origin, entry): (&Origin, &OriginCounters)| Counted {
             origin: *origin,
@@ -224,7 +230,7 @@ impl RecentStatements {
         self.origins.iter().map(to_wire).collect()
     }
 
-    /// Takes over another member's counters, including those of statements that this node has not received. Returns the
+    /// Adopts another member's counters, including those of statements that this node has not received. Returns the
     /// channels of those statements, which the caller must invalidate.
     pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[Counted]) -> BTreeSet<ChannelId> {
         let mut stale_channels = BTreeSet::new();
@@ -264,7 +270,7 @@ impl RecentStatements {
         stale_channels
     }
 
-    /// Clears the list of changes because it is incomplete. Every member that polls must then compare all state.
+    /// Clears the list of changes because it is incomplete. Members that request changes must then do a full sync.
     pub(super) fn restart(&mut self) {
         // Skips one version, so that even a member that had the newest version notices that changes are missing.
         self.first = self.version() + 2;
@@ -272,7 +278,7 @@ impl RecentStatements {
         self.buckets.clear();
     }
 
-    /// Forgets an origin whose counters include statements that it never made.
+    /// Forgets an origin, because this node's counters for it are wrong: they include statements that it never made.
     pub(super) fn forget_origin(&mut self, origin: &Origin) {
         self.origins.remove(origin);
         self.store.remove_origin(origin);
@@ -351,6 +357,7 @@ impl RecentStatements {
             }
             self.restart();
         }
+        // Frees unused memory.
         self.store.reclaim();
         self.changes.shrink_to(2 * self.changes.len());
         let counter_retention = self.retention.saturating_mul(6);

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-/// Settings of a [`KeyMachine`](super::KeyMachine). One per issuer.
+/// Settings of the state machine that refreshes a JWKS ([`KeyMachine`](super::KeyMachine)). One per issuer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyPolicy {
     /// How long a JWKS is used before a refresh, if the issuer sends no `Cache-Control: max-age`. Default: 10 min.
@@ -14,7 +14,7 @@ pub struct KeyPolicy {
     /// removed it. Default: 1 h.
     pub lifetime_ceiling: Duration,
     /// A refresh begins at a random time within this last part of the soft lifetime, in percent. With 0, a refresh
-    /// begins only when a JWKS that is due is used, and the caller does not wait for it. Default: 10.
+    /// begins only when a request uses a JWKS after its soft lifetime. That request does not wait. Default: 10.
     pub refresh_ahead_percent: u8,
     /// How long a JWKS is trusted after its fetch, even if the issuer is down or nodes restart. Default: 24 h.
     pub max_trust_age: Duration,
@@ -32,9 +32,9 @@ pub struct KeyPolicy {
     /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced. Forged
     /// tokens cannot use up this part. Scheduled refreshes do not count against this limit. Default: 2.
     pub reserve: u32,
-    /// How long a kid that is missing in a fresh JWKS counts as unknown. Default: 30 s.
+    /// The TTL of the negative cache, which remembers kids that a freshly fetched JWKS lacks. Default: 30 s.
     pub absent_lifetime: Duration,
-    /// How many such unknown kids are remembered. Default: 1,024.
+    /// How many kids that negative cache holds. Default: 1,024.
     pub absent_cap: usize,
     /// How many times one refresh asks the issuer before it fails. Default: 3.
     pub attempts: u32,

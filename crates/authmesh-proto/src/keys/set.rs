@@ -1,6 +1,7 @@
 //! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*). To *seal* a
-//! value is to encrypt and authenticate it, and to *open* it is to decrypt it. A *place* is the epoch and generation of
-//! the revocation log when an L2 value was written. A change of either normally outdates the value.
+//! value is to encrypt and authenticate it, and to *open* it is to decrypt it. A *place* is the state of the revocation
+//! log when an L2 value was written: its *epoch*, which changes when Redis loses writes, and a counter that is
+//! unrelated to the generation of a JWKS. A change of either normally outdates the value. An `EntryName` is an L2 key.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,8 +21,8 @@ pub const MAX_DOCUMENT_BYTES: usize = 512 * 1024;
 /// The longest entity tag, in bytes.
 pub const MAX_ETAG_BYTES: usize = 256;
 
-/// Follows the version byte, and tells JWKS messages from the other requests between nodes. Those have a bincode number
-/// there, or one 0xff and then a number, and bincode never begins a number with 0xff.
+/// Follows the version byte, and distinguishes JWKS messages from the other requests between nodes. No other request
+/// has these two bytes there: it has a bincode number, possibly after one 0xff, and no such number begins with 0xff.
 const PREFIX: [u8; 2] = [0xff, 0xff];
 
 /// An issuer's JWKS, as one node fetched it for all others.
@@ -166,7 +167,7 @@ pub enum KeyAnswer {
         /// Whether the JWKS was fetched after the request arrived, which proves that a missing kid does not exist.
         proof: bool,
     },
-    /// The member may not call the issuer, or could not reach it. Retry after this many milliseconds.
+    /// The member is not allowed to call the issuer now, or could not reach it. Retry after this many milliseconds.
     NotNow(u32),
     /// The member does not know the issuer, or has no JWKS.
     Nothing,

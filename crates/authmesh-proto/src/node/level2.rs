@@ -1,7 +1,8 @@
 //! Decides which L2 values are valid. A value is read together with the *head* (the last entry) of its channel's log.
 //! An invalidation has a *position* once this node has read it from that log, and a channel is *settled* while it needs
 //! no repair. A *statement* is the message that carries an invalidation, and a *tag* invalidates a group of entries.
-//! A head's *place* is its epoch (`incarnation`) and generation; a change of either invalidates the channel's values.
+//! A head's *place* is its epoch (`incarnation`), which changes when Redis loses writes, and its generation, a counter.
+//! A change of either invalidates the channel's values. The *follower* applies the logs and knows their positions.
 //! Each `Rule` is a safety check that is always on, except when the simulator shows why it is needed.
 
 use alloc::vec::Vec;
@@ -19,7 +20,7 @@ use crate::wire::WireError;
 /// An L2 read that is about to be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct L2Read {
-    /// The entry.
+    /// The keyed hash of the cache key.
     pub name: EntryName,
     /// The instant before the read was sent.
     pub asked: Moment,
@@ -28,9 +29,9 @@ pub struct L2Read {
 /// How a node judges an L2 value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement {
-    /// The value (*record*) is valid until this second.
+    /// The value (*record*) is valid, and expires at this Unix time.
     Counts(Record, Unix),
-    /// Outdated for every node that has applied as much as this one, so a fill may replace it.
+    /// The value has expired or was invalidated, so a fill may replace it.
     Void,
     /// The source of the key is being written, so nothing may be cached.
     OnHold,
@@ -63,9 +64,10 @@ impl<S: Rules> NodeMachine<S> {
     /// Whether no tag of a record was invalidated since the node that wrote the record read the source. `None`: this
     /// node cannot tell.
     ///
-    /// If a tag was ever invalidated, this node must itself have applied the log position that the record names: after
-    /// a failover, positions of the lost log look like those of the surviving one. The tag's channel must also be
-    /// settled, because a table from the new primary may have been merged while this node still has the old positions.
+    /// For each tag, the record has the log position that its writer had `applied`. If the tag was ever invalidated,
+    /// this node must have applied that position too, because after a failover the positions of the lost log look like
+    /// those of the surviving one. The tag's channel must also be settled, because a revocation table from the new
+    /// primary may have been merged while this node still has the old positions.
     fn tags_allow(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
         if tags.iter().any(|tag| self.awaits_position(Voids::Tag(tag.tag))) {
             return None;
@@ -88,6 +90,7 @@ impl<S: Rules> NodeMachine<S> {
         Some(all_valid)
     }
 
+    /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
     fn awaits_position(&self, target: Voids) -> bool {
         self.unpositioned.holds(&target) && self.rules.on(Rule::PositionBeforeRead)
     }

@@ -1,6 +1,8 @@
 //! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations. A
 //! statement's *name* is its ID, and its *origin* is the run (process) of the node that made it. A `Mark` is a
 //! revocation, and a `Drop` invalidates a cache key. *Notices* are direct messages between nodes through Redis.
+//! A *member* is another node, and its *registration* is its record in Redis. A statement's *kind* is its message type.
+//! To *settle* a statement is to update its progress.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -41,6 +43,7 @@ pub(super) struct Receipt {
     revokes_tokens: bool,
     /// The statement is in the log, so it no longer counts as `waiting`.
     logged: bool,
+    /// The progress when it was last checked for changes to report.
     last_reported: Progress,
     /// The members that have confirmed it through Redis.
     pub(super) applied_by: BTreeSet<Origin>,
@@ -55,8 +58,8 @@ pub(super) struct Statements {
     receipts: BTreeMap<StatementName, Receipt>,
     /// How many statements are not in the log yet.
     waiting: usize,
-    /// Statements in the log that count as committed only once this node is *vouched*: registered in Redis, and known
-    /// to every member.
+    /// Statements that are in the log, but do not count as committed until this node is *vouched*: registered in Redis,
+    /// and known to every member.
     unvouched: BTreeSet<StatementName>,
     /// For each committed statement, the time by which every coherent node has it.
     deadlines: VecDeque<(Moment, StatementName)>,
@@ -142,6 +145,7 @@ impl<S: Rules> NodeMachine<S> {
             // L2 reads of the invalidated key or tag are misses until the statement is in the log.
             self.unpositioned.add(target);
         }
+        // A hook that runs before the statement takes effect.
         shared.applies(&statement, StatementSource::Here);
         let (log_position, is_restated) = (None, false);
         let _ = shared::apply(now, &statement.body, log_position, is_restated, shared);
@@ -182,6 +186,7 @@ impl<S: Rules> NodeMachine<S> {
     /// single statements still fit.
     #[must_use]
     pub const fn has_room(&self, count: usize) -> bool {
+        // `outbox` is the limit on uncommitted statements.
         let capacity = match count {
             0 | 1 => self.config.outbox,
             _ => self.config.outbox / 2,
@@ -214,11 +219,11 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Records that this node has read a committed statement in the log.
+    /// Records that this node has read a committed statement in the log. `replicas` Redis replicas have confirmed it.
     pub(super) fn on_logged(&mut self, now: Now, name: StatementName, replicas: u32) {
         let log_reaches_all_nodes = self.log_covers_all();
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
-            // A statement of another node, which this one has committed.
+            // A statement of another node, which this one has committed. `Ended` says that it needs no more commits.
             return self.actions.push_back(Action::Ended(name));
         };
         self.statements.waiting -= usize::from(!core::mem::replace(&mut receipt.logged, true));
@@ -357,8 +362,9 @@ impl<S: Rules> NodeMachine<S> {
             return;
         }
         let batches = core::mem::take(&mut self.notices.queued);
-        let notices = u32::try_from(batches.len() * self.registration.members().count()).unwrap_or(u32::MAX);
-        self.notices.next_send_at = at.plus(INTERVAL_PER_NOTICE.saturating_mul(notices));
+        // Assumes that every member sends as many notices as this node.
+        let cluster_notices = u32::try_from(batches.len() * self.registration.members().count()).unwrap_or(u32::MAX);
+        self.notices.next_send_at = at.plus(INTERVAL_PER_NOTICE.saturating_mul(cluster_notices));
         for (origin, applied) in batches {
             let notices = applied.chunks(MAX_APPLIED).map(|part| Notice::Applied(part.to_vec()));
             self.actions
@@ -384,7 +390,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// A revocation is committed, and its caller waits until it is on every node.
+    /// Starts waiting for the confirmations of a committed revocation, whose caller waits until it is on every node.
     pub(super) fn await_members(&mut self, now: Now, name: StatementName) {
         let due = now.boot.after_lease(self.config.follower.lease);
         self.statements.deadlines.push_back((due, name));
@@ -394,6 +400,7 @@ impl<S: Rules> NodeMachine<S> {
         } else if self.has_gossip_members() {
             // They confirm by gossip.
         } else if self.rules.on(Rule::MembersAfterCommit) {
+            // Reads the registrations again, to include members that joined before the commit.
             self.request_members(Some(name));
         } else {
             self.require_confirmations(now, &[name]);

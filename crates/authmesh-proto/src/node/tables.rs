@@ -1,7 +1,8 @@
 //! Loads, audits and repairs the revocation tables in Redis. Each channel has one table, which is split into *buckets*
 //! with a digest each. A revocation is called a *mark* here. The *follower* applies each channel's log, whose last
 //! entry is the *head*. A channel is *settled* while the follower has nothing to repair in it. The *local table* is
-//! this node's own copy of the revocations. An invalidation of a cache tag is stored as a mark too.
+//! this node's own copy of the revocations. An invalidation of a cache tag is stored as a mark too. A *log-only*
+//! mark was appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,7 +21,8 @@ use crate::marks::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
 use crate::statement::{Body, Mark, Statement};
 use crate::time::{Moment, Now};
 
-/// Above this size, an audit skips the buckets whose digests match, except for one bucket, which changes each round.
+/// If a channel has more marks than this, an audit skips the buckets whose digests match. It still reads one bucket in
+/// full, a different one in each round.
 const MAX_FULL_AUDIT_MARKS: usize = 2000;
 
 #[derive(Debug, Clone, Default)]
@@ -31,7 +33,9 @@ pub(super) struct Tables {
     damaged: BTreeSet<ChannelId>,
     /// Channels with a failed repair that the follower was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
+    /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
+    /// The number of audits so far, plus a start offset. It selects the next channel.
     audit_count: usize,
 }
 
@@ -91,7 +95,9 @@ impl Repair {
 struct Merge {
     channel: ChannelId,
     read_purpose: ReadPurpose,
+    /// When the read of the table was sent.
     sent_at: Moment,
+    /// The revocations that are still to be applied.
     marks: vec::IntoIter<(Mark, Digest)>,
     head: Option<Head>,
     /// The buckets that Redis omitted, because their digests equal this node's.
@@ -158,6 +164,8 @@ impl<S: Rules> NodeMachine<S> {
         self.tables.audit_count = self.tables.audit_count.wrapping_add(1);
     }
 
+    /// Handles the response to a read. `table` is `None` if the read failed. Its flags `whole` and `proves` mean the
+    /// same as [`Merge::is_intact`] and [`Merge::is_fresh`].
     pub(super) fn on_table(
         &mut self,
         now: Now,
@@ -182,6 +190,7 @@ impl<S: Rules> NodeMachine<S> {
             return self.call(now, Call::Table(channel, None), purpose);
         }
         let mut new_buckets = Buckets::NONE;
+        // Until a second clock has confirmed the time, the node may apply expired marks, and must check them later.
         self.note_unchecked_marks();
         let expiry_cutoff = self.past_before(now);
         // Applies the marks that may be only in the log. An audit skips them: the follower has applied them already.
@@ -192,12 +201,14 @@ impl<S: Rules> NodeMachine<S> {
                 new_buckets.add(bucket_of(mark.expires));
             }
             let log_position = table.proves.then_some((*epoch, *position));
+            // A *restated* mark repeats an earlier one. Its invalidation is needed only if this node missed a message.
             let (body, is_restated) = (Body::Mark(mark.clone()), true);
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
         let redis_marks = table.marks.iter().map(|(mark, _)| mark);
+        // The marks that this node has and Redis lacks, except those that have certainly expired.
         let expired_by = self.expired_by(now);
         let missing =
             shared.read(|local_table| local_table.lacking_in(channel, redis_marks, table.same, now, expired_by));
@@ -255,8 +266,10 @@ impl<S: Rules> NodeMachine<S> {
             .position()
             .filter(|_| is_intact && read_purpose == ReadPurpose::Load)
         {
+            // The tag invalidations in the omitted buckets get the head's position too.
             shared.change(|local_table| local_table.position_tags(channel, position, merge.equal_buckets));
         }
+        // Gossip passes the changed buckets on to other nodes.
         let buckets = (0..BUCKETS).filter(|bucket| merge.new_buckets.contains(*bucket));
         self.work
             .extend(buckets.map(|bucket| Work::Gossip(gossip::Input::Merged(channel, bucket))));
@@ -278,7 +291,8 @@ impl<S: Rules> NodeMachine<S> {
             ReadPurpose::Audit if !merge.is_fresh => {}
             ReadPurpose::Audit if is_intact => self.repair(channel, merge.repair),
             ReadPurpose::Audit => {
-                // The applied revocations may be right, but a joining node could not load this table.
+                // This node's revocations may be complete, but a joining node could not load the damaged table.
+                // Invalidating the channel starts its repair.
                 self.tables.damaged.insert(channel);
                 self.invalidate_channel(channel, shared);
             }
@@ -288,7 +302,9 @@ impl<S: Rules> NodeMachine<S> {
     /// Applies a mark that no caller waits for, and commits it as a *restatement*: without a sequence number.
     pub(super) fn restate(&mut self, now: Now, mark: Mark, shared: &impl SharedState) {
         let (channel, bucket) = (mark.key.scope.slot().channel, bucket_of(mark.expires));
-        let _ = shared::apply(now, &Body::Mark(mark.clone()), None, false, shared);
+        // Only the commit is a restatement. This node applies the mark as a new one.
+        let (log_position, is_restated) = (None, false);
+        let _ = shared::apply(now, &Body::Mark(mark.clone()), log_position, is_restated, shared);
         self.work
             .push_back(Work::Gossip(gossip::Input::Merged(channel, bucket)));
         let repair = Repair {
@@ -313,12 +329,12 @@ impl<S: Rules> NodeMachine<S> {
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
         let call = if !repair.garbage.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))
-        } else if let Some((mark, announced)) = repair.missing.pop_front() {
+        } else if let Some((mark, is_in_log)) = repair.missing.pop_front() {
             let name = StatementName::restatement(self.origin, channel);
             let body = Body::Mark(mark);
             Call::Commit {
                 statement: Statement { name, body },
-                announced,
+                announced: is_in_log,
             }
         } else {
             if repair.is_awaited {

@@ -38,7 +38,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest wait for a server before probing whether it expects the other scheme (TLS or plain text).
 const MAX_PROBE_DELAY: Duration = Duration::from_millis(500);
 
-/// Opens a connection within `connect_timeout`.
+/// Opens a connection within `connect_timeout`. `name` supplies the host names that the server's certificate may have,
+/// and remembers the one that matched.
 pub(crate) async fn open(
     config: &RedisConfig,
     address: &Address,
@@ -120,6 +121,7 @@ async fn diagnose(config: &RedisConfig, address: &Address, peer: &str, error: &R
     }
     let mut diagnosis = scheme::mismatch(address, config.tls).await;
     if diagnosis.is_none() && !config.tls {
+        // Redis may send an error before it closes a connection.
         diagnosis = rejection::read(address).await;
     }
     diagnosis.unwrap_or(fallback)

@@ -17,7 +17,8 @@ pub(super) const MAX_SERVERS: usize = 1024;
 pub(crate) struct SlotMap {
     /// Redis is one server, not a Redis Cluster.
     pub(crate) is_single: bool,
-    /// Indexed by [`SlotId`]. authmesh uses 65 hash slots: one for each channel, and one for the registry of nodes.
+    /// The primary of each hash slot that authmesh uses: one for each of the 64 channels, and one for the registry of
+    /// nodes. Indexed by [`SlotId`]. `None` if no server has the slot.
     primaries: Vec<Option<Address>>,
     /// All servers that can report a newer map.
     pub(crate) servers: BTreeSet<Address>,
@@ -35,8 +36,8 @@ impl SlotMap {
         }
     }
 
-    /// Parses the reply to `CLUSTER SLOTS` from `source`, which omits its own host if it does not know it. Returns
-    /// `None` if the reply is malformed, or no slot is served.
+    /// Parses the reply to `CLUSTER SLOTS`. `source` is the server that sent it, and supplies any host that the reply
+    /// omits. Returns `None` if the reply is malformed, or no slot is served.
     pub(crate) fn parse(source: &Address, slots: Value) -> Option<Self> {
         let mut map = Self {
             is_single: false,
@@ -70,6 +71,7 @@ impl SlotMap {
         self.primaries.get(slot.index())?.as_ref()
     }
 
+    /// A copy of the map in which `address` serves `slot`.
     pub(crate) fn with_primary(&self, slot: SlotId, address: &Address) -> Self {
         let mut map = self.clone();
         if let Some(owner) = map.primaries.get_mut(slot.index()) {

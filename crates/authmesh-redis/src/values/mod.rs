@@ -1,5 +1,6 @@
-//! Sends the requests for L2 values, and others that are not log reads or commits. On a Redis Cluster they use the
-//! cluster client of the `redis` crate (*the library*). The [`Link`] has the slot map and the server connections.
+//! Sends the requests for L2 values, and all other requests except log reads and commits. On a Redis Cluster they use
+//! the cluster client of the `redis` crate (*the library*). The [`Link`] has the slot map and the server connections,
+//! and its `peer` is the name of this Redis in error messages. A `PortError` is the error that the node gets.
 
 mod connection;
 mod node;
@@ -23,12 +24,14 @@ use node::{LinkRegistration, NodeConnection};
 
 /// How many times the library resends a request that was not executed, after a redirection or during a slot migration.
 const MAX_RETRIES: u32 = 3;
-/// The minimum and maximum retry delay during a slot migration. Callers wait 250 ms for a cached value.
+/// The minimum and maximum retry delay during a slot migration. They are short, because an L2 read times out after
+/// 250 ms.
 const RETRY_DELAY_MILLIS: (u64, u64) = (5, 50);
 
 /// Sends requests, and never retries a request that may have been executed.
 pub(crate) struct Values {
     link: Link,
+    /// Lets the library's connections find `link`. Its number is passed as the database ID, which a cluster ignores.
     registration: LinkRegistration,
     client: Mutex<Option<Client>>,
 }
@@ -83,6 +86,7 @@ impl Values {
         replies.collect()
     }
 
+    /// The outer error means that no reply arrived, and the inner one is an error reply of Redis.
     async fn send_one(&self, slot: SlotId, command: &Cmd) -> Result<Result<Value, CallError>, PortError> {
         let reply = self.send(slot, std::slice::from_ref(command)).await?.pop();
         reply.ok_or_else(|| unreadable(self.link.peer()))
@@ -93,7 +97,8 @@ impl Values {
         let map = self.link.map().await?;
         if map.is_single {
             let server = self.link.server_for(slot).await?;
-            let replies = server.commands(commands, false).await;
+            let is_importing_slot = false;
+            let replies = server.commands(commands, is_importing_slot).await;
             return replies.map_err(|failure| failure.error.into());
         }
         let mut pipeline = redis::Pipeline::with_capacity(commands.len());

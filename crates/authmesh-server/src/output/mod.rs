@@ -1,4 +1,4 @@
-//! The output of `authmesh serve`: the log, the audit trail and its own messages. Background threads write the lines,
+//! The output of `authmesh serve`: the log, the audit log and plain messages. Background threads write the lines,
 //! so a slow reader never blocks a request.
 
 mod appender;
@@ -26,7 +26,8 @@ pub(crate) use queue::{Destination, DropCounts, LineKind, LineQueue};
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 static STDERR: OnceLock<LineQueue> = OnceLock::new();
-/// The queues of log files. They are flushed before `STDERR`, because a line that fails there goes to standard error.
+/// The queues of log files. They are flushed before `STDERR`, because a line that cannot be written to its file goes to
+/// standard error.
 static OTHER_QUEUES: Mutex<Vec<LineQueue>> = Mutex::new(Vec::new());
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 static DROPPED_LOG: AtomicU64 = AtomicU64::new(0);
@@ -125,6 +126,7 @@ impl Destination for StandardError {
         self.0.append(line)
     }
 
+    /// The line that reports how many lines were dropped at this point.
     fn notice(&self, DropCounts { log, audit }: DropCounts) -> String {
         const TARGET: &str = "authmesh::log";
         const MESSAGE: &str = "lines are missing here: standard error did not accept them in time";

@@ -2,6 +2,8 @@
 //!
 //! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time. The
 //! *lease* is the fetch lock in Redis, and a *ticket* replaces it with the fetch's result. *Members* are other nodes.
+//! Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all. `Now::boot` is the monotonic
+//! clock. A *defect* is a bug that a test injects on purpose, to show that the checker finds it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +36,7 @@ pub(super) struct CacheId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ActionId {
     pub(super) id: CacheId,
-    /// How often the node has started.
+    /// How many times the node has started, so that a result from before a restart can be ignored.
     pub(super) run: u64,
     /// The numbers of the refresh, and of the action within the refresh.
     refresh: u64,
@@ -166,12 +168,13 @@ impl KeyWorld {
             age,
             max_age: jwks.set.max_age(),
             newer: cache.jwks.as_ref().is_none_or(is_newer),
+            // Whether the JWKS has the key ID that the refresh was started for.
             holds: cache.wanted.is_some_and(|kid| jwks.has(kid)),
             proof: is_proof,
         })
     }
 
-    /// Starts a refresh. With `asks_owners`, it may delegate the fetch to the issuer's owners, chosen by hash.
+    /// Starts a refresh. With `asks_owners`, it may delegate the fetch to the owners that outrank this node.
     pub(super) fn begin_refresh(&mut self, id: CacheId, request: RefreshRequest, asks_owners: bool) {
         let now = self.local_time(id.node);
         let owners = match asks_owners && self.has_gossip {
@@ -181,6 +184,7 @@ impl KeyWorld {
         let nonce = Nonce(self.rng.bytes());
         let cache = self.cache(id);
         let config = RefreshConfig::of(cache.machine.policy());
+        // A node without a trusted JWKS may request one from any member.
         let search = self.has_gossip && cache.trusted(now.boot).is_none();
         let refresh = KeyRefresh::among(config, request, nonce, owners.len(), search, self.has_redis, now.boot);
         let active = ActiveRefresh {
@@ -212,7 +216,7 @@ impl KeyWorld {
     fn execute_action(&mut self, id: CacheId, active: &mut ActiveRefresh, action: Action) {
         let now = self.local_time(id.node);
         let policy = *self.cache(id).machine.policy();
-        let (nonce, lease) = (active.refresh.nonce(), RefreshConfig::of(&policy).lease);
+        let (nonce, lease_ttl) = (active.refresh.nonce(), RefreshConfig::of(&policy).lease);
         // These three actions have no result, so the result of the previous action is still awaited.
         if !matches!(action, Action::Renew | Action::Take(_) | Action::End { .. }) {
             active.action += 1;
@@ -224,14 +228,15 @@ impl KeyWorld {
             action: active.action,
         };
         match action {
-            // `Draw` uses the rate limit for unknown key IDs. `Wait` waits for another node's lease to end.
+            // `Draw` takes one fetch from the rate limit for unknown key IDs. `Wait` waits for another node's lease to
+            // end. `nonce` identifies this node as the holder of a lease.
             Action::Look => self.send(action_id, KeyOp::Read),
-            Action::Lease(_) => self.send(action_id, KeyOp::Lease(nonce, lease)),
+            Action::Lease(_) => self.send(action_id, KeyOp::Lease(nonce, lease_ttl)),
             Action::Draw => self.send(action_id, KeyOp::TakeAttempt),
             Action::Wait(holder) => self.send(action_id, KeyOp::Gone(holder)),
             // Both renew the lease, but only `Hold` waits to learn whether the node still has it.
-            Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lease, false)),
-            Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lease, true)),
+            Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lease_ttl, false)),
+            Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lease_ttl, true)),
             Action::Release => self.send(action_id, KeyOp::Release(nonce)),
             Action::Ask(owner) => {
                 let request = self.member_request(id, active.request.why);
@@ -242,7 +247,7 @@ impl KeyWorld {
                     KeyEvent::Finished(action_id, ActionResult::Members(MemberResponse::Nothing)),
                 );
             }
-            // Asks the members for the JWKS that they already have.
+            // Asks the members for the JWKS that they already have. `false`: that JWKS proves no key to be absent.
             Action::Search => {
                 let response = self
                     .newest_member_jwks(id)
@@ -254,6 +259,7 @@ impl KeyWorld {
                 active.fetch_start = (self.now, now, self.announced_generation(id));
                 self.after(MS, KeyEvent::Request(action_id));
             }
+            // Makes the JWKS from this source the current one.
             Action::Take(source) => {
                 let jwks = match source {
                     Source::Issuer => &active.from_issuer,
@@ -266,6 +272,7 @@ impl KeyWorld {
             }
             Action::End { end, proof } => active.retry_at = self.on_refresh_end(id, active.request, end, proof),
             Action::Publish { changed } => self.publish(action_id, active.l2_version.0, changed),
+            // Replaces the lease with a ticket, which keeps other nodes from fetching until it expires.
             Action::Settle { failed } => {
                 let ttl = match failed {
                     true => active.retry_at.since(now.boot),
@@ -288,7 +295,7 @@ impl KeyWorld {
             jwks.kids(),
         );
         for kid in old_kids.difference(&new_kids) {
-            // Despite its name, this adds the key ID to the negative cache.
+            // Despite its name, `is_absent` adds the key ID to the negative cache.
             cache.machine.is_absent(now, &kid.to_string());
         }
         cache.jwks = Some(jwks);
@@ -298,6 +305,7 @@ impl KeyWorld {
     }
 
     /// Announces the current generation if it is new or its announcement expires soon, and stores the JWKS in L2.
+    /// `changed`: the fetch has produced a new generation.
     fn publish(&mut self, action_id: ActionId, l2_version: Option<u64>, changed: bool) {
         let id = action_id.id;
         let Some(jwks) = self.cache(id).jwks.clone() else {
@@ -397,6 +405,8 @@ impl KeyWorld {
         let lost_keys = old_kids.as_ref().is_some_and(|old_kids| !old_kids.is_subset(&kids));
         let newest = own_generation.max(announced);
         let same_keys = active.peer_jwks.as_ref().filter(|peer| peer.kids() == kids);
+        // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
+        // unless the keys are unchanged and their generation is current.
         let (generation, changed) = match same_keys {
             Some(peer) if peer.set.generation >= newest => (peer.set.generation, false),
             _ if old_kids.as_ref() != Some(&kids) || own_generation < announced || own_generation == 0 => {
@@ -419,7 +429,7 @@ impl KeyWorld {
             asked: local_start.boot,
             max_age,
             changed,
-            // A JWKS that lost keys or may be outdated is confirmed by a second fetch.
+            // `removed` requests a second fetch, to confirm a JWKS that lost keys or may be outdated.
             removed: (lost_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }
@@ -427,6 +437,7 @@ impl KeyWorld {
 
     fn member_request(&self, id: CacheId, reason: Why) -> MemberRequest {
         let cache = self.cache(id);
+        // `Cold`: this node has no trusted JWKS. `Newer`: a generation was announced. `Asked`: by another node.
         MemberRequest {
             newer_than: cache
                 .jwks
@@ -454,6 +465,7 @@ impl KeyWorld {
         }
         let announced = self.announced_generation(id);
         let cache = self.cache_mut(id);
+        // Passes the announcement on to the state machine.
         cache.machine.heard(now, announced);
         if let Some(request) = cache.machine.tick(now) {
             self.begin_refresh(id, request, true);

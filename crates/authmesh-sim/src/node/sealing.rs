@@ -16,7 +16,8 @@ use super::{Job, L2_TIMEOUT, Node};
 use crate::names;
 use crate::redis::{Answer, Element, Op, Payload, SealingKey, Table};
 
-/// The delay after a failed call, and after a change of the key ring so that the other nodes can reload it too.
+/// The wait before resealing after a failed call. It also applies after a change of the key ring, so that the other
+/// nodes can reload the ring first.
 const RESEAL_DELAY: Duration = Duration::from_secs(5);
 const PAUSE_BETWEEN_TABLES: Duration = Duration::from_millis(50);
 
@@ -29,7 +30,8 @@ pub(super) struct KeyRingState {
     /// Channels whose tables have elements to re-encrypt.
     outdated: BTreeSet<ChannelId>,
     next_reseal_at: Moment,
-    /// For an injected defect or an older version: any missing key makes a table unreadable, and nothing is resealed.
+    /// Whether any missing key makes a table unreadable, and nothing is resealed. Set for nodes of an older version,
+    /// and to inject this bug on purpose.
     requires_all_keys: bool,
 }
 
@@ -56,7 +58,7 @@ impl KeyRingState {
         }
     }
 
-    fn mark_outdated(&mut self, now: Now, channels: impl IntoIterator<Item = ChannelId>) {
+    fn schedule_reseal(&mut self, now: Now, channels: impl IntoIterator<Item = ChannelId>) {
         if self.requires_all_keys {
             return;
         }
@@ -75,7 +77,7 @@ impl Node {
         let retired: Vec<SealingKey> = replaced.into_iter().chain(removed).copied().collect();
         if !retired.is_empty() {
             self.sealing.retired_keys.extend(retired);
-            self.sealing.mark_outdated(now, ChannelId::all());
+            self.sealing.schedule_reseal(now, ChannelId::all());
         }
         let first_key = self.sealing.first();
         self.sealing.retired_keys.remove(&first_key);
@@ -90,6 +92,7 @@ impl Node {
     /// Decrypts a table for the state machine. Returns `None` if this node lacks a necessary key.
     pub(super) fn read_table(&mut self, now: Now, table: Table) -> Option<node::Table> {
         let mark_count = self.revocations().count_of(table.channel);
+        // A table without a log (`head`) means that Redis was emptied, so this node writes its revocations back.
         self.is_recommitting |= table.head.is_none() && mark_count > 0 && self.machine.config().shares_log;
         let expiry_cutoff = self.machine.past_before(now);
         let first_key = self.sealing.first();
@@ -107,13 +110,13 @@ impl Node {
                 return None;
             }
         }
-        // Another node may already encrypt with a newer key of the ring. Once this node has been coherent, it
-        // therefore reseals a table only for a key that it knows to be retired, or that is not in its ring.
+        // A starting node reseals for any other key. Later, another node may already encrypt with a newer key of the
+        // ring. So a node that has been coherent reseals only for a key that is retired, or that is not in its ring.
         let sealing = &mut self.sealing;
         let is_old =
             |key: &SealingKey| !self.was_coherent || sealing.retired_keys.contains(key) || !sealing.ring.contains(key);
         if other_keys.iter().any(is_old) {
-            sealing.mark_outdated(now, [table.channel]);
+            sealing.schedule_reseal(now, [table.channel]);
         }
         // Revocations that are only in the log, because the table could not be written while its slot migrated.
         let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {

@@ -2,6 +2,7 @@
 //!
 //! A *shard* is a Redis primary with its replica, and a *script* is one write to it. A node's *registration* is the
 //! record in Redis that shows that it is alive. An *epoch* is an unbroken stretch of a log, and ends with lost writes.
+//! A *run* is the simulation of one scenario. *Notifications* are the pub/sub messages that carry new log entries.
 
 mod aged;
 mod demotions;
@@ -21,7 +22,7 @@ use crate::clock::{MAX_DRIFT, MS, Nanos, SECOND};
 use crate::node::Bounds;
 use crate::rng::Rng;
 
-/// When the faults of a short run end.
+/// When the faults of an ordinary (*short*) run end. The other kind of run simulates 30 days.
 const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node may have to wait 10 s before it starts another epoch. It
 /// then reads the logs, loads a table, and commits with the longest back-off.
@@ -140,14 +141,15 @@ pub struct Scenario {
     pub latency: (Nanos, Nanos),
     /// How many of 1,000 Redis responses are lost.
     pub response_loss: u64,
-    /// How many of 1,000 chances to write are used. With few writes, an outdated value stays outdated for long.
+    /// How many of 1,000 planned revocations and invalidations the workload really makes. With a low rate, a later
+    /// invalidation is unlikely to hide a lost one.
     pub write_rate: u64,
     /// Whether a commit during a slot migration appends to the log without updating the table. Otherwise the commit is
     /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
     pub appends_log_only: bool,
-    /// Whether a former primary accepts writes while it still responds. Off by default, because checks may then fail: a
-    /// cache invalidation is lost if its sender dies before it commits again at the new primary, and there may be one
-    /// more new epoch than the limit allows.
+    /// Whether a former primary accepts writes while it still responds. Off by default, because checks may then fail. A
+    /// cache invalidation is lost if its sender dies before it commits again at the new primary. The nodes may also
+    /// start one more epoch than the checker allows.
     pub deposed_writes: bool,
     /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
@@ -161,7 +163,8 @@ pub struct Scenario {
     pub end: Nanos,
     /// The conditions of gossip; `None`: there is no gossip.
     pub gossip: Option<GossipScenario>,
-    /// How many nodes run an older version, which recommits expired revocations and announces no token lifetime.
+    /// How many nodes run an older version. That version writes expired revocations back to Redis, and does not tell
+    /// other nodes its maximum token lifetime.
     pub older_nodes: usize,
     /// From this time on, those nodes restart with the current version.
     pub upgraded_at: Nanos,
@@ -232,6 +235,7 @@ impl Scenario {
                 && lose > 0
                 && rng.per_mille(500)
             {
+                // Write just before the failover, so that these writes are among the lost ones.
                 let lead_time = rng.between(latency.0, 4 * latency.1);
                 scenario.faults.push((at - lead_time, Fault::Burst(rng.index(nodes))));
             }

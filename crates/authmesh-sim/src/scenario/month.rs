@@ -17,10 +17,10 @@ const DAYS: u64 = 30;
 const MAX_NODES: usize = 5;
 /// More than `MAX_NODES`, because a deployment starts new nodes before it stops old ones.
 const MACHINES: usize = 12;
-/// How many departed members a node remembers. More than the number that depart between two backups.
-const MAX_GONE_RUNS: usize = 50;
+/// How many departed nodes a node remembers. More than the number that depart between two backups of Redis.
+const MAX_DEPARTED_NODES: usize = 50;
 /// The capacity of a node's revocation table. More than the simulated users can fill.
-const MAX_MARKS: usize = 600;
+const MAX_REVOCATIONS: usize = 600;
 
 /// What Redis has when it returns from an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +38,7 @@ pub enum RedisRecovery {
 /// A step of a rotation of the key ring, as the manual describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rotation {
+    /// A new key is added, which only decrypts.
     Add,
     /// The new key encrypts from now on.
     Promote,
@@ -78,6 +79,7 @@ pub enum ClusterEvent {
     /// The wall clock of a machine jumps by this many seconds, and its node then makes a revocation.
     Clock(i64),
     FixClocks,
+    /// An operator backs up Redis.
     Backup,
     /// An idle period, in which each node compares its revocations with every table in Redis twice.
     Quiet,
@@ -149,17 +151,19 @@ impl Scenario {
         scenario.log_cap = *pick(rng, &[64, 4096]);
         scenario.bounds = Bounds {
             value_ttl: Duration::from_secs(DAY),
-            max_marks: MAX_MARKS,
-            max_gone_runs: Some(MAX_GONE_RUNS),
+            max_marks: MAX_REVOCATIONS,
+            max_gone_runs: Some(MAX_DEPARTED_NODES),
         };
         scenario.gossip = match transports {
             Transports::Log => None,
             _ => Some(GossipScenario {
                 has_log: transports == Transports::Both,
+                // Without Redis, nodes find each other through seeds, and `expect` of them bootstrap the cluster.
                 seeds: transports == Transports::Gossip,
                 expect: 2,
                 register_period: Duration::from_secs(10),
                 registration_life: (Duration::from_secs(30), Duration::from_secs(35)),
+                // How long gossip alone keeps nodes coherent.
                 redis_limit: Duration::from_secs(HOUR),
                 ..GossipScenario::healthy(MACHINES, rng)
             }),
@@ -184,7 +188,7 @@ struct MonthPlanner {
 impl MonthPlanner {
     fn new(transports: Transports, log_cap: usize, rng: &mut Rng) -> Self {
         let is_older = rng.per_mille(300);
-        // The two services get different token lifetimes only without older nodes, which know only their own.
+        // The two services get different token lifetimes only without older nodes, which ignore other nodes' limits.
         let is_mixed = !is_older && rng.per_mille(500);
         let limits = if is_mixed { [*pick(rng, &[1, 24]), 168] } else { [24; 2] };
         Self {
@@ -274,11 +278,12 @@ impl MonthPlanner {
             ClusterEvent::Partition(rng.between(5, 50)),
         ];
         if !self.has_log || rng.per_mille(300) {
+            // A partition, the last of these faults, needs gossip.
             let fault = *pick(rng, &node_faults[..if self.has_gossip { 4 } else { 3 }]);
             return vec![fault];
         }
         let lost_writes = if self.has_short_logs { 0 } else { rng.below(20) as usize };
-        let recovery = if self.has_short_logs {
+        let backup_if_detectable = if self.has_short_logs {
             RedisRecovery::Intact
         } else {
             RedisRecovery::Backup
@@ -290,7 +295,7 @@ impl MonthPlanner {
                 RedisRecovery::Behind(lost_writes),
             )],
             2 => vec![ClusterEvent::Outage(rng.between(2, 25), RedisRecovery::Empty)],
-            3 => vec![ClusterEvent::Outage(rng.between(2, 25), recovery)],
+            3 => vec![ClusterEvent::Outage(rng.between(2, 25), backup_if_detectable)],
             4 | 5 => vec![ClusterEvent::Failover(lost_writes)],
             // Redis was on the same machine.
             6 | 7 => vec![

@@ -1,7 +1,9 @@
 //! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations (`Mark`).
 //! A *run* lasts from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse`
 //! is a documented limitation that explains a failed check. `source` has the version of each cache key in the database,
-//! and `month` is the state of a 30-day scenario.
+//! and `month` is the state of a 30-day scenario. `keys` are cache keys, a *tag* invalidates a group of them, and a
+//! `Drop` invalidates one. A `Bearer` has a token's *scopes*, the hashes by which revocations match it. A *member* is
+//! another node, and a *shard* is a Redis primary. `tally` holds the statistics of the simulation.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -14,6 +16,11 @@ use crate::clock::{MS, Nanos, SECOND};
 use crate::node::TokenResult;
 use crate::scenario::HEALED_WITHIN;
 use crate::trace::Topic;
+
+// Arbitrary numbers that distinguish the kinds of event in the hash of the trace.
+const TRACE_VERIFY: u64 = 10;
+const TRACE_INVALIDATE: u64 = 13;
+const TRACE_REVOKE: u64 = 14;
 
 const SESSIONS_PER_SUBJECT: u64 = 2;
 /// How many of the newest tokens are in use.
@@ -33,7 +40,7 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
-    /// A suspended node reaches nothing. After it resumes, it again gets `HEALED_WITHIN` to become coherent.
+    /// A suspended node reaches nothing. After it resumes, it again has the time `HEALED_WITHIN` to become coherent.
     pub(super) const fn interrupt(&mut self) {
         self.connected_since = None;
     }
@@ -61,6 +68,7 @@ impl World {
             50..=74 => self.verify(run),
             75..=81 => self.issue(),
             _ if is_settling || !self.rng.per_mille(self.scenario.write_rate) => {}
+            // A write to the database, whose invalidation follows a little later.
             82..=91 => {
                 let key = self.rng.index(self.source.len());
                 self.source[key] += 1;
@@ -101,11 +109,12 @@ impl World {
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
         };
-        let expected = self.checker.expectation(run.0, key, self.now, node.is_coherent(now));
-        node.get(now, key, expected);
+        let oldest_allowed = self.checker.expectation(run.0, key, self.now, node.is_coherent(now));
+        node.get(now, key, oldest_allowed);
         self.drain_outputs(run);
     }
 
+    /// Issues a token with a lifetime of `hours`.
     fn issue(&mut self) {
         let subject = self.rng.index(self.scenario.subjects);
         let session = self.rng.below(SESSIONS_PER_SUBJECT) as usize;
@@ -129,6 +138,7 @@ impl World {
         }
         // Once the clocks were fast-forwarded, older tokens matter too: their revocations may have expired too early.
         let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
+        // `first_token` is the oldest token that may still be valid.
         let in_use = if uses_all_tokens {
             token_count - self.month.first_token
         } else {
@@ -143,14 +153,15 @@ impl World {
             return;
         };
         let (token, bearer) = &self.tokens[index];
-        let verdict = node.verify(now, index, token, bearer);
+        let result = node.verify(now, index, token, bearer);
         let has_gossip_lease = node.has_gossip_lease_only(now);
         let topics = [Topic::Node(run.0), Topic::Subject(token.subject)];
-        self.trace.count(self.now, &topics, 10 + verdict as u64);
-        match verdict {
+        self.trace.count(self.now, &topics, TRACE_VERIFY + result as u64);
+        match result {
             TokenResult::Accepted => {
                 self.tally.accepted += 1;
                 self.tally.by_gossip += u64::from(has_gossip_lease);
+                // When an operator removed this node from the cluster, if ever.
                 let removed_at = self.removed_at(run.0);
                 let excuse = self.checker.check_accepted(run.0, token, self.now, removed_at);
                 self.excuse(excuse);
@@ -165,6 +176,7 @@ impl World {
                 self.verify_blind(run.0, index);
                 self.check_blindness_allowed(run.0);
             }
+            // The token's lifetime exceeds the node's limit.
             TokenResult::TooLong => self.check_too_long(run.0, index),
         }
     }
@@ -267,12 +279,13 @@ impl World {
             }
             return;
         }
+        // The ID that the statement will get.
         let name = node.next_name(body.slot().channel);
         self.tally.invalidations += 1;
         let mut topics = vec![Topic::Node(run.0), Topic::Channel(name.channel)];
         topics.extend(keys.iter().map(|key| Topic::Key(*key)));
         let source = &self.source;
-        self.trace.record(self.now, &topics, 13, || {
+        self.trace.record(self.now, &topics, TRACE_INVALIDATE, || {
             let drops: Vec<String> = keys
                 .iter()
                 .map(|key| format!("{key} before {}", source[*key]))
@@ -295,8 +308,10 @@ impl World {
         let now = self.local_time(run.0);
         let host = &self.hosts[run.0];
         let Some(node) = &host.node else { return };
-        // One node fetches the JWKS for all, so only some nodes have seen the issuer's `Date` header.
+        // One node fetches the JWKS for all, so only some nodes have seen the issuer's `Date` header. A byte of the
+        // node's random ID (`origin`) decides which.
         let knows_issuer_time = node.machine.origin().as_bytes()[1].is_multiple_of(2);
+        // The revocation covers tokens issued up to `not_before`. A node whose clock is behind corrects that time.
         let (corrected_now, not_before) = node.choose_cutoff(now, knows_issuer_time.then(|| self.wall_time()));
         let expires = node.revocation_expires(corrected_now, not_before);
         let clock_error = host.clock_error.ahead_secs;
@@ -305,8 +320,8 @@ impl World {
             clock_error,
             is_correctable: node.can_correct(clock_error.min(0).unsigned_abs(), knows_issuer_time),
         };
-        // Some variants revoke by a claim. These cover so many tokens that they would hide a lost revocation, so
-        // 30-day scenarios mostly use variant 0, a plain revocation.
+        // The count of revocations so far selects a variant. Some revoke by a claim, and cover so many tokens that they
+        // would hide a lost revocation. So 30-day scenarios mostly use variant 0, a plain revocation.
         let variant = match self.month.is_active && self.rng.per_mille(900) {
             true => 0,
             false => self.tally.marks,
@@ -320,7 +335,7 @@ impl World {
             Topic::Channel(scope.slot().channel),
             Topic::Subject(subject),
         ];
-        self.trace.record(self.now, &topics, 14, || {
+        self.trace.record(self.now, &topics, TRACE_REVOKE, || {
             format!("node {} revokes {kind} {subject} up to {not_before}", run.0)
         });
         let Some(node) = &mut self.hosts[run.0].node else {

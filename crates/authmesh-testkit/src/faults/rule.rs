@@ -1,4 +1,5 @@
 //! A fault: which calls it applies to, how often, and what it does. [`Fault`] is the public handle of a [`Rule`].
+//! A `Port` is one of the node's interfaces to Redis, gossip or a provider, and an `Op` is one of its operations.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use super::call::{Call, Op, Port};
 use super::reply::{Failure, Reply};
 use crate::wait::soon;
 
+/// Chooses the action for a call that a rule applies to.
 pub(super) type Decide = Box<dyn Fn(&Call) -> Action + Send + Sync>;
 
 /// What happens to a call or message. The table in [`crate::faults`] has the details.
@@ -160,7 +162,7 @@ impl Fault {
 }
 
 pub(super) struct Rule {
-    /// Its position in the order of creation, from 1.
+    /// The rule's position in the order of creation, from 1. It is 0 until the rule is installed.
     pub(super) number: u64,
     select: Select,
     /// The rule applies to every nth matching call.
@@ -175,6 +177,7 @@ pub(super) struct Rule {
 struct RuleCounters {
     /// The number of matching calls, without the skipped ones.
     matches: u64,
+    /// How many more matching calls pass before the rule begins to apply.
     to_skip: u64,
     /// How many more times the rule may take effect.
     remaining_hits: u64,

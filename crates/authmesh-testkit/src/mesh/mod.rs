@@ -87,7 +87,7 @@ impl TestMesh {
         &self.settings.clock
     }
 
-    /// The in-memory replacement for Redis, which a test can make unavailable, empty or lose data. Not used if the mesh
+    /// The in-memory replacement for Redis, in which a test can cause an outage or a loss of data. Not used if the mesh
     /// was built without Redis.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
@@ -151,8 +151,8 @@ impl TestMesh {
             running_nodes.iter().all(|node| {
                 let health = node.mesh().health();
                 let knows_all = health.gossip.is_none_or(|gossip| {
-                    // Gossip renews leases only in clusters of two to five nodes, as long as Redis works. `members`
-                    // counts the other nodes.
+                    // While Redis works, only clusters of two to five nodes also renew their leases by gossip.
+                    // `members` counts the other nodes.
                     let needs_gossip_lease = (1..5).contains(&gossip.members);
                     gossip.members + 1 == running_nodes.len() && (gossip.coherent_by_gossip || !needs_gossip_lease)
                 });

@@ -1,4 +1,5 @@
-//! A token table in memory, for tests and for development.
+//! The database table of token records in memory, for tests and for development. [`Store`] documents the methods: `end`
+//! revokes or consumes tokens, `touch` records their last use, and `sweep` deletes rows.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -92,7 +93,8 @@ impl Store for MemoryStore {
 
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
         let mut rows = self.0.lock();
-        // An ID starts with its row's deletion time. `ended_at` is when the token was revoked or consumed.
+        // An ID starts with its row's deletion time, which `life_before` bounds. `ended_at` is when the token was
+        // revoked or consumed.
         let is_due = |row: &&Row| match filter {
             Sweep::Old {
                 life_before,

@@ -38,6 +38,7 @@ const READ_ONLY_LIFETIME: Duration = Duration::from_millis(500);
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(1);
 /// During a shortage, how long a connection is kept while no caller needs it.
 const SHORTAGE_IDLE: Duration = Duration::from_millis(200);
+/// The shortest time between closing two connections for their age, so that they are not all closed at once.
 const MIN_RECYCLE_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a shortage lasts after the server has reported that it is out of connections.
@@ -66,6 +67,7 @@ struct State {
     connect_tasks: usize,
     /// When `connect_tasks` last rose from zero.
     connect_start: Option<Instant>,
+    /// Whether an [`IdleReaper`] is running.
     has_reaper: bool,
     shortage_until: Option<Instant>,
     /// When a connection was last closed because of its age.
@@ -143,7 +145,7 @@ impl ConnectionPool {
             if entry.used_at.elapsed() < PING_AFTER_IDLE {
                 return Ok(checkout);
             }
-            // The server may be gone, or may have become a standby.
+            // This query is the ping. The server may be gone, or may have become a standby.
             if let Ok(Ok(false)) = timeout(PING_TIMEOUT, is_standby(&mut entry.connection)).await {
                 return Ok(checkout);
             }
@@ -174,6 +176,7 @@ impl ConnectionPool {
                 // Cannot fail, because `self` owns the sender.
                 _ = last_error.changed() => {
                     let error = last_error.borrow_and_update().clone();
+                    // Waiting does not help if the server has rejected the connection.
                     if let Some(error @ (StoreError::Refused(_) | StoreError::Table(_))) = error && !self.has_connection() {
                         return Err(error);
                     }

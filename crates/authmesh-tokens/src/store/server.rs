@@ -31,10 +31,11 @@ const MAX_ATTEMPTS: usize = 5;
 const MAX_PASSWORD_BYTES: u64 = 4096;
 
 /// A startup setting that detects poolers: they ignore or reject it, so it reaches PostgreSQL only on a direct
-/// connection. It is harmless, since the table has no floating-point column. No other client uses this value.
+/// connection. It is harmless, since the token table has no floating-point column. No other client uses this value.
 const MARKER_SETTING: &str = "extra_float_digits";
 const MARKER_VALUE: i8 = -11;
-/// Queries whether the server is a standby, the marker has arrived, and writes are allowed. Works through any pooler.
+/// Queries whether the server is a standby, whether it has received [`MARKER_SETTING`], and whether it allows writes.
+/// Works through any pooler.
 const DESCRIBE_SERVER: &str = "SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_settings \
     WHERE name = 'extra_float_digits' AND setting = '-11' AND source = 'client'), \
     current_setting('transaction_read_only') = 'off'";
@@ -110,6 +111,7 @@ impl Server {
             }
             let result = timeout(HEDGE_DELAY, attempts.join_next()).await;
             is_slow = result.is_err();
+            // From the outside in: `HEDGE_DELAY`, whether a task ran, its panic, `CONNECT_TIMEOUT`, and its result.
             match result {
                 Ok(Some(Ok((host, Ok(Ok(connection)))))) => {
                     if connection.accepts_writes || host_count == 1 {

@@ -13,7 +13,7 @@ use super::background::KEY_RELOAD_INTERVAL;
 use crate::error::Error;
 use crate::signing::Claims;
 
-/// How long a node keeps signing while it can neither reread its keys nor learn of their withdrawal.
+/// How long a blind node, which cannot learn of a withdrawal, keeps signing without rereading its keys.
 const MAX_UNCONFIRMED_KEY_AGE: Duration = Duration::from_secs(2 * KEY_RELOAD_INTERVAL.as_secs());
 
 /// The result of rotating a signing key.
@@ -46,6 +46,7 @@ impl Tokens {
     fn sign_inner(&self, claims: &Claims) -> Result<String, Error> {
         let signing = &self.0.signing;
         if self.stop_signing_if_withdrawn() {
+            // Wakes the background task that reloads the keys.
             self.0.signing_key_revoked.notify_one();
         }
         if signing.is_cache_older_than(MAX_UNCONFIRMED_KEY_AGE) && !self.0.mesh.health().coherent {
@@ -60,6 +61,7 @@ impl Tokens {
     pub(super) fn stop_signing_if_withdrawn(&self) -> bool {
         let signing = &self.0.signing;
         let Some(kid) = signing.signer_kid() else { return false };
+        // The `kid` of these keys is their thumbprint (RFC 7638), by which revocations identify a key.
         let Some(thumbprint) = base64url::decode(kid.as_bytes()) else {
             return false;
         };
@@ -107,7 +109,8 @@ impl Tokens {
     /// and another key signs from now on. Returns `None` if no key has that `kid`.
     ///
     /// # Errors
-    /// When the key ring is missing, the database is unavailable, or (with `compromised`) the clock is a minute behind.
+    /// When the key ring is missing, or the database is unavailable. With `compromised`, also when this node's clock is
+    /// a minute behind, because the revocation could then miss the newest tokens.
     pub async fn rotate_key(&self, compromised: Option<&str>) -> Result<Option<Rotated>, Error> {
         let signing = &self.0.signing;
         if compromised.is_some() {

@@ -1,6 +1,7 @@
 //! Single-use links, and one-time codes of six digits. Each has a purpose, such as `reset`, which is stored as the
 //! `kind` of its row. A row "ends" when its token is consumed or revoked. A link or code can also revoke its owner's
-//! tokens of one other kind when it is consumed, as a password reset revokes sessions.
+//! tokens of one other kind when it is consumed, as a password reset revokes sessions. A token's *value* is the secret
+//! string that its user gets, and its *owner* is that user. A `Record` is the public form of a database `Row`.
 
 use std::sync::Arc;
 
@@ -31,10 +32,10 @@ const ZERO_DIGITS: [u32; 20] = [
 ];
 
 impl Tokens {
-    /// Generates a code. Also returns the secret to store, and the ID of the ring key that created its MAC.
+    /// Generates a code. Also returns its MAC, for the database, and the ID of the key ring's key for that MAC.
     pub(super) fn new_code(&self, id: TokenId) -> Result<(Value, Secret, SealKeyId), Error> {
         let ring = self.ring()?;
-        // The largest multiple of the number of codes, so that all are equally likely.
+        // Rejection sampling: below this multiple of the number of codes, all codes are equally likely.
         let unbiased_limit = u32::MAX - u32::MAX % CODE_COUNT;
         let number = loop {
             let number = u32::from_be_bytes(random()?);
@@ -153,6 +154,7 @@ impl Tokens {
                 secret: Secret::Code { guesses, mac }.to_bytes(),
                 ..row
             };
+            // A compare-and-swap on `version`. It fails if a concurrent guess came first.
             if !store.swap(&updated_row).await? {
                 continue;
             }
@@ -168,19 +170,20 @@ impl Tokens {
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
         let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_end(&row));
         let revoked_kind = kinds[1].clone();
-        // `store.end` returns the IDs of links and API keys together. List the links, to audit only the keys.
+        // `store.end` returns the IDs of links and API keys together. List the links, to audit only the API keys.
         let links = match revoked_kind == API_KEY {
             true => store.list(&owner, Some(&row.kind), MAX_ROWS as u32).await?,
             false => Vec::new(),
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
         let ended_ids: Vec<TokenId> = self.0.cache.write(&row.owner, end).await?;
-        let is_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
-        for id in ended_ids.iter().filter(is_key) {
+        let is_api_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
+        for id in ended_ids.iter().filter(is_api_key) {
             audit_key_end(*id, "its owner used a link or code");
         }
         let record = confirm_consumed(row, &ended_ids, now)?;
         if [API_KEY, SESSION].contains(&&*revoked_kind) {
+            // Nodes may have cached verdicts for these tokens, so the cluster needs revocations too.
             self.revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*revoked_kind))))
                 .await?;
         }

@@ -7,8 +7,8 @@ use super::{CredentialError, Token, parse_token};
 
 const BEARER_PROTOCOL: &str = "bearer";
 
-/// The token in a header other than `Authorization`. An empty header counts as absent, because some proxies always send
-/// the header.
+/// The token in a header other than `Authorization`, with or without `Bearer`. An empty header counts as absent,
+/// because some proxies always send the header.
 pub(super) fn from_other_header<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,

@@ -29,8 +29,8 @@ impl Share {
         Ok(Self((share * 4_294_967_296.0) as u64))
     }
 
-    /// Whether the n-th request belongs to the share. Golden-ratio stepping is accurate even for few requests, and does
-    /// not correlate with periodic traffic.
+    /// Whether the n-th request belongs to the share. The multiples of the golden ratio (Fibonacci hashing) spread
+    /// evenly, so the share is accurate even for few requests, and does not correlate with periodic traffic.
     const fn includes(self, n: u64) -> bool {
         (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) < self.0
     }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use authmesh_proto::time::Moment;
 
+/// An outage whose cause stays the same is logged again after this time.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 /// The shortest time between two lines, even if the cause changes more often.
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Decides which failures of an outside service are logged.
+/// Decides which failures of an outside service are logged. Holds `None` while the service works.
 #[derive(Debug, Default)]
 pub struct Outage(Option<OutageState>);
 

@@ -22,8 +22,8 @@ const SCHEMES: [&str; 2] = ["bearer", "dpop"];
 /// A string without a token is returned unchanged, so that the verifier can explain what is wrong.
 ///
 /// # Errors
-/// Why the token is ambiguous or missing. The message is worded to follow the name of the input, and does not contain
-/// the input.
+/// Why the token is ambiguous or missing. The message continues a sentence that begins with the name of the input, as
+/// in "FILE contains no token". It does not quote the input.
 pub fn token(text: &str) -> Result<String, String> {
     if is_placeholder(bare(text)) {
         return Err(PLACEHOLDER_ERROR.to_owned());
@@ -36,7 +36,8 @@ pub fn token(text: &str) -> Result<String, String> {
         (_, None) => Err("contains no token: it is empty. Check the variable or file that it came from".to_owned()),
         (1, Some(candidate)) => candidate.into_token(),
         (count, Some(last)) if last.line == 1 && last.jwt.is_none() => {
-            // Several words. If one of them begins like a token, the others do not belong to it.
+            // Several words on one line. If one of them begins like a JWT, the others cannot be part of that token.
+            // Otherwise the string has no recognizable token.
             match candidates.iter().any(|other| other.jwt.is_some()) {
                 true => Err(format!("contains {count} words: pass only the token")),
                 false => Ok(text.trim().to_owned()),

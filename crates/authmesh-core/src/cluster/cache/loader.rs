@@ -10,8 +10,8 @@ use super::fill::FILL_CONFIG;
 /// Decides whether a value from L2, or from another caller's concurrent load, is acceptable.
 pub(crate) type ValueFilter<V> = Arc<dyn Fn(&V) -> bool + Send + Sync>;
 
-/// Loads a value, decides which cached values are acceptable, and controls when it runs. All waiting callers get its
-/// error `E`.
+/// Loads a value, decides which cached values are acceptable, and controls when the load may start. If the load fails,
+/// all waiting callers get the error `E`.
 pub(crate) trait Loader<V, E>: Send + 'static {
     /// A permit to load, which limits concurrent loads. Dropping it releases the permit.
     type Permit: Send;
@@ -26,9 +26,10 @@ pub(crate) trait Loader<V, E>: Send + 'static {
         FILL_CONFIG.wait
     }
 
-    /// Waits for a permit. This node has not locked the entry in L2 yet, so no other node waits for this load.
+    /// Waits for a permit. This runs before the node takes the single-flight lock, so a long wait blocks no other node.
     fn admit(&mut self) -> impl Future<Output = Result<Self::Permit, E>> + Send;
 
+    /// Returns the value, with its lifetime and tags.
     fn load(self, permit: Self::Permit) -> impl Future<Output = Result<Load<V>, E>> + Send;
 }
 

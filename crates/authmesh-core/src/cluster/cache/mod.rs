@@ -5,7 +5,9 @@
 //!
 //! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. Each name and tag maps
 //! to a *slot*, whose version rises with every invalidation. An entry's *stamps* are the versions of its slots from
-//! before its value was loaded. `Body::Drop` is the message that invalidates one entry on every node.
+//! before its value was loaded. `Body::Drop` is the message that invalidates one entry on every node. A *tag* labels
+//! entries, so that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes
+//! these hashes, and `Node::boot` reads the monotonic clock.
 
 mod caches;
 mod entry;
@@ -88,8 +90,8 @@ impl Namespace {
             .find(|prefix| self.name.starts_with(prefix))
     }
 
-    /// Declares that values are refreshed before they expire. Nodes may then hold different valid values, so the
-    /// consistency check between nodes skips them.
+    /// Declares that the values are provider responses, which are refreshed before they expire. Nodes may then hold
+    /// different valid values, so the consistency check skips them. They stay in L1 if Redis loses writes.
     pub(crate) fn renews(mut self) -> Self {
         self.renews = true;
         self
@@ -169,6 +171,7 @@ pub struct Cache<V> {
 #[derive(Debug)]
 pub(crate) struct CacheState {
     node: Arc<Node>,
+    /// The L1 cache that all namespaces of the node share, and their declarations.
     caches: Arc<Caches>,
     namespace: Namespace,
     /// The invalidation tag that all entries of the namespace have.
@@ -233,9 +236,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 
     /// Skips the checks of [`Cache::new`], for authmesh's own namespaces. All entries get the invalidation tag `tag`.
-    pub(crate) fn internal(node: &Arc<Node>, caches: &Arc<Caches>, settings: Namespace, tag: ScopeId) -> Self {
+    pub(crate) fn internal(node: &Arc<Node>, caches: &Arc<Caches>, namespace: Namespace, tag: ScopeId) -> Self {
         Self {
-            shared: Arc::new(CacheState::new(node, caches, settings, tag)),
+            shared: Arc::new(CacheState::new(node, caches, namespace, tag)),
             _values: PhantomData,
         }
     }
@@ -295,6 +298,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     async fn find_in_l2(&self, name: &EntryName) -> Option<Arc<V>> {
         let versions = self.shared.versions();
+        // The value's tags are not known before the read, so the versions of all slots are remembered.
         let versions_at_start = versions.snapshot();
         match self
             .read_l2(name, |slot| versions.capture_since(&versions_at_start, slot), |_| true)
@@ -341,12 +345,14 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         match self.shared.lease(&name, nonce, None).await {
             // This node got the L2 fill lock (*lease*). The value records log positions, which are only comparable
-            // within one *epoch* (a stretch of the log without lost writes).
+            // within one *epoch* (a stretch of the log without lost writes). It is also bound to the log's
+            // `generation`, whose change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
                 let lease = (epoch, generation);
                 self.shared.store(&name, nonce, lease, &captured, &prepared).await;
             }
-            // Its source is being written, or another insert came first: this value may be outdated.
+            // This value may be outdated: its source is being written (`OnHold`), or another writer has stored a value
+            // (`Present`) or has the lock (`Held`).
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
             // L2 failed, or is in another epoch than this node: only L1 gets the value.
             _ => {}
@@ -384,7 +390,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         node.submit_and_wait(tag_mark(node, self.shared.namespace_tag)).await
     }
 
-    /// Whether there is a value under a key, in memory or Redis.
+    /// Whether there is a value under a key, in L1 or L2.
     pub async fn exists(&self, key: impl AsRef<[u8]>) -> bool {
         self.get(key).await.is_some()
     }
@@ -420,7 +426,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When Redis is unavailable.
     pub async fn counter(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
-        Ok(self.shared.node.ports.store.counter(name, false).await?)
+        let deletes_counter = false;
+        Ok(self.shared.node.ports.store.counter(name, deletes_counter).await?)
     }
 
     /// Deletes a counter, and returns its last value. The next increment begins again.
@@ -479,7 +486,8 @@ impl CacheState {
         }
     }
 
-    /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave an alias.
+    /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave an *alias*:
+    /// a second L1 key, which is the fast hash of `key`.
     fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
         let now = self.node.boot();
         let digest = self.digester.digest(key);
@@ -551,6 +559,7 @@ impl CacheState {
             stamps: stamps.unwrap_or_default(),
             until: self.node.boot().plus(prepared.lifetime),
             bytes: prepared.encoded.len(),
+            // What the consistency check between nodes compares.
             summary: self.summarize(name, prepared),
             hits: AtomicU32::new(0),
         });

@@ -1,6 +1,7 @@
 //! Encrypts (*seals*) and decrypts (*opens*) what nodes exchange: *statements* (revocations and cache invalidations in
 //! the log), *marks* (revocations in a table of Redis) and *notices* (messages to one member). A `Context` is the
-//! associated data of the encryption, and an `Origin` is the ID of a member.
+//! associated data of the encryption, and an `Origin` is the ID of a member (a running node). A mark's `scope` is the
+//! keyed hash of what it revokes, and selects its channel. It covers the tokens issued up to `not_before`.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::ports::{Entropy, StoredMark};
 #[derive(Debug)]
 pub(crate) struct Codec {
     pub(crate) namer: Namer,
-    /// The *naming key*, from which `namer` derives names, never changes.
+    /// Identifies the *naming key*: the key of the ring from which `namer` derives names. That key never changes.
     naming_key_id: NamingKeyId,
     /// Replaced when the key ring changes. Operations that have begun finish under the old one.
     sealer: ArcSwap<Sealer>,
@@ -66,6 +67,7 @@ impl Codec {
         self.entropy.fill(bytes);
     }
 
+    /// A random nonce for one encryption, unrelated to the DPoP nonces of [`Codec::nonces`].
     pub(crate) fn nonce(&self) -> [u8; NONCE_BYTES] {
         let mut nonce = [0; NONCE_BYTES];
         self.entropy.fill(&mut nonce);
@@ -78,11 +80,12 @@ impl Codec {
             .seal(Kind::Statement, &context, self.nonce(), &statement.encode())
     }
 
+    /// Decrypts an entry of the revocation log. Its `head` is the state of the log after this entry.
     pub(crate) fn open_entry(&self, entry: LogEntry) -> OpenedEntry {
         let decrypt = |sealed: &[u8]| self.open_statement(entry.channel, sealed);
         let payload = match &entry.payload {
             Payload::Statement(sealed) => decrypt(sealed).map(OpenedPayload::Statement),
-            // An entry that was logged without updating the table, during a Redis Cluster slot migration.
+            // A `Bare` entry was logged without updating the table, during a Redis Cluster slot migration.
             Payload::Bare(sealed) if sealed.is_empty() => Ok(OpenedPayload::Nothing),
             Payload::Bare(sealed) => decrypt(sealed).map(OpenedPayload::LogOnly),
             // The first entry after a restart of the log.
@@ -107,7 +110,8 @@ impl Codec {
         Ok(statement)
     }
 
-    /// Redis needs some plaintext to merge revocations: the `hour` of the expiry, the hash `field`, and the `rank`.
+    /// Encrypts a revocation for a table in Redis. Redis needs some plaintext to merge revocations: the `hour` of the
+    /// expiry, the `field` of the Redis hash, and the `rank` (`not_before`), of which the higher one wins.
     pub(crate) fn seal_mark(&self, mark: &Mark) -> StoredMark {
         let field = mark.key.field();
         let channel = mark.key.scope.slot().channel;
@@ -170,7 +174,7 @@ pub(crate) enum UnreadableMark {
     Garbage,
 }
 
-/// The rank is the revocation's `not_before`. It is not an expiry, but takes that place in the context.
+/// The associated data of a revocation. `Context` has no field for a rank, so the rank goes into its `expires`.
 fn mark_context(channel: ChannelId, field: &[u8; 33], rank: u64) -> Context {
     Context::new().channel(channel).name(field).expires(rank)
 }

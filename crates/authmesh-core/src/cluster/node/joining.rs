@@ -17,9 +17,9 @@ use super::Node;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A writer publishes its statistics every 10 s. After this much silence, it is considered dead.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(25);
-/// The longest time for which a node makes others wait.
+/// The longest time for which a writer makes joining nodes wait.
 const MAX_ANNOUNCEMENT_TIME: Duration = Duration::from_secs(300);
-/// The value of `min_lease_end` while no lease is valid yet.
+/// The value of `min_lease_end` until the node has found that no other node is writing. It makes every lease invalid.
 const UNDECIDED: u64 = u64::MAX;
 
 /// Tracks the nodes, including this one, that are still writing revocations into an empty Redis.
@@ -29,11 +29,11 @@ pub(crate) struct JoinState {
     min_lease_end: AtomicU64,
     /// Notified once the node has read all logs. The check for writers starts then.
     caught_up: Notify,
-    /// A node with a snapshot may serve before it is coherent.
+    /// Whether revocations were loaded from the snapshot. The node may then serve before it is coherent.
     has_snapshot: AtomicBool,
     /// This node is writing its revocations into an empty Redis.
     is_writing: AtomicBool,
-    /// Locked during an announcement, so that nothing is written before it.
+    /// Locked while the announcement is being published, so that concurrent callers do not write before it is in Redis.
     announcing: Mutex<()>,
     began_to_write: Notify,
 }
@@ -102,6 +102,7 @@ async fn wait_for_writers(node: Arc<Node>) {
             0
         };
         node.joining.min_lease_end.store(min_end, Ordering::Release);
+        // Makes the state machine publish its lease again, which is no longer withheld.
         node.machine().tick(node.now(), &*node);
     };
     tokio::select! {
@@ -149,6 +150,7 @@ async fn end_announcements(node: Arc<Node>) {
             let began = node.boot();
             while node.boot().since(began) < MAX_ANNOUNCEMENT_TIME {
                 tokio::time::sleep(POLL_INTERVAL).await;
+                // The *follower* reads the logs, and its repair writes the revocations that Redis lacks.
                 if !node.machine().follower().is_repairing() {
                     break;
                 }

@@ -1,5 +1,6 @@
 //! Lists and removes the members of the cluster, as Redis and gossip know them. An *origin* is the random ID of one run
-//! of a node. A node's *view* is the set of members that it knows through gossip.
+//! of a node. A node's *view* is the set of members that it knows through gossip. Each node's *registration* is an
+//! encrypted (*sealed*) record in Redis, and its *figures* are its published statistics. `boot` is the monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,6 +69,7 @@ impl Node {
         if !self.ports.has_log || self.boot().since(sent_at) > 2 * CALL_TIMEOUT {
             return;
         }
+        // `record` returns the offset only if the clocks have begun to differ, or agree again.
         match self.ports.shared_clock.record(server_time, sent_at, self.now()) {
             Some(offset) if is_large_offset(offset) => tracing::warn!(
                 target: "authmesh::node::members",
@@ -188,7 +190,8 @@ impl Node {
             address: port.address().map(|at| at.to_string()).unwrap_or_default(),
             name: self.name.clone(),
         };
-        // *Evidence* is when this node last caught up with a member. A removed (*forgotten*) node has none of itself.
+        // *Evidence* is when this node last caught up with a member. This node is always caught up with itself, unless
+        // it was removed from the cluster (*forgotten*).
         let own_evidence = (!gossip.forgotten()).then_some(now);
         for (peer, is_up, evidence) in gossip.members().chain([(this_peer, true, own_evidence)]) {
             let is_self = peer.origin == self.origin;
@@ -248,6 +251,7 @@ impl Node {
         }
         self.machine()
             .handle(self.now(), Input::Gossip(gossip::Input::Forget(Origin(id))), self);
+        // Wakes the event loop, which sends the resulting messages.
         self.statements.wake.notify_one();
         Ok(true)
     }

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::base::text::claim_values;
 
-/// What a revocation can match in a token. A *scope* is the keyed hash of a subject, session, client or claim value.
+/// What a revocation can match in a token. A *scope* is the keyed hash of a subject, session, client or claim value,
+/// and is unrelated to OAuth scopes. A `Namer` computes these hashes.
 #[derive(Clone, Copy)]
 pub(crate) struct Revocable<'a> {
     pub(crate) scopes: &'a TokenScopes,
@@ -25,7 +26,7 @@ pub(crate) fn other_spelling(issuer: &str) -> String {
 }
 
 impl Revocable<'_> {
-    /// The scopes of the claim values at these JSON pointers.
+    /// The scopes of the claim values at these JSON pointers. A list has one scope for each element.
     pub(crate) fn claim_scopes(&self, namer: &Namer, pointers: &[&str]) -> Vec<ScopeId> {
         // The claims are known to be valid JSON.
         let claims: Value = serde_json::from_slice(self.claims).unwrap_or_default();
@@ -35,8 +36,8 @@ impl Revocable<'_> {
         let mut scopes = Vec::new();
         for pointer in pointers {
             let texts = claims.pointer(pointer).into_iter().flat_map(claim_values);
-            for value in texts.map(|text| claim_value(pointer, &text)) {
-                scopes.extend(issuers().map(|issuer| namer.scope(ScopeKind::Claim, issuer, &value)));
+            for hash_input in texts.map(|text| claim_value(pointer, &text)) {
+                scopes.extend(issuers().map(|issuer| namer.scope(ScopeKind::Claim, issuer, &hash_input)));
             }
         }
         scopes

@@ -1,4 +1,5 @@
-//! The revocations (*marks*) that wait to be written to the snapshot file. Without Redis, revoking waits for the write.
+//! The revocations (*marks*) that wait to be written to the snapshot file. Without Redis, a call that revokes waits
+//! for that write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -40,12 +41,13 @@ pub(crate) fn belongs_in_snapshot(mark: &Mark) -> bool {
 }
 
 impl WriteQueue {
-    /// Queues revocations from now on. The caller has to write them.
+    /// Queues revocations from now on. The caller must run the task that writes them.
     pub(crate) fn enable(&self) {
         self.is_enabled.store(true, Ordering::Relaxed);
     }
 
-    /// Copies the revocations in `bodies` that belong in the snapshot. Returns none unless the queue is enabled.
+    /// Copies the revocations that belong in the snapshot out of a list of revocations and cache invalidations. Returns
+    /// an empty list unless the queue is enabled.
     pub(super) fn select(&self, bodies: &[Body]) -> Vec<Mark> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Vec::new();
@@ -57,7 +59,7 @@ impl WriteQueue {
         marks.collect()
     }
 
-    /// Queues revocations that are in effect. Returns the batch number to wait for, or `None` if `marks` is empty.
+    /// Queues revocations that this node has applied. Returns the batch number to wait for. `None` if there are none.
     pub(super) fn add(&self, marks: Vec<Mark>) -> Option<u64> {
         if marks.is_empty() {
             return None;

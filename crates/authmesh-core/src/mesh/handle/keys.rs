@@ -23,7 +23,8 @@ impl AuthMesh {
     /// Cancel safety: a fetch that this call started continues.
     ///
     /// # Errors
-    /// [`VerifyError::WrongIssuer`] for an issuer without keys here, and [`VerifyError::CouldNotAsk`].
+    /// [`VerifyError::WrongIssuer`] if this node does not use a JWKS for the issuer, and [`VerifyError::CouldNotAsk`]
+    /// if the JWKS cannot be fetched.
     pub async fn keys(&self, issuer: &str) -> Result<SigningKeys, VerifyError> {
         let shared = &self.0.shared;
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
@@ -43,8 +44,10 @@ impl AuthMesh {
         let mut keys = issuer.use_keys(&shared.node).await?;
         // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
         if !keys.set.names(kid) {
-            // `true`: the node may request the JWKS from the nodes that fetch it for the cluster.
-            keys = issuer.await_key(&shared.node, kid, true, |set| set.names(kid)).await?;
+            let may_ask_other_nodes = true;
+            keys = issuer
+                .await_key(&shared.node, kid, may_ask_other_nodes, |set| set.names(kid))
+                .await?;
         }
         keys.set.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
     }
@@ -56,7 +59,8 @@ impl AuthMesh {
         secret_text(&self.node().codec.namer.client_secret(client))
     }
 
-    /// Derives a secret for the revocation stream. See [`follower_secret`](crate::keyring::follower_secret).
+    /// Derives the secret of a *follower*, a service that streams the revocations from a node. See
+    /// [`follower_secret`](crate::keyring::follower_secret).
     #[doc(hidden)]
     #[must_use]
     pub fn follower_secret(&self, follower: &str) -> String {

@@ -1,4 +1,7 @@
 //! Metrics for OpenTelemetry (feature `opentelemetry`). No other module of the SDK depends on OpenTelemetry.
+//!
+//! The SDK's `Observer` runs the consistency check between nodes. The `observer` of a callback is OpenTelemetry's, and
+//! receives the values. An *upstream* is a provider that validates tokens, and *marks* are revocations.
 
 mod gossip;
 
@@ -94,6 +97,7 @@ fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>
     }
     let clock = meter.i64_observable_gauge("authmesh.clock.offset");
     observe_node(clock, node, Node::clock_ahead).build();
+    // One weak reference for each of the three closures below.
     let [for_count, for_size, for_limit] = [(); 3].map(|()| Arc::downgrade(shared));
     let up_down_counters: [(&'static str, ReadGauge); 4] = [
         ("authmesh.marks", Box::new(|node| node.revocations().len() as u64)),
@@ -138,6 +142,7 @@ fn with_description<I, M>(builder: AsyncInstrumentBuilder<'_, I, M>) -> AsyncIns
     }
 }
 
+/// Registers one instrument for each metric name. A row of `Counts` is a metric name, its labels and its value.
 fn register_counters(meter: &Meter, node: &Arc<Node>) {
     let mut names: Vec<_> = Counts::default().rows().into_iter().map(|(name, ..)| name).collect();
     names.sort_unstable();

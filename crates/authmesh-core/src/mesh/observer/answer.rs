@@ -1,6 +1,7 @@
-//! Serves the consistency checks of other nodes (members). They compare revocations by digests: first one per channel
-//! (its *root*), then one per *bucket* of a channel, and finally one per revocation (an *element*). A request
-//! (`Question`) may also list cache keys, whose cached values are then compared.
+//! Serves the consistency checks (the *observer*) of other nodes (members). They compare revocations (*marks*) by
+//! digests: first one per channel (its *root*), then one per *bucket* (part) of a channel, and finally one per
+//! revocation (an *element*). A request (`Question`) may also list hashed cache keys (`entries`), whose cached values
+//! are then compared.
 
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ impl ObserverResponder {
     }
 }
 
+// The node passes each request that arrives by gossip (`Asked`) to the `Extension` that `answers` its kind.
 impl Extension for ObserverResponder {
     fn answers(&self, request: &[u8]) -> bool {
         Question::is_one(request)
@@ -48,8 +50,9 @@ impl Extension for ObserverResponder {
         let node = Arc::clone(node);
         node.tasks.clone().spawn(async move {
             let reply = reply(&node, &self.caches, &question).await.encode();
+            // `limit` is the largest response that can be sent, in bytes.
             if reply.len() <= asked.limit {
-                // The member may have given up.
+                // Fails only if the member has stopped waiting.
                 let _ = asked.answer.send(reply);
             }
             drop(permit);
@@ -76,7 +79,7 @@ async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
         remaining -= elements.as_ref().map_or(0, Vec::len);
         let elements = elements.map(|entries| entries.into_iter().map(|entry| entry.element).collect());
         reply.buckets.push(elements);
-        // Each bucket takes the lock, and scans the revocations of its channel.
+        // Let other tasks run, because each bucket locks the revocation table and scans a whole channel.
         tokio::task::yield_now().await;
     }
     reply.entries = question

@@ -1,4 +1,5 @@
-//! Compares the verdicts in L1 with this node's revocations (*marks*), for the consistency check.
+//! Compares the verdicts in L1 with this node's revocations (*marks*), for the consistency check. An entry's *stamps*
+//! are copies of the invalidation versions. A difference is only a *suspect* until a later check finds it again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +19,7 @@ pub(super) struct MissedRevocation {
     revocation: Voided,
 }
 
-/// Returns the verdicts of `sample` that miss a revocation, and counts the compared verdicts in `checked`.
+/// Returns the verdicts of `sample` that L1 would serve despite a revocation. `checked` counts the comparisons.
 pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut Checked) -> Vec<MissedRevocation> {
     let mut suspects = Vec::new();
     for entry in sample {
@@ -56,7 +57,8 @@ impl MissedRevocation {
             && node.find_revocation(&self.entry.verdict.revocable()).is_some()
     }
 
-    /// Describes the difference by the hash (*scope*) of the revoked value, such as the subject, or else of the token.
+    /// Describes a difference that has lasted for `seconds_tracked`. The report identifies it by the keyed hash
+    /// (*scope*) of the revoked value, such as the subject, or else by that of the token.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let scopes = || self.entry.verdict.revocable_by.iter();
         let revoked_scope = scopes().find(|(kind, _)| *kind == self.revocation.kind);

@@ -2,6 +2,7 @@
 //! digests: first one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an
 //! *element*). Cached values are compared by digests too, for a `sample` of the L1 entries by their hashed keys
 //! (*names*). A difference may be a message in flight, so it is only a *suspect* until [`recheck`] finds it again.
+//! That function is unrelated to the recheck of tokens. `Checked` counts what the check has compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,23 +46,23 @@ struct MissingElement {
     scope_and_time: Option<(ScopeId, Unix)>,
 }
 
-/// Compares this node with `peers` random members. `failure_count` counts the members that could not be compared.
+/// Compares this node with `peer_count` random members. `failure_count` counts those that could not be compared.
 pub(super) async fn compare(
     shared: &VerifierState,
     sample: &[(EntryName, Arc<Entry>)],
-    peers: usize,
+    peer_count: usize,
     checked: &mut Checked,
     failure_count: &mut u64,
 ) -> Vec<PeerMismatch> {
     let mut suspects = Vec::new();
-    for peer in shared.node.random_members(peers) {
+    for peer in shared.node.random_members(peer_count) {
         let Some(differences) = compare_peer(shared, &peer, sample, checked).await else {
             *failure_count += 1;
             continue;
         };
         checked.peers += 1;
-        let room = MAX_TRACKED - suspects.len().min(MAX_TRACKED);
-        let differences = differences.into_iter().take(room);
+        let free_capacity = MAX_TRACKED - suspects.len().min(MAX_TRACKED);
+        let differences = differences.into_iter().take(free_capacity);
         suspects.extend(differences.map(|difference| PeerMismatch::new(&peer, difference)));
     }
     suspects
@@ -98,6 +99,7 @@ async fn compare_peer(
     }
     let buckets = reply.differing(|channel| node.revocations().digests(channel));
     let seed = u64::from_le_bytes(node.random());
+    // A random sample of the differing buckets.
     let buckets = reservoir(MAX_BUCKETS, seed, buckets.into_iter());
     if !buckets.is_empty() {
         let missing = find_missing(node, peer, buckets).await?;
@@ -135,7 +137,8 @@ fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingE
         let elements: Vec<Element> = entries.iter().map(|entry| entry.element).collect();
         for (element, lacks) in unequal(&elements, peer_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
-            // Ignore token lifetime limits: they are stored as revocations but revoke nothing, and members renew them.
+            // Ignore the entries by which nodes announce their maximum token lifetime. They are stored as revocations,
+            // but revoke nothing, and members renew them.
             if entry.is_some_and(|entry| entry.scope == lifetime_limit_scope) {
                 continue;
             }

@@ -3,7 +3,8 @@
 //! `docs/follow.md` describes the messages. A *lease* tells the follower until when it may trust its revocations to be
 //! complete. The node reads its lease before the revocations and sends it after them, so a follower with a lease
 //! rejects every token that this node rejects. The stream sends the whole table first, and then the *feed*, the node's
-//! list of newly applied revocations (*marks*). A *cursor* lets a follower resume later.
+//! list of newly applied revocations (*marks*). A *cursor* lets a follower resume later. It encodes a *checkpoint*: the
+//! digest (*root*) of each channel of the table at one moment. `Node::boot` reads the monotonic clock.
 
 mod cursor;
 mod keys;
@@ -34,8 +35,8 @@ const MAX_LEASE: Duration = Duration::from_secs(3);
 /// The maximum number of revocations in one message, and of table entries scanned for it under one lock.
 const MAX_PER_MESSAGE: usize = 500;
 const MAX_SCANNED: usize = 16_384;
-/// A follower has to reconnect after this time, because clocks drift apart. The jitter keeps followers from
-/// reconnecting all at once.
+/// A follower has to reconnect after this time, because leases count from its request, and the two clocks drift apart
+/// from then on. The jitter keeps followers from reconnecting all at once.
 const MIN_STREAM_LIFETIME: Duration = Duration::from_secs(240);
 const STREAM_LIFETIME_JITTER: Duration = Duration::from_secs(120);
 /// The stream ends after the node has been blind for this long, so that the follower can try another node.
@@ -49,8 +50,9 @@ pub struct Follower {
     received_at: Moment,
     /// The stream ends with the first lease after this time, so that the follower has the newest cursor.
     ends_at: Instant,
+    /// When to send the next lease.
     lease_due: Instant,
-    /// A pending lease, and the state up to which revocations must be sent before it.
+    /// The end of a lease that is not sent yet, and the checkpoint up to which revocations must be sent first.
     lease: Option<(Moment, Checkpoint)>,
     feed_position: u64,
     /// `Some(after)` while the table is being sent: the next page starts after that key, or at the start for `None`.
@@ -63,7 +65,7 @@ pub struct Follower {
     sent_claims: BTreeSet<String>,
     /// Revoked signing keys. The follower is told which of them have left the JWKS.
     key_revocations: KeyRevocations,
-    /// The maximum token lifetimes that were sent last: the first `iat` that each applies to, and its seconds.
+    /// The maximum token lifetimes that were sent last. Each has the first `iat` that it applies to, and its seconds.
     sent_lifetimes: Vec<(Unix, u64)>,
     blind_since: Option<Instant>,
     has_sent_header: bool,
@@ -146,6 +148,7 @@ impl Follower {
         let node = Arc::clone(&self.verifier.shared.node);
         if !std::mem::replace(&mut self.has_sent_header, true) {
             // Revocations name their *scope* (a user, a session...) by a keyed hash, which the follower must compute.
+            // The follower may delete revocations that expired before `expiry_cutoff`.
             let (hash_key, expiry_cutoff) = (base64url::encode(node.codec.namer.scope_key()), node.expiry_cutoff());
             return Some(json!({ "key": hash_key, "issuers": self.issuers(), "past": expiry_cutoff }));
         }
@@ -166,7 +169,8 @@ impl Follower {
             .or_else(|| self.take_lease())
     }
 
-    /// The message for the pending lease, with a cursor if the table has changed. `until` counts from `received_at`.
+    /// The message for the pending lease, with a cursor if the table has changed. `until` is the end of the lease, in
+    /// milliseconds after `received_at`, or 0 if the node is blind.
     fn take_lease(&mut self) -> Option<Value> {
         let node = &self.verifier.shared.node;
         let (lease, checkpoint) = self.lease.take()?;
@@ -193,7 +197,7 @@ impl Follower {
     fn issuers(&self) -> Vec<Value> {
         let shared = &self.verifier.shared;
         let issuers = &self.verifier.policy().issuers;
-        let row = |regex: String, rules: &Rules, ignores_trailing_slash: bool| {
+        let issuer_row = |regex: String, rules: &Rules, ignores_trailing_slash: bool| {
             let claim_names = [
                 (ScopeKind::Subject, "subject"),
                 (ScopeKind::Client, "client"),
@@ -213,11 +217,13 @@ impl Follower {
             }
         };
         let configured = issuers.iter().filter(|(issuer, _)| shared.is_configured(issuer));
+        // The slash is ignored for `upstreams`, the issuers whose provider validates their tokens.
         let configured = configured
-            .map(|(issuer, rules)| row(escape_regex(issuer), rules, shared.upstreams.contains_key(&**issuer)));
+            .map(|(issuer, rules)| issuer_row(escape_regex(issuer), rules, shared.upstreams.contains_key(&**issuer)));
+        // A *template* is a URL pattern for many issuers.
         let patterns = issuers
             .iter()
-            .filter_map(|(name, rules)| Some(row(shared.template_named(name)?.to_regex(), rules, false)));
+            .filter_map(|(name, rules)| Some(issuer_row(shared.template_named(name)?.to_regex(), rules, false)));
         configured.chain(patterns).collect()
     }
 
@@ -296,6 +302,7 @@ fn encode_scope(scope: ScopeId) -> String {
 
 /// A revocation as the JSON array that followers get, under the keyed hash `scope`.
 fn row(mark: &Mark, scope: ScopeId) -> Value {
+    // `None` if the revocation covers its tokens regardless of when they were issued.
     let not_before = mark.kind.compares_time().then_some(mark.not_before);
     let condition = match mark.key.condition {
         Condition::None => return json!([encode_scope(scope), not_before, mark.expires]),

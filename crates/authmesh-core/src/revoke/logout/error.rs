@@ -1,4 +1,4 @@
-//! Why a logout was rejected.
+//! Why a back-channel logout was rejected.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub enum LogoutError {
     /// The token is invalid, or the node could not get the issuer's keys.
     #[error(transparent)]
     Token(#[from] VerifyError),
-    /// `events` has no object `http://schemas.openid.net/event/backchannel-logout`: it is another kind of token.
+    /// The claim `events` lacks `http://schemas.openid.net/event/backchannel-logout`, so this is no logout token.
     #[error("its events claim does not contain a back-channel logout event")]
     NoLogoutEvent,
     /// The token has a `nonce`, like an ID token.
@@ -23,7 +23,7 @@ pub enum LogoutError {
     /// The token has neither `sid` nor `sub`.
     #[error("it has neither a session (sid) nor a subject (sub)")]
     NobodyNamed,
-    /// The token is valid, but the node could not accept the revocation.
+    /// The token is valid, but the node could not accept the revocation (*mark*).
     #[error("the revocation was rejected: {0}")]
     Mark(#[from] RevokeError),
 }

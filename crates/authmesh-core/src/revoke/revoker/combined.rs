@@ -1,5 +1,6 @@
 //! Revocations by the value of any claim, and by two targets that must both match, such as a user and a client. A
-//! *scope* is a resolved target: the keyed hash that a revocation stores instead of the revoked value.
+//! *target* is what the caller wants to revoke. A *scope* is a resolved target: the keyed hash that a revocation stores
+//! instead of the revoked value. A `ClaimPlace` tells other nodes which claim of which issuer they must hash.
 
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_proto::ident::ScopeId;
@@ -45,9 +46,9 @@ impl Claim {
             return Err(RevokeError::BadValue("the value of a claim must have 1 to 1,024 bytes"));
         }
         let pointer = self.pointer(revoker)?;
-        let value = claim_value(pointer, &self.value);
+        let hash_input = claim_value(pointer, &self.value);
         let audit_id = Some(format!("{}={}", self.claim, self.value));
-        let scope = Scope::new(revoker, ScopeKind::Claim, self.issuer.clone(), &value, audit_id)?;
+        let scope = Scope::new(revoker, ScopeKind::Claim, self.issuer.clone(), &hash_input, audit_id)?;
         let location = ClaimPlace {
             issuer: revoker.node().codec.namer.scope(ScopeKind::Issuer, &self.issuer, b""),
             pointer: pointer.to_owned(),
@@ -60,11 +61,13 @@ impl Claim {
 
     /// A warning if the issuer's tokens probably never have this value.
     pub(super) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
+        // What the claims of the tokens that this node has verified look like.
         let formats = &revoker.verifier.shared.id_formats;
         let pointer = self.pointer(revoker).ok()?;
         formats.doubt(&self.issuer, ScopeKind::Claim, Some(pointer), &self.value)
     }
 
+    /// The JSON pointer of the claim. Fails for a named claim that has two different pointers.
     fn pointer<'a>(&'a self, revoker: &'a Revoker) -> Result<&'a str, RevokeError> {
         if self.claim.starts_with('/') {
             let is_valid = is_pointer(&self.claim) && self.claim.len() <= MAX_POINTER_BYTES;

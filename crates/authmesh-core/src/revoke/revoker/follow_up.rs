@@ -28,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan, as a multiple of the scan's duration. It bounds the CPU time if there are many reminders.
 const SCAN_PAUSE_FACTOR: u32 = 50;
 
-/// The 256 scopes that hold reminders, sorted. The table searches one scope linearly, so a single one would be slow.
+/// The 256 scopes under which reminders are stored, sorted. The table searches the entries of a scope linearly, so
+/// storing all reminders under one scope would be slow.
 #[derive(Debug, Clone)]
 pub(crate) struct Reminders(Arc<[ScopeId; 256]>);
 
@@ -53,8 +54,8 @@ impl Reminders {
         let due = revocation.not_before.saturating_add(delay.as_secs());
         let due = due.min(now.wall.saturating_add(MAX_DELAY.as_secs()));
         let id = MarkId::from_mark(revocation).to_string();
-        // The made-up `Except` condition only makes the table key unique. It includes the due time, because a later
-        // reminder with the same key would replace this one, and so postpone it.
+        // `Except` normally spares one session. Here its made-up hash only makes the table key unique. The hash
+        // includes the due time, because a later reminder with the same key would replace this one, and so postpone it.
         let namer = &node.codec.namer;
         let hash = namer.scope(ScopeKind::Session, REMINDER_NAME, format!("{id} {due}").as_bytes());
         Mark {
@@ -83,7 +84,8 @@ impl Reminders {
                 () = node.tasks.shutdown.cancelled() => return,
                 () = sleep(pause) => {}
             }
-            // Read the revision first, so that a reminder that arrives during the scan triggers another scan.
+            // The revision counts the table's changes. Read it first, so that a reminder that arrives during the scan
+            // triggers another scan.
             let (revision, now) = (node.revocations().revision(), node.now().wall);
             if revision == scanned_revision && now < next_due {
                 pause = POLL_INTERVAL;
@@ -118,8 +120,9 @@ impl Reminders {
     }
 }
 
-/// `None` if the revocation has been repeated, or has not reached this node yet. All nodes build the same follow-up, so
-/// it does no harm if several submit it. A late follow-up spares the tokens that were issued after it was due.
+/// The original revocation, with its cutoff moved to the reminder's due time. So even a late follow-up spares the
+/// tokens that were issued after it was due. `None` if the revocation has been repeated, or has not reached this node
+/// yet. All nodes build the same follow-up, so it does no harm if several submit it.
 fn build_follow_up(table: &Revocations, reminder: &Mark) -> Option<Mark> {
     let MarkId(key) = reminder.note.why.parse().ok()?;
     let mut revocation = table.of_scope(key.scope).find(|mark| mark.key == key)?;
@@ -133,9 +136,9 @@ fn build_follow_up(table: &Revocations, reminder: &Mark) -> Option<Mark> {
 }
 
 fn submit(node: &Node, follow_ups: &[Mark]) -> Result<(), RevokeError> {
-    for portion in follow_ups.chunks(MAX_PORTION) {
-        node.submit_within(portion.iter().cloned().map(Body::Mark).collect(), MAX_UNCOMMITTED)?;
-        for mark in portion {
+    for batch in follow_ups.chunks(MAX_PORTION) {
+        node.submit_within(batch.iter().cloned().map(Body::Mark).collect(), MAX_UNCOMMITTED)?;
+        for mark in batch {
             tracing::info!(
                 target: "authmesh::audit",
                 scope = mark.kind.as_str(), mark = %MarkId::from_mark(mark), "repeated a revocation"

@@ -1,6 +1,6 @@
 //! Finds the clients, issuers and user agents that cause L1 misses, and gives advice.
 //!
-//! Memory is bounded, because [`heaviest`] keeps only the most frequent names. Only valid tokens count, so that no one
+//! Memory is bounded, because [`TopKeys`] keeps only the most frequent names. Only valid tokens count, so that no one
 //! can fill the tables with made-up names.
 
 mod advice;
@@ -36,6 +36,7 @@ struct Tally {
     hits: u64,
     /// Number of tokens that were verified just after they were issued.
     just_issued: u64,
+    /// Number of tokens with a lifetime below [`SHORT_LIFETIME_SECONDS`].
     short_lived: u64,
     /// The sum of the tokens' lifetimes, in seconds.
     lifetime_sum: u64,
@@ -77,6 +78,7 @@ struct Periods {
 pub(crate) struct Misses {
     /// `None` before the first miss.
     periods: Mutex<Option<Periods>>,
+    /// Hashes subjects, for counting the distinct users.
     user_hasher: RandomState,
 }
 
@@ -143,7 +145,7 @@ impl Misses {
         let is_recent = |iat: Unix| now.wall <= iat.saturating_add(JUST_ISSUED_SECONDS);
         let just_issued = verdict.issued_at().is_some_and(is_recent);
         let user = verdict.subject().map(|subject| self.user_hasher.hash_one(subject));
-        let count = |tally: Option<&mut Tally>| {
+        let add_token = |tally: Option<&mut Tally>| {
             let Some(tally) = tally else { return };
             tally.just_issued += u64::from(just_issued);
             tally.short_lived += u64::from(lifetime.is_some_and(|lifetime| lifetime < SHORT_LIFETIME_SECONDS));
@@ -158,8 +160,9 @@ impl Misses {
         tables.misses += 1;
         tables.tokens.add(token_hash);
         let is_client = |key: &ClientKey| *key.0 == *client && *key.1 == *issuer;
-        count(tables.clients.count(is_client, || (client.into(), issuer.into())));
-        count(tables.issuers.count(|key| **key == *issuer, || issuer.into()));
+        // `count` counts a miss for the key that matches, or for a new key, and returns the tally of that key.
+        add_token(tables.clients.count(is_client, || (client.into(), issuer.into())));
+        add_token(tables.issuers.count(|key| **key == *issuer, || issuer.into()));
     }
 
     pub(crate) fn record_user_agent(&self, now: Moment, agent: &str) {
@@ -252,6 +255,7 @@ impl Periods {
     }
 }
 
+/// The number of misses and the tally of each key, over both periods.
 fn merge_periods<'a, K: Ord>(
     current: &'a TopKeys<K, Tally>,
     previous: &'a TopKeys<K, Tally>,

@@ -80,10 +80,11 @@ pub struct Rules {
     /// The prefix and the format by which the issuer's opaque tokens are recognized, if any.
     pub(crate) opaque_prefix: Option<String>,
     pub(crate) opaque_form: Option<TokenMatcher>,
+    /// The claim from which the audiences are read, normally `aud`.
     pub(crate) audience_claim: String,
     /// The claims that must equal one of the given strings.
     pub(crate) exact_claims: BTreeMap<String, BTreeSet<String>>,
-    /// See [`Rules::named_claim`].
+    /// Short names for claims, each with its JSON pointer. See [`Rules::named_claim`].
     pub(crate) claims: ClaimNames,
     /// A JSON pointer to a second user ID.
     pub(crate) also_subject: Option<String>,
@@ -173,10 +174,11 @@ impl Rules {
     /// example, `Verdict::session` and revocations of a session then use the claim named `session`.
     ///
     /// The names belong to the issuer: set them in the rules that you pass to the node's builder.
-    /// Default: none, or those of the preset.
+    /// Default: none, or those of the *preset*, the built-in settings for a known provider.
     #[must_use]
     pub fn named_claim(mut self, name: impl Into<String>, pointer: impl Into<String>) -> Self {
-        self.claims.insert(name.into(), pointer.into(), false);
+        let is_from_preset = false;
+        self.claims.insert(name.into(), pointer.into(), is_from_preset);
         self
     }
 
@@ -184,7 +186,8 @@ impl Rules {
     #[doc(hidden)]
     #[must_use]
     pub fn named_by_preset(mut self, name: impl Into<String>, pointer: impl Into<String>) -> Self {
-        self.claims.insert(name.into(), pointer.into(), true);
+        let is_from_preset = true;
+        self.claims.insert(name.into(), pointer.into(), is_from_preset);
         self
     }
 
@@ -219,8 +222,8 @@ impl Rules {
         self
     }
 
-    /// Accepts tokens without `iat`. A revocation covers such tokens whenever they were issued. But a token that is
-    /// valid for longer than [`Rules::max_token_lifetime`] can outlive its revocation.
+    /// Accepts tokens without `iat`. A revocation covers such tokens regardless of when they were issued. But a
+    /// token that is valid for longer than [`Rules::max_token_lifetime`] can outlive its revocation.
     #[must_use]
     pub fn danger_without_issued_at(mut self) -> Self {
         self.without_issued_at = true;
@@ -394,7 +397,7 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
 }
 
 /// SHA-256 over all settings that decide whether a token is accepted, except for `when_blind`, `max_verdict_age` and
-/// `dpop`, which every call checks.
+/// `dpop`, which even a cache hit checks.
 fn fingerprint(policy: &Policy) -> [u8; 32] {
     let mut hasher = Sha256::new();
     let mut hash = |value: &str| {

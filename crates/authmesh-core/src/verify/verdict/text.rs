@@ -7,7 +7,8 @@
 //! number:      6 bits per byte, the lowest first; bit 6: more follow. So the table is ASCII, and the string is UTF-8.
 //! ```
 
-/// Packing searches the JSON for each value. To bound its time, it copies all values after this many failures.
+/// Packing searches the JSON for each value. To bound its time, it stops searching after this many failed searches, and
+/// copies the remaining values.
 const MAX_FAILED_SEARCHES: u32 = 32;
 
 /// Optional claims, in the order of the table.
@@ -76,6 +77,7 @@ impl PackedClaims {
 
     pub(super) fn list(&self, list: ListClaim) -> ListIter<'_> {
         let mut reader = self.table_after(STRING_CLAIMS);
+        // Skip the earlier lists. Each element has two numbers.
         for _ in 0..list as usize {
             for _ in 0..2 * reader.read_number() {
                 reader.read_number();
@@ -89,6 +91,7 @@ impl PackedClaims {
         }
     }
 
+    /// The size of the allocation.
     pub(super) fn bytes(&self) -> usize {
         self.data.len()
     }

@@ -10,6 +10,8 @@
 //! *stamps* are copies of invalidation counters: if a counter has changed, the entry is out of date. A *recheck*
 //! confirms a signed token with its provider, and an *upstream* is a provider that the node calls. A *presentation* is
 //! a token with the sender's proof of possession. A *template* is a URL pattern for issuers that are added on demand.
+//! An `Answer` is a verdict together with how it was reached. An `EntryName` is the hash of a token by which all nodes
+//! invalidate it, and its *slot* selects an invalidation counter. `boot` is the time by the monotonic clock.
 
 mod age_limit;
 mod entry;
@@ -204,6 +206,7 @@ impl Verifier {
     #[doc(hidden)]
     pub async fn answer_directly(&self, presentation: &Presentation<'_>) -> Result<Answer, VerifyError> {
         let token = presentation.token();
+        // A maximum age of zero would also discard the recheck's result, and so call the provider on every request.
         if self.check_size(token).is_ok() && self.rechecker_for(token).is_some() {
             return self.answer_after_miss(presentation).await;
         }
@@ -265,6 +268,7 @@ impl Verifier {
             (_, Some(rechecker)) => rechecker.upstream.entry_name(token),
             _ => node.codec.namer.entry(VERDICT_NAMESPACE, token),
         };
+        // `Drop` is the message that invalidates one cache entry on every node.
         node.submit_and_wait(Body::Drop(name)).await
     }
 }
@@ -317,7 +321,8 @@ impl Verifier {
         })
     }
 
-    /// Looks a token up in L1, passes a valid hit to `check_sender`, and counts the result.
+    /// Looks a token up in L1, and counts the result. `check_sender` checks the proof of possession of a valid hit. It
+    /// also gets the L1 key and the time of the lookup.
     fn hit(
         &self,
         token: &[u8],
@@ -349,7 +354,7 @@ impl Verifier {
         let node = &self.shared.node;
         let age = now.boot.since(entry.verified_at);
         if age >= self.max_age {
-            // An old response of a provider is kept for stale-serve.
+            // Evict only if the verdict is too old for every route. A provider's response is kept for stale-serve.
             if age >= self.policy.policy.max_verdict_age && !matches!(entry.source, VerdictSource::Provider(_)) {
                 self.evict_invalid(entry, "it is older than max_verdict_age");
             }
@@ -377,7 +382,7 @@ impl Verifier {
                     }
                     has_key
                 }
-                // Redis may have lost an invalidation of this response.
+                // The response is from before Redis last lost writes, which may have included its invalidation.
                 VerdictSource::Provider(_) if self.sensitive && age >= node.validity.since_loss(now.boot) => {
                     return Ok(None);
                 }
@@ -434,7 +439,8 @@ impl Verifier {
         }
     }
 
-    /// Fails if the node is blind for longer than allowed. Otherwise returns how long it has been blind.
+    /// Fails if the node is blind for longer than allowed. Otherwise returns how long it has been blind, or `None` if
+    /// it is coherent. `NeverYet` means that the node lacks the revocations, or was removed from the cluster.
     pub(crate) fn check_coherence(&self, now: Now) -> Result<Option<Duration>, VerifyError> {
         match (self.shared.node.coherence_at(now.boot), self.when_blind) {
             (Coherence::Coherent, _) => Ok(None),
@@ -588,6 +594,7 @@ impl Verifier {
         let key = check_signature(&keys, &jws, rules.algorithms)?;
         let claims = claims::check(rules, jws.header().typ(), started_at.wall, &payload)?;
         node.check_lifetime(claims.issued_at, claims.expires_at, started_at.wall)?;
+        // A record of the key, algorithm and JWKS version, which all verdicts with these values share.
         let signer = keys
             .signers
             .signer(&key, jws.header().algorithm(), keys.generation())
@@ -604,6 +611,7 @@ impl Verifier {
             issuer.record_issued_at(iat);
         }
         issuer.record_valid_token(node);
+        // Learns what this issuer's IDs look like, to warn of revocations that probably match no token.
         self.shared
             .id_formats
             .record(&issuer.url, &claims, &issuer.claims, &payload);
@@ -711,7 +719,7 @@ impl Verifier {
         }
     }
 
-    /// Records the user agent of a token that missed L1. For authmesh's own crates.
+    /// Adds the request's user agent to the miss report, if its token missed L1. For authmesh's own crates.
     #[doc(hidden)]
     pub fn came_from(&self, answer: &Answer, user_agent: Option<&[u8]>) {
         if answer.level != Level::L1 {

@@ -1,6 +1,7 @@
 //! Applies [rechecks](crate::verify::recheck), which confirm with the provider that a signed token is still active.
 //! They run after all other checks. A *marker* records that the provider has reported a token as inactive. `upstream`
 //! is the provider's client, and its `answers` are the cached responses. An `Answer` is the result of a verification.
+//! A token's `Schedule` says until when it is confirmed, and when its next recheck is due. `boot` is monotonic time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -109,7 +110,8 @@ impl Verifier {
             return Ok((VerdictSource::Rechecked(state), outcome));
         }
         let rules = &rechecker.upstream.rules;
-        // An ordinary route falls back on the signature after the soft timeout. A sensitive route must not.
+        // After the short (*soft*) timeout, an ordinary route accepts the token on its signature. A sensitive route
+        // must not, so it waits for as long as the call may take.
         let timeout = if self.sensitive {
             rules.hard_timeout
         } else {
@@ -119,6 +121,7 @@ impl Verifier {
         let outcome = match self.confirm(token, rechecker, &state, freshness, timeout).await {
             Ok(()) => Outcome::Verified,
             Err(ProviderError::CouldNotAsk { .. }) if !self.sensitive => {
+                // `lag` measures how overdue rechecks are. This one has only just become overdue.
                 rechecker.lag.record(node.boot(), Duration::ZERO);
                 Outcome::Stale
             }
@@ -149,6 +152,7 @@ impl Verifier {
             return Arc::clone(state);
         }
         let now = node.now();
+        // Issuing a token counts as its first confirmation, unless the token has a marker.
         let schedule = match verdict.issued_at() {
             Some(issued_at) if !rechecker.markers.contains_locally(&SignedToken::new(token)) => {
                 let age = Duration::from_secs(now.wall.saturating_sub(issued_at));
@@ -191,6 +195,7 @@ impl Verifier {
                 }
                 _ => return None,
             };
+            // `claim_refresh` is true for only one caller.
             Some((outcome, schedule.claim_refresh(now, rules)))
         })?;
         if is_refresh_due {
@@ -234,7 +239,7 @@ impl Verifier {
         let (started_at, signed) = (node.boot(), SignedToken::new(token));
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
-        // Sensitive routes use the provider's reserved call slots, so that a backlog of rechecks cannot fail them.
+        // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
         let call = self.upstream_answer(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
         let result = tokio::time::timeout(timeout, call).await;
         let result =
@@ -308,6 +313,7 @@ impl Verifier {
             (Ok(_), _) => ExplainedRecheck::Active,
         });
         let called_at = response.map(|response| response.called_at(now));
+        // `inactive` is the negative cache.
         let called_at = called_at.or_else(|| upstream.inactive.asked_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
             asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),
@@ -318,6 +324,7 @@ impl Verifier {
     }
 }
 
+/// Some providers cannot check a token that is bound to a key or certificate.
 fn can_recheck(rechecker: &Rechecker, verdict: &Verdict) -> bool {
     rechecker.accepts_bound_tokens || verdict.binding().is_none()
 }

@@ -1,4 +1,5 @@
-//! Sends this node's new statements (revocations and invalidations) to the members.
+//! Sends this node's new statements (revocations and invalidations) to the other nodes (*members*). A statement's
+//! *name* is its ID, and an `Origin` is the ID of a member.
 //!
 //! A *push* is a direct request (a *poll*) that carries statements, which the member confirms in its response. It costs
 //! two datagrams for each member. A broadcast costs about sixteen, because every member relays it, but it also gets
@@ -15,10 +16,10 @@ use crate::gossip::{Action, Gossip};
 use crate::ident::{Origin, StatementName};
 use crate::time::Moment;
 
-/// How long a broadcast waits for the responses to a push, if the log does not have the statements by then.
+/// How long a broadcast waits for the responses to a push. It waits longer if the log has the statements by then.
 const BROADCAST_DELAY: Duration = Duration::from_millis(50);
-/// Limits the pushes in one poll period to this multiple of the setting `push_to`: 1,024 datagrams by default. Beyond
-/// that, a statement is pushed to only `push_to` members.
+/// The setting `push_to` is how many members always get a push. More get one only while the pushes of a poll period
+/// stay within this multiple of `push_to`, which is 1,024 datagrams by default.
 const PUSH_BUDGET_FACTOR: usize = 64;
 
 /// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
@@ -53,7 +54,8 @@ impl Gossip {
         if !reaches_all {
             targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
-        let defers = reaches_all && self.is_calm() && !self.has_left && self.pushable(&names).len() == names.len();
+        let fits_one_datagram = || self.pushable(&names).len() == names.len();
+        let defers = reaches_all && self.is_calm() && !self.has_left && fits_one_datagram();
         if !defers {
             self.broadcast(&names);
         }
@@ -113,7 +115,7 @@ impl Gossip {
         }
     }
 
-    /// Broadcasts statements, in as few items as possible.
+    /// Broadcasts statements, in as few messages (`Item`) as possible.
     fn broadcast(&mut self, names: &[StatementName]) {
         let mut item = Item { statements: Vec::new() };
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;

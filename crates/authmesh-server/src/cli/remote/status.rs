@@ -75,6 +75,7 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         };
         print(io.stdout, &stats.parse()?, &state, members.as_ref(), io.now)?;
     }
+    // `Yes` is exit code 0, and `No` is 1.
     Ok(if state.status == "ok" { Exit::Yes } else { Exit::No })
 }
 
@@ -140,6 +141,7 @@ struct GossipStats {
 struct Counts {
     hits: u64,
     verified: u64,
+    /// The same two outcomes while the node was blind.
     blind_hits: u64,
     blind_verified: u64,
     refused: u64,
@@ -205,8 +207,8 @@ struct GossipHealth {
     /// Number of other members.
     members: u64,
     waits_for: Vec<String>,
-    /// Age of the oldest of the node's proofs, one per member, that it has that member's revocations. `None` if the
-    /// node is alone or lacks a proof.
+    /// For each member, the node has a proof (*evidence*) that it has that member's revocations. This is the age of the
+    /// oldest proof. `None` if the node is alone or lacks a proof.
     evidence_age_ms: Option<u64>,
     /// Age of the newest proof from Redis that the node has every revocation. Another member may have relayed it.
     redis_proof_age_seconds: Option<u64>,
@@ -216,6 +218,7 @@ struct GossipHealth {
 #[derive(Deserialize)]
 pub(crate) struct IssuerHealth {
     pub(crate) issuer: String,
+    /// Number of usable keys.
     #[serde(default)]
     keys: u64,
     /// The keys of the JWKS that the node cannot use.
@@ -284,7 +287,7 @@ fn print(
             format!("{live} of {} live", count(members.len() as u64, "node", "nodes"))
         },
     );
-    // An issuer with introspection and logout tokens is in both lists.
+    // An issuer with introspection is in both lists if it also needs a JWKS, to verify its logout tokens.
     let mut is_ok: BTreeMap<&str, bool> = BTreeMap::new();
     for issuer in &health.issuers {
         is_ok.insert(&issuer.issuer, issuer.trusted);

@@ -51,7 +51,7 @@ pub struct ConfigProblem {
 }
 
 impl ConfigProblem {
-    /// Adds a missing full stop, so that rules can return parts of sentences.
+    /// Adds a missing full stop to `message`, so that validation functions can return parts of sentences.
     pub(crate) fn new(location: Location, setting: impl Into<String>, message: impl Into<String>) -> Self {
         let mut message = message.into();
         if !message.ends_with(['.', '?']) {

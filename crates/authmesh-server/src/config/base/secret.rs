@@ -30,6 +30,7 @@ impl Secret {
         if is_placeholder(text) {
             return Err(PLACEHOLDER_ERROR.into());
         }
+        // The user cannot choose a secret that an issuer assigns, so it gets no advice on generating one.
         if text.is_empty() && min_bytes <= 1 {
             return Err("is empty".into());
         }
@@ -62,6 +63,7 @@ impl Secret {
         if text.len() > Self::MAX_BYTES {
             return Err(format!("is longer than {} bytes", Self::MAX_BYTES));
         }
+        // `line` returns the only line that is not blank, or `None` if there are none or several.
         match line(text) {
             None if text.trim().is_empty() => Err("is empty: it must contain the password".into()),
             Some(password) if !password.contains(char::is_control) => Ok(Self(password.to_owned())),

@@ -7,7 +7,8 @@ use crate::config::engine::schema::Fallback;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::catalog;
 
-/// Rejects the listener at `setting` if it needs the same port as one of `others`. `purpose` is for the message.
+/// Rejects the listen address in `setting` if one of the settings `others` has the same port. `purpose` says in the
+/// message what the listener is for.
 pub(crate) fn check_port(
     settings: &ValueMap,
     setting: &str,
@@ -34,7 +35,7 @@ pub(crate) fn reject_if_set(settings: &ValueMap, switch: &str, message: &str, pr
     let section = switch.split('.').next().unwrap_or_default();
     for setting in catalog::settings_in(None).filter(|setting| setting.section() == section) {
         // The output of `config print` sets every default and must pass this check. So only a setting without a
-        // default, or a non-empty list, counts as the user's choice.
+        // default (`Fallback::Unset`), or a non-empty list, counts as the user's choice.
         let is_custom = matches!(setting.fallback, Fallback::Unset { .. }) || !settings.list(setting.path).is_empty();
         if is_custom && setting.path != switch && settings.is_set(setting.path) {
             problems.report(settings, setting.path, message);

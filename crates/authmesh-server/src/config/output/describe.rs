@@ -15,7 +15,7 @@ use crate::config::settings::catalog::{GROUPS, SETTINGS};
 /// What `authmesh config settings` prints.
 #[must_use]
 pub fn settings_as_json() -> String {
-    let settings: Map<String, Value> = SETTINGS.iter().map(entry).collect();
+    let settings: Map<String, Value> = SETTINGS.iter().map(key_and_description).collect();
     // Sections such as `issuers`, with how often each may appear.
     let repeated_sections: Map<String, Value> = GROUPS
         .iter()
@@ -57,8 +57,8 @@ fn describe_preset(preset: &Preset) -> Value {
 
 /// The JSON key and description of a setting. A setting with an alias is listed under the alias, because other tools
 /// rely on that older key. The field `preferred` then has its preferred path and environment variable.
-/// `Setting::variable(0)` is the variable for the first instance of a repeated section.
-fn entry(setting: &Setting) -> (String, Value) {
+/// `Setting::variable(0)` is the environment variable for the first instance of a repeated section.
+fn key_and_description(setting: &Setting) -> (String, Value) {
     let mut description = describe(setting);
     let Some(path) = alias::aliased_path(setting.path) else {
         return (setting.path.to_owned(), description);
@@ -71,6 +71,7 @@ fn entry(setting: &Setting) -> (String, Value) {
 fn describe(setting: &Setting) -> Value {
     let (kind, limits) = kind_and_limits(setting);
     let mut fields = json!({"type": kind, "takes": setting.kind.describe(), "variable": setting.variable(0)});
+    // `Is` is a fixed default, and `Sdk` returns the default of the SDK.
     let default = match setting.fallback {
         Fallback::Is(text) => Some(text.to_owned()),
         Fallback::Sdk(text) => Some(text()),
@@ -117,6 +118,7 @@ fn kind_and_limits(setting: &Setting) -> (&'static str, Value) {
 }
 
 /// The length limit of a string setting, and the patterns that it must (`"must": true`) or must not match.
+/// `rule` is the node's own validation of the setting, which supplies the error messages.
 fn string_limits(setting: &Setting, rule: fn(&str) -> RuleResult) -> Value {
     let Some(shape) = shape::for_setting(setting.path) else {
         return json!({});

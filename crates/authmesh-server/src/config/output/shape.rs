@@ -1,9 +1,9 @@
 //! Restates the validation of string settings as regular expressions, for other tools such as the Helm chart.
 //!
-//! The node itself uses the functions in `rules`. The patterns have RE2 syntax, without features that Go, Rust and
-//! others interpret differently. Each pattern comes with a string that it rejects (its counterexample). The error that
-//! the node's own rule gives for that string is the message shown to users. A function that returns checks is named
-//! after the kind of string that they accept.
+//! The node itself validates with the functions in `rules`. The patterns have RE2 syntax, without features that Go,
+//! Rust and others interpret differently. Each pattern comes with a string that it rejects (its counterexample). The
+//! error that the node's own rule gives for that string is the message shown to users. A function that returns checks
+//! is named after the kind of string that they accept.
 
 use crate::config::base::rules::conditions::METHODS;
 use crate::config::base::rules::{
@@ -70,6 +70,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "cluster.node" | "redis.prefix" => (64, vec![must_not_match("[^A-Za-z0-9._-]", "a b")]),
         "server.token_header" => (128, token_header()),
         "server.cookie" => (128, vec![must_not_match(format!("[^{TCHAR}]"), "a=b")]),
+        // `NAME=AUDIENCE`: 64 + 1 + 1,024 bytes.
         "server.clients" => (
             1089,
             appended(printable(), must_match("(?s)^[A-Za-z0-9._-]{1,64}(?:=.+)?$", "a b")),
@@ -80,7 +81,8 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "possession.origins" => (2048, appended(url(), must_match("^https?://[^/?]*/*$", "https://a/v1"))),
         "redis.url" => (2048, redis_url()),
         "redis.username" => (256, vec![must_not_match("[^!-~]", "a b")]),
-        "gossip.seeds" => (259, seed()),
+        // `HOST:PORT`: 253 + 1 + 5 bytes.
+        "gossip.seeds" => (259, gossip_seed()),
         "tokens.database" => (2048, database()),
         "tokens.prefix" => (20, vec![must_not_match("[^a-z0-9]", "A")]),
         // No operating system allows longer paths.
@@ -103,10 +105,13 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         ),
         "issuers[].algorithms" | "issuers[].logout.algorithms" => (16, algorithm()),
         "issuers[].typ" => (127, vec![must_match(format!("^[{TCHAR}]+(?:/[{TCHAR}]+)?$"), "a b")]),
-        "issuers[].required_claims" => (256, name()),
+        "issuers[].required_claims" => (256, token_field()),
         "issuers[].claims" => (
             257,
-            appended(name(), must_match("^[a-z][a-z0-9_-]{0,63}=/(?:[^~]|~[01])*$", "a=b")),
+            appended(
+                token_field(),
+                must_match("^[a-z][a-z0-9_-]{0,63}=/(?:[^~]|~[01])*$", "a=b"),
+            ),
         ),
         "issuers[].audience"
         | "issuers[].logout.client_ids"
@@ -119,12 +124,13 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         | "routes[].audience"
         | "tokens.audience"
         | "routes[].roles_all"
-        | "routes[].roles_any" => (1024, name()),
+        | "routes[].roles_any" => (1024, token_field()),
         "issuers[].sign_out.authorization" | "issuers[].sign_out.body" => (1024, printable()),
         _ if setting.starts_with("issuers[].preset.") => (2048, Vec::new()),
         "routes[].host" => (253, host()),
         "routes[].path" => (1024, route_path()),
         "routes[].methods" => (32, methods()),
+        // `CLAIM=HEADER`: 64 + 1 + 128 bytes.
         "server.claim_headers" => (193, claim_header()),
         "routes[].claims" => (
             1024,
@@ -182,8 +188,8 @@ fn printable() -> Vec<PatternCheck> {
     vec![must_not_match(r"[\x00-\x1F\x7F-\x{9F}]", "a\u{7}b"), trimmed(" a")]
 }
 
-/// A name that appears in tokens, such as a claim or an audience.
-fn name() -> Vec<PatternCheck> {
+/// A string that appears in tokens, such as the name of a claim or an audience.
+fn token_field() -> Vec<PatternCheck> {
     appended(printable(), no_stray_punctuation())
 }
 
@@ -220,6 +226,7 @@ fn token_header() -> Vec<PatternCheck> {
     ]
 }
 
+/// Like [`header_name`], but allows a name that begins with [`FORWARDED_PREFIX`] if it ends in "cert".
 fn certificate_header() -> Vec<PatternCheck> {
     let prefixes: Vec<_> = RESERVED_PREFIXES
         .into_iter()
@@ -315,9 +322,10 @@ fn url() -> Vec<PatternCheck> {
     ]
 }
 
+/// The base URL of an OpenTelemetry collector, without a signal's path.
 fn collector() -> Vec<PatternCheck> {
-    let base = must_not_match(r"\?|/v1/(?:traces|metrics)$", "http://a/v1/traces");
-    appended(appended(url(), base), must_not_match("@", "http://a/b@c"))
+    let is_base_url = must_not_match(r"\?|/v1/(?:traces|metrics)$", "http://a/v1/traces");
+    appended(appended(url(), is_base_url), must_not_match("@", "http://a/b@c"))
 }
 
 fn redis_url() -> Vec<PatternCheck> {
@@ -344,7 +352,7 @@ fn database() -> Vec<PatternCheck> {
     ]
 }
 
-fn seed() -> Vec<PatternCheck> {
+fn gossip_seed() -> Vec<PatternCheck> {
     vec![
         must_not_match("://", "http://a:1"),
         must_match(":", "authmesh.prod.svc"),

@@ -141,7 +141,8 @@ choice! {
 }
 
 impl Validate {
-    /// Which endpoint of the provider the node calls, to validate or to recheck tokens. `Signature` means no endpoint.
+    /// Which endpoint of the provider the node calls: the one that validates tokens, or else the one of `recheck`.
+    /// Returns `Signature` if the node calls none.
     pub(crate) const fn or_recheck(self, recheck: Recheck) -> Self {
         match (self, recheck) {
             (Self::Signature, Recheck::Introspection) => Self::Introspection,

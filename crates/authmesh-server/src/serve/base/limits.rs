@@ -39,6 +39,7 @@ impl Limits {
     /// Caps the configured limits so that all listeners together need at most `max_files` open files.
     pub(crate) fn new(config: &Config, max_files: usize, other_listeners: usize) -> Self {
         let configured_max = config.server.max_connections;
+        // What `max_files` allows for the forward-auth listener, for its overflow, and for each other listener.
         let ConnectionLimits {
             forward,
             overflow,

@@ -89,7 +89,7 @@ pub(crate) async fn serve<F: FastPath>(
             Some(_) => &overflow_service,
             None => &service,
         };
-        // Connections that are opened after start-up skip the start-up middleware.
+        // Only connections that are opened while the node is starting get the middleware that makes requests wait.
         let service = match startup.has_ended() {
             true => Arc::clone(service),
             false => Arc::new(service.during_startup(startup.clone())),
@@ -119,10 +119,12 @@ pub(crate) async fn serve<F: FastPath>(
         let connection = builder.serve_connection(TokioIo::new(stream), handler).into_owned();
         let (stop, slots) = (stop.clone(), Arc::clone(&slots));
         connections.spawn(async move {
+            // An overflow slot expires unless it becomes a regular one in time.
             let (mut connection, mut slot_expiry) = (pin!(connection), pin!(slot.expired()));
             let mut is_closing = false;
             loop {
-                // Every request wakes this task. `poll_on_wake` polls these futures only if one of them did.
+                // Every request wakes this task. To save time, `poll_on_wake` polls the futures below only if one of
+                // them caused the wake-up.
                 let close = poll_on_wake(async {
                     tokio::select! {
                         () = slot_expiry.as_mut() => Close::Now,

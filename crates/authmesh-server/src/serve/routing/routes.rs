@@ -3,6 +3,8 @@
 //! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
 //! `No < Maybe < Yes`, so `min` means "and". A *mode* is one way in which a service may match paths, such as ignoring
 //! case. The service's mode is unknown, so the rules of all modes apply. [`Modes`] is a bit set of them.
+//! The *original* request is the client's request, which the proxy describes in its forward-auth request. A *method
+//! override*, such as `X-HTTP-Method-Override`, makes some services use another method.
 
 use std::iter;
 use std::sync::Once;
@@ -29,11 +31,11 @@ pub(crate) struct RouteRule {
     /// Index of the first rule with the same requirements. Matches use this index, so such rules count as one.
     canonical_index: usize,
     pub(crate) guard: Guard,
-    /// The URL of the resource's metadata, for rejections.
+    /// The URL of the protected resource metadata (RFC 9728), for rejections.
     pub(crate) resource_metadata: Option<String>,
 }
 
-/// The rules of all routes in order, followed by the fallback.
+/// The rules of all routes in order, followed by the fallback rule for requests that match no route.
 #[derive(Debug)]
 pub(crate) struct Routes {
     rules: Vec<RouteRule>,
@@ -50,6 +52,7 @@ pub(crate) struct Routes {
 
 impl Routes {
     /// `issuers` are listed in this order in resource metadata. `guard` creates a guard without a policy.
+    /// `ignore_case` says whether the service ignores the case of paths, and is `None` if that is unknown.
     pub(crate) fn new(
         mesh: &AuthMesh,
         issuers: &[Issuer],
@@ -152,6 +155,7 @@ impl Routes {
     /// Returns the indexes of the rules that may apply to a path, without duplicates.
     fn matching_rules(&self, original: &OriginalRequest<'_>, override_methods: &[&str], path: &[u8]) -> Vec<usize> {
         let mut matches = Vec::new();
+        // Other paths that a service may treat as the same endpoint.
         let aliases = if self.differ_by_path {
             path_aliases::aliases(path)
         } else {
@@ -189,7 +193,8 @@ impl Routes {
         }
     }
 
-    /// For each match mode, adds the rules that may apply, up to the first rule that certainly applies.
+    /// For each mode, adds the rules that may apply, up to the first rule that certainly applies. `matches` receives
+    /// the index of each rule, and the modes in which it applies.
     fn add_matches(
         &self,
         original: &OriginalRequest<'_>,

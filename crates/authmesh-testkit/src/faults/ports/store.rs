@@ -1,6 +1,7 @@
 //! Injects faults into the `Store` port (the L2 cache in Redis). [`Store`] documents the methods.
 //! A *lease* is the single-flight lock of an entry, and `gone` waits for its end. A *hold* keeps an entry uncached
 //! during a database write. `nonce` identifies the owner of either, and `over` is an invalid value to overwrite.
+//! An entry's `name` is the keyed hash of its cache key. Faults are matched against a `Call`, which describes a call.
 
 use std::time::Duration;
 
@@ -103,14 +104,14 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    /// Faults see this call as an increment by 0.
-    fn counter(&self, name: EntryName, take: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
+    /// Reads a counter, and optionally deletes it. Faults are matched against this call as against an increment by 0.
+    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
         let call = Call::Increment {
             name,
             by: 0,
             ttl: Duration::ZERO,
         };
-        let forward = move || self.inner.counter(name, take);
+        let forward = move || self.inner.counter(name, delete);
         Box::pin(self.faults.request(call, forward))
     }
 

@@ -42,6 +42,7 @@ pub(crate) struct KeyringStatusArgs {
     config: Option<PathBuf>,
 }
 
+/// `Exit::Yes` is exit code 0, and `Exit::No` is 1.
 pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let config_path = args
         .config
@@ -142,10 +143,10 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
                     _ if usage.is_removable(io.now) => "yes",
                     _ => "not yet",
                 };
-                table.row(cells(*id, role(index), &usage, removable, io.now));
+                table.row(table_row(*id, role(index), &usage, removable, io.now));
             }
             for (id, usage) in &missing_keys {
-                table.row(cells(*id, "NOT IN FILE", usage, "", io.now));
+                table.row(table_row(*id, "NOT IN FILE", usage, "", io.now));
             }
             table.print(io.stdout)?;
             if counts.foreign_values > 0 {
@@ -184,7 +185,8 @@ pub(super) fn role(index: usize) -> &'static str {
     if index == 0 { "encrypts" } else { "decrypts" }
 }
 
-fn cells(id: SealKeyId, role: &str, usage: &KeyUsage, removable: &str, now: Unix) -> [String; 7] {
+/// `usage` counts the revocations, node registrations (`members`) and log entries that are encrypted with the key.
+fn table_row(id: SealKeyId, role: &str, usage: &KeyUsage, removable: &str, now: Unix) -> [String; 7] {
     [
         id.to_string(),
         role.to_owned(),

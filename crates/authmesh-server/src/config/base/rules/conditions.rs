@@ -1,4 +1,5 @@
-//! Rules for the conditions of a route: host, path and methods. Each rule is named after the string that it accepts.
+//! Validates the conditions of a route: host, path and methods. A *rule* is a function that validates a string, and
+//! is named after what it accepts.
 //!
 //! Patterns such as `/users/:id` are rejected, because a route that never matches protects nothing.
 
@@ -37,6 +38,7 @@ pub(crate) fn method(text: &str) -> RuleResult {
     if text.contains(METHOD_SEPARATORS) {
         return Err("has several methods in one string: write a list, as in [\"GET\", \"POST\"]".into());
     }
+    // A "token" of HTTP syntax (RFC 9110 section 5.6.2).
     if !is_token(text) {
         return Err("is not an HTTP method: write it as in \"GET\"".into());
     }

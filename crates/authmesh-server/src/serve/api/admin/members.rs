@@ -64,7 +64,8 @@ enum MemberState {
 
 impl MemberState {
     fn from_member(member: &Member) -> Self {
-        // `this`: the member is this node. `figures`: what the member last reported about itself.
+        // `waited_for`: the member has not yet added this node to its member list. `this`: the member is this node.
+        // `figures`: what the member last reported about itself.
         match member {
             member if member.waited_for => Self::WaitedFor,
             member if !member.this && !member.live => Self::Gone,

@@ -1,4 +1,4 @@
-//! Rate limit of the logout listener, which accepts requests from anyone who can reach it.
+//! Rate limit of the listener for back-channel logout, which accepts requests from anyone who can reach it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 pub(crate) struct Budget {
     /// Maximum number of connections. Further ones wait to be accepted.
     pub(crate) connections: usize,
-    /// Concurrent requests, including those whose body has not arrived yet.
+    /// Maximum number of concurrent requests, including those whose body has not arrived yet.
     pub(crate) concurrent: usize,
     /// The highest average rate of requests.
     pub(crate) per_second: u32,

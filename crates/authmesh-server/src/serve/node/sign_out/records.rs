@@ -1,5 +1,6 @@
 //! Revokes the token records (API keys and sessions in authmesh's own database) that a revocation covers. The
-//! revocation expires after about a day, so the records have to be revoked in the database too.
+//! revocation expires after about a day, so the records have to be revoked in the database too. The API and the CLI
+//! call that to *end* them. The *token table* holds the records, and `Revoked` selects the ones to revoke.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The token records that one revocation covers.
 #[derive(Debug)]
 pub(crate) struct RecordSet {
-    /// `None` for a token that is given by its value.
+    /// `None` if the request has the full token instead of an issuer and an ID.
     pub(crate) issuer: Option<String>,
     /// One for each spelling of the ID (as given, percent-decoded, trimmed).
     pub(crate) selectors: Vec<RecordSelector>,
@@ -140,7 +141,7 @@ impl SignOutService {
                 return None;
             }
             let now = SystemClock.exactly().wall;
-            // This node has no database. `Elsewhere` says whether another node has it and will revoke the records.
+            // This node has no database. `Ends`: another node will revoke the records. `Lacks`: no node can.
             return Some(match Elsewhere::of(&self.mesh, issuer, target, now).await? {
                 Elsewhere::Ends => RecordsState::Pending(None),
                 Elsewhere::Lacks(arguments) => RecordsState::still_valid(
@@ -160,7 +161,8 @@ impl SignOutService {
             return None;
         }
         let filters_sessions = !is_api_key && matches!(selector, RecordSelector::Filtered { .. });
-        // `scan_revoked` revokes the records, and counts the sessions that a filter cannot match.
+        // `scan_revoked` revokes the records. It also counts the sessions whose claims and client are not recorded, so
+        // that no condition can match them (`unknown_sessions`).
         match timeout_at(deadline, tokens.scan_revoked(target)).await {
             Ok(Ok(report)) if filters_sessions && report.unknown_sessions > 0 => {
                 let reason = format!(

@@ -1,4 +1,4 @@
-//! Sends the audit trail to a collector, and buffers it while the collector is unavailable.
+//! Sends the audit log (the *trail*) to an OpenTelemetry collector, and buffers it while the collector is unavailable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use opentelemetry_sdk::logs::{
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Each event takes a few hundred bytes of memory.
 const MAX_QUEUED_EVENTS: usize = 8_192;
-/// Shorter than the wait for telemetry at shutdown, so that a failed batch gets one more attempt.
+/// Shorter than the time that a shutdown waits for telemetry, so that a failed batch gets one more attempt then.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 static LOST_EVENTS: AtomicU64 = AtomicU64::new(0);
@@ -59,7 +59,7 @@ impl TrailLoggerProvider {
             exporter,
             queued: Arc::clone(&queued),
         };
-        // The SDK's queue never overflows, because `TrailLogger::emit` enforces the same limit first.
+        // OpenTelemetry's queue never overflows, because `TrailLogger::emit` enforces the same limit first.
         let queue = BatchConfigBuilder::default().with_max_queue_size(MAX_QUEUED_EVENTS);
         let processor = BatchLogProcessor::builder(exporter).with_batch_config(queue.build());
         let builder = SdkLoggerProvider::builder().with_log_processor(processor.build());

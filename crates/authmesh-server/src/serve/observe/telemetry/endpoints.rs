@@ -8,7 +8,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrumentBuilder, Meter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Maximum number of long-lived requests: introspection with `wait`, and `/follow`.
+/// Maximum number of long-lived requests: long polls (`/introspect` with `wait`) and revocation streams (`/follow`).
 const MAX_LONG_POLLS: usize = 4096;
 /// There is one counter for each HTTP status from 100 to 599.
 const FIRST_STATUS: usize = 100;
@@ -19,8 +19,9 @@ const LABELS: [&str; 5] = ["verify", "check", "introspect", "revoke", "follow"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndpointLabel {
+    /// Forward auth over HTTP.
     Verify,
-    /// Envoy's gRPC call.
+    /// Forward auth by Envoy's gRPC call.
     Check,
     Introspect,
     Revoke,
@@ -29,6 +30,7 @@ pub(crate) enum EndpointLabel {
 
 #[derive(Debug)]
 pub(crate) struct EndpointMetrics {
+    /// The node's name, for the label `node`.
     node: String,
     /// By endpoint and status.
     counts: Box<[[AtomicU64; STATUS_COUNT]]>,

@@ -39,6 +39,7 @@ impl Signal {
 }
 
 pub(super) struct Variables<E> {
+    /// Reads an environment variable.
     env: E,
     warnings: RefCell<Vec<String>>,
 }
@@ -145,9 +146,9 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         }
     }
 
-    /// Whether the signal can be sent over OTLP/HTTP. The protocol `grpc` disables the signal, because the endpoint is
-    /// then a gRPC port, unless authmesh's own configuration sets the endpoint. This causes a warning and not an error,
-    /// because platforms set these variables for every process.
+    /// Whether the signal can be sent over OTLP/HTTP. The protocol `grpc` disables the signal, because an endpoint from
+    /// the environment is then a gRPC port. An endpoint from authmesh's own configuration is still used. Both cases
+    /// cause only a warning, because platforms set these variables for every process.
     pub(super) fn allows_http(&self, signal: Signal, has_configured_endpoint: bool) -> bool {
         let Some((name, value)) = self.get_for_signal(signal, "PROTOCOL") else {
             return true;
@@ -167,8 +168,8 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         true
     }
 
-    /// Returns the headers in the general variable if this signal's own variable is set but empty, because the SDK
-    /// would then send none. Otherwise returns no headers, and the SDK reads the variables itself.
+    /// Returns the headers in the general variable if this signal's own variable is set but empty, because
+    /// OpenTelemetry's SDK would then send none. Otherwise returns no headers, and that SDK reads the variables itself.
     pub(super) fn headers(&self, signal: Signal) -> HashMap<String, String> {
         let signal_variable = format!("OTEL_EXPORTER_OTLP_{}_HEADERS", signal.name());
         if (self.env)(&signal_variable).is_none() || self.get(&signal_variable).is_some() {

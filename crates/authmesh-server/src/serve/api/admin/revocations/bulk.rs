@@ -33,6 +33,8 @@ pub(crate) enum BulkResponse {
     Sessions(SessionsProgress),
 }
 
+/// With `provider`, revokes nothing: it terminates the provider sessions of a list that an earlier request has revoked.
+/// `sender` is the authenticated caller of the admin API.
 pub(crate) async fn revoke(
     State(app): State<AdminState>,
     Params(BulkQuery { rate, provider }): Params<BulkQuery>,
@@ -53,9 +55,11 @@ pub(crate) async fn revoke(
             let detail = "`wait_for` and `deadline_seconds` do not apply to bulk revocations: remove them";
             return Err(Problem::new(problem::REVOCATION, detail).at(index));
         }
-        // A *sign-out* is a revocation at one issuer, with what follows it, such as terminating sessions.
-        let count_cached = false;
-        let sign_outs = request.into_sign_outs(&app, &sender, Some(index), count_cached).await;
+        // A *sign-out* is a revocation at one issuer, with later steps such as terminating provider sessions.
+        let counts_cached_tokens = false;
+        let sign_outs = request
+            .into_sign_outs(&app, &sender, Some(index), counts_cached_tokens)
+            .await;
         let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
         // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.
         if requests.len() + sign_outs.len() > MAX_BATCH {
