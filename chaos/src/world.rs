@@ -125,7 +125,7 @@ pub struct World {
     /// The gossip proxy of [`Network::Proxy`].
     proxy: Option<Mesh>,
     /// Each node's addresses in the gossip proxy. Empty without [`Network::Proxy`].
-    pub places: Vec<Node>,
+    pub proxy_addresses: Vec<Node>,
     _reserved_ports: Vec<Port>,
     folder: TempDir,
     /// A lock that keeps other test clusters from running at the same time.
@@ -161,14 +161,14 @@ impl World {
         };
         let database = Database::start(host.into()).await;
         let proxy = (shape.network == Network::Proxy).then(|| Mesh::new(seed));
-        let places: Vec<Node> = proxy
+        let proxy_addresses: Vec<Node> = proxy
             .iter()
             .flat_map(|proxy| (0..shape.nodes).map(|_| proxy.join()))
             .collect();
         let mut ports = Vec::new();
         // For each node: the address that it binds, and the one that it advertises.
         let gossip: Vec<(SocketAddr, SocketAddr)> = (0..shape.nodes)
-            .map(|index| match (&namespaces, places.get(index)) {
+            .map(|index| match (&namespaces, proxy_addresses.get(index)) {
                 (_, Some(place)) => (place.bind, place.advertise),
                 (Some(namespaces), None) => [SocketAddr::from((namespaces.address(index), GOSSIP_PORT)); 2].into(),
                 (None, None) => {
@@ -199,7 +199,7 @@ impl World {
             recorder: recorder.clone(),
             namespaces,
             proxy,
-            places,
+            proxy_addresses,
             _reserved_ports: ports,
             folder,
             _cluster_lock: cluster_lock,
@@ -213,13 +213,13 @@ impl World {
         self.redis.as_ref().expect("the shape has a Redis")
     }
 
-    /// The network namespaces: nodes first, then the Redis nodes ([`World::space_of_redis`]).
-    pub fn spaces(&self) -> &Namespaces {
+    /// The network namespaces: nodes first, then the Redis nodes ([`World::redis_namespace`]).
+    pub fn namespaces(&self) -> &Namespaces {
         self.namespaces.as_ref().expect("the shape asks for Network::Kernel")
     }
 
     /// The index of a Redis node's namespace.
-    pub fn space_of_redis(&self, n: usize) -> usize {
+    pub fn redis_namespace(&self, n: usize) -> usize {
         self.shape.nodes + n
     }
 
@@ -242,16 +242,16 @@ impl World {
 
     pub fn refuse_redis_to(&self, node: usize) {
         for n in 0..REDIS_NODES {
-            self.spaces().reset(node, self.space_of_redis(n));
+            self.namespaces().reset(node, self.redis_namespace(n));
         }
     }
 
     /// Number of packets from nodes to Redis that the kernel rejected, as proof that [`World::refuse_redis`] worked.
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
-            (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.space_of_redis(n))));
+            (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.redis_namespace(n))));
         pairs
-            .map(|(node, redis)| self.spaces().affected_packets(node, redis))
+            .map(|(node, redis)| self.namespaces().affected_packets(node, redis))
             .sum()
     }
 

@@ -56,15 +56,15 @@ const LOSS_RULES: &[&str] = &["revoked", "disagreement", "regression", "stale-re
 
 async fn split(drill: &mut Drill) {
     let fault = drill.begin_fault("a partition separates two nodes from the other two");
-    drill.world.spaces().partition(&[0, 1], &[2, 3]);
+    drill.world.namespaces().partition(&[0, 1], &[2, 3]);
     drill.load.revocations(40);
     drill.wait(Duration::from_secs(1)).await;
     // Long enough that the nodes no longer repeat their last statements, and short enough that they do not declare each
     // other dead.
     drill.load.revocations(0);
     drill.wait(Duration::from_millis(2_500)).await;
-    let lost = drill.world.spaces().affected_packets(0, 2);
-    drill.world.spaces().heal();
+    let lost = drill.world.namespaces().affected_packets(0, 2);
+    drill.world.namespaces().heal();
     drill.end_fault(fault, format!("{lost} packets were lost"));
     drill.excuse_errors();
 }

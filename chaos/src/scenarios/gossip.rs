@@ -57,7 +57,7 @@ pub(super) fn node_pairs(drill: &Drill) -> Vec<(usize, usize)> {
 fn lost_packets(drill: &Drill) -> u64 {
     node_pairs(drill)
         .into_iter()
-        .map(|(from, to)| drill.world.spaces().affected_packets(from, to))
+        .map(|(from, to)| drill.world.namespaces().affected_packets(from, to))
         .sum()
 }
 
@@ -66,7 +66,7 @@ async fn lose_packets(drill: &mut Drill) {
     let began = Instant::now();
     drill.world.refuse_redis();
     for (from, to) in node_pairs(drill) {
-        drill.world.spaces().lose(from, to, 0.3);
+        drill.world.namespaces().lose(from, to, 0.3);
     }
     drill.wait(Duration::from_secs(12)).await;
     let findings = drill.findings_since(began);
@@ -84,10 +84,10 @@ async fn partition(drill: &mut Drill) {
     drill.world.refuse_redis();
     let nodes: Vec<usize> = (0..drill.world.shape.nodes).collect();
     let (left, right) = nodes.split_at(nodes.len() / 2);
-    drill.world.spaces().partition(left, right);
+    drill.world.namespaces().partition(left, right);
     drill.wait(Duration::from_secs(30)).await;
     let (lost, refused) = (lost_packets(drill), drill.world.refused_by_redis());
-    drill.world.spaces().heal();
+    drill.world.namespaces().heal();
     // `heal` has also restored Redis. Cut it off again, so that the nodes must find each other by gossip.
     drill.world.refuse_redis();
     let recovery_time = drill.world.until_healthy().await;
@@ -98,14 +98,14 @@ async fn partition(drill: &mut Drill) {
 
 async fn cut_one_direction(drill: &mut Drill) {
     let fault = drill.begin_fault("packets from node 0 to node 1 are lost");
-    drill.world.spaces().cut_one_way(0, 1);
+    drill.world.namespaces().cut_one_way(0, 1);
     let (began, mut declared_dead) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(15) {
         declared_dead += drill.count_declared_dead().await;
         drill.wait(Duration::from_millis(250)).await;
     }
-    let lost = drill.world.spaces().affected_packets(0, 1);
-    drill.world.spaces().heal();
+    let lost = drill.world.namespaces().affected_packets(0, 1);
+    drill.world.namespaces().heal();
     let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
     drill.count("times that a node declared a living one dead", declared_dead, 0);
@@ -118,15 +118,15 @@ async fn isolate_node(drill: &mut Drill) {
     let node = drill.world.shape.nodes - 1;
     let fault = drill.begin_fault("one node is cut off");
     let began = Instant::now();
-    for space in (0..drill.world.spaces().count()).filter(|space| *space != node) {
-        drill.world.spaces().cut(node, space);
+    for space in (0..drill.world.namespaces().count()).filter(|space| *space != node) {
+        drill.world.namespaces().cut(node, space);
     }
     // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();
     drill.wait(Duration::from_secs(10)).await;
-    let lost = drill.world.spaces().affected_packets(node, 0);
+    let lost = drill.world.namespaces().affected_packets(node, 0);
     let coherent_for = drill.coherent_for(node, began).saturating_sub(isolated_at - began);
-    drill.world.spaces().heal();
+    drill.world.namespaces().heal();
     let recovery_time = drill.world.until_healthy().await;
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets to node 0 were lost")));
     let limit = LEASE + Duration::from_secs(1);

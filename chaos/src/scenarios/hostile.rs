@@ -1,7 +1,6 @@
-//! Attacks on the gossip network and in Redis. `world.mesh()` is the proxy that carries the gossip, and `world.places`
-//! are the nodes' addresses in it. A `Drill` is a running scenario, and `dice` is its random number generator.
-//! `stats` sums a counter over all nodes. `end_fault` takes evidence that the fault happened, and `figure` reports a
-//! measurement.
+//! Attacks on the gossip network and in Redis. `world.mesh()` is the proxy that carries the gossip. A `Drill` is a
+//! running scenario, and `dice` is its random number generator. `stats` sums a counter over all nodes. `end_fault`
+//! takes evidence that the fault happened, and `figure` reports a measurement.
 
 use std::time::Duration;
 
@@ -55,7 +54,7 @@ async fn forge_packets(drill: &mut Drill) {
     let lengths = [0, 1, 133, 134, 700, 1_400, 1_401, 9_000];
     for length in lengths.into_iter().cycle().take(2_000) {
         let noise = drill.dice.bytes(length);
-        let to = drill.world.places[drill.dice.below(drill.world.places.len())].bind;
+        let to = drill.world.proxy_addresses[drill.dice.below(drill.world.proxy_addresses.len())].bind;
         // A full buffer drops the packet, like a real network.
         let _ = socket.send_to(&noise, to).await;
     }
@@ -76,7 +75,12 @@ async fn forge_packets(drill: &mut Drill) {
     let fault = drill.begin_fault("a node with another key ring tries to join");
     let folder = tempfile::tempdir().expect("a scratch folder");
     let foreign_ring = key_ring(folder.path());
-    let seeds: Vec<String> = drill.world.places.iter().map(|node| node.bind.to_string()).collect();
+    let seeds: Vec<String> = drill
+        .world
+        .proxy_addresses
+        .iter()
+        .map(|node| node.bind.to_string())
+        .collect();
     let gossip_config = format!("\n[gossip]\nbind = \"127.0.0.1:0\"\nseeds = {seeds:?}\nexpect = 5\n");
     let ring = foreign_ring.to_string_lossy().into_owned();
     let settings = NodeSettings {

@@ -282,7 +282,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     // Each node has its own network namespace (*space*), so the source address of the last request identifies it.
     let fetcher_ip = idp.asked().last().map(|request| request.by);
     let victim =
-        (0..drill.world.shape.nodes).find(|node| Some(drill.world.spaces().address(*node).into()) == fetcher_ip);
+        (0..drill.world.shape.nodes).find(|node| Some(drill.world.namespaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
     let fault = drill.begin_fault("the node that fetches keys for all is killed");
     drill.world.kill(victim);

@@ -1,7 +1,7 @@
 //! Messages are lost, duplicated, too many, or too large. A *statement* is the wire message of a revocation, a
-//! *bell* is its Redis pub/sub notification, and a *note* is its field `why` or `by`. `world.spaces()` are the network
-//! namespaces, `world.mesh()` is the proxy that carries the gossip, and `world.places` are the nodes' addresses in it.
-//! A [`Drill`] is a running scenario, a [`Shape`] is its cluster's setup, and a *proof* shows that a fault took effect.
+//! *bell* is its Redis pub/sub notification, and a *note* is its field `why` or `by`. `world.mesh()` is the proxy that
+//! carries the gossip. A [`Drill`] is a running scenario, a [`Shape`] is its cluster's setup, and a *proof* shows that
+//! a fault took effect.
 
 use std::time::{Duration, Instant};
 
@@ -84,12 +84,12 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 async fn drop_notifications(drill: &mut Drill) {
     // A relay is a TCP proxy in front of one Redis node, which can drop the notifications.
     let mut relays = Vec::new();
-    let host = drill.world.spaces().host().into();
+    let host = drill.world.namespaces().host().into();
     for n in 0..REDIS_NODES {
         let redis = drill.world.redis().address(n);
         let relay = Relay::start(host, redis).await;
         for node in 0..drill.world.shape.nodes {
-            drill.world.spaces().redirect(node, redis, relay.address);
+            drill.world.namespaces().redirect(node, redis, relay.address);
         }
         relays.push(relay);
     }
@@ -110,7 +110,7 @@ async fn drop_notifications(drill: &mut Drill) {
     let limit = Duration::from_millis(1_500);
     drill.time("from the request to the last node, worst", worst, Some(limit));
     // Dropping the relays closes their connections. New ones go directly to Redis.
-    drill.world.spaces().heal();
+    drill.world.namespaces().heal();
 }
 
 /// Revokes a user, lets the user log in again, and revokes the user again. Returns the datagrams of the first
@@ -120,7 +120,7 @@ async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
     let (user, scope, body) = drill.load.tokens().user_to_revoke();
     drill.load.revoke(0, scope, &body).await;
     drill.wait(Duration::from_millis(300)).await;
-    let (mesh, places) = (drill.world.mesh(), &drill.world.places);
+    let (mesh, places) = (drill.world.mesh(), &drill.world.proxy_addresses);
     let links = node_pairs(drill).into_iter().map(|(from, to)| {
         let link = mesh.one_way(places[from], places[to]);
         let datagrams = link.captured();
@@ -161,7 +161,7 @@ async fn duplicate_datagrams(drill: &mut Drill) {
         let captured = all_links.captured();
         for _ in 0..20 {
             let datagram = drill.dice.choose(&captured).clone();
-            let places = &drill.world.places;
+            let places = &drill.world.proxy_addresses;
             let (to, from) = (drill.dice.below(places.len()), drill.dice.below(places.len()));
             if to != from {
                 drill.world.mesh().one_way(places[from], places[to]).inject(&datagram);
@@ -196,7 +196,7 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
 async fn slow_subscriber(drill: &mut Drill) {
     let (victim, redis) = (drill.world.shape.nodes - 1, drill.world.redis());
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
-    let spaces = drill.world.spaces();
+    let spaces = drill.world.namespaces();
     for space in 0..spaces.count() {
         for name in ["tcp_rmem", "tcp_wmem"] {
             let setting = format!("net.ipv4.{name}=4096 4096 8192");

@@ -132,7 +132,7 @@ async fn all_restarted(drill: &mut Drill) {
         "no node accepted a token during the outage".into()
     });
     // Removes the network faults, so that Redis is reachable again.
-    drill.world.spaces().heal();
+    drill.world.namespaces().heal();
     let recovery_time = drill.world.until_healthy().await;
     drill.time("until all were coherent after Redis returned", recovery_time, None);
 }

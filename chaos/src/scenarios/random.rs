@@ -1,6 +1,5 @@
 //! Random combinations of faults, chosen by the seed. A [`Drill`] is a running scenario, its `dice` is a seeded random
 //! generator (`throw` returns 0 to 1), its `world` holds the processes under test, and a [`Shape`] is their setup.
-//! `world.spaces()` are the nodes' network namespaces.
 
 use std::time::{Duration, Instant};
 
@@ -147,18 +146,18 @@ async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
         FaultKind::Partition => {
             let all_nodes: Vec<usize> = (0..nodes).collect();
             let (left, right) = all_nodes.split_at(nodes / 2);
-            world.spaces().partition(left, right);
+            world.namespaces().partition(left, right);
             format!("{left:?} from {right:?}")
         }
         FaultKind::Loss => {
             (0..nodes)
                 .filter(|sender| *sender != node)
-                .for_each(|sender| world.spaces().lose(sender, node, 0.3));
+                .for_each(|sender| world.namespaces().lose(sender, node, 0.3));
             format!("30 % of the packets to node {node}")
         }
         FaultKind::OneWay => {
             let peer = (node + 1 + peer_offset % (nodes - 1)) % nodes;
-            world.spaces().cut_one_way(node, peer);
+            world.namespaces().cut_one_way(node, peer);
             format!("from node {node}")
         }
         FaultKind::IdpFails => {

@@ -233,13 +233,13 @@ async fn black_hole_primary(drill: &mut Drill) {
     let fault = drill.begin_fault("packets from the nodes to one primary vanish");
     let began = Instant::now();
     let primary = drill.world.redis().primary_of(0).await;
-    let space = drill.world.space_of_redis(primary);
+    let space = drill.world.redis_namespace(primary);
     for node in 0..drill.world.shape.nodes {
-        drill.world.spaces().cut(node, space);
+        drill.world.namespaces().cut(node, space);
     }
     drill.wait(Duration::from_secs(10)).await;
     let lost: u64 = (0..drill.world.shape.nodes)
-        .map(|node| drill.world.spaces().affected_packets(node, space))
+        .map(|node| drill.world.namespaces().affected_packets(node, space))
         .sum();
     let fault_latency = drill.latency(began, 0.99);
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets vanished")));
@@ -315,8 +315,11 @@ async fn lost_writes(drill: &mut Drill) {
     let any_data_age = ["CONFIG", "SET", "cluster-replica-validity-factor", "0"];
     redis.cli(replica, &any_data_age).await.unwrap();
     let fault = drill.begin_fault("a primary dies before its replica has received all writes");
-    let (primary_space, replica_space) = (drill.world.space_of_redis(primary), drill.world.space_of_redis(replica));
-    drill.world.spaces().cut(primary_space, replica_space);
+    let (primary_space, replica_space) = (
+        drill.world.redis_namespace(primary),
+        drill.world.redis_namespace(replica),
+    );
+    drill.world.namespaces().cut(primary_space, replica_space);
     let acknowledged = drill.load.revoke_many(0, 15_000, Duration::from_secs(10)).await;
     let written = replication_offset(redis, primary).await;
     let lost_bytes = written.saturating_sub(replication_offset(redis, replica).await);
@@ -324,7 +327,7 @@ async fn lost_writes(drill: &mut Drill) {
     if await_failover(drill, 0, primary).await.is_none() {
         return;
     }
-    drill.world.spaces().heal();
+    drill.world.namespaces().heal();
     drill.wait(Duration::from_secs(5)).await;
     let proof = format!("the replica took over without {lost_bytes} bytes of writes");
     drill.end_fault(fault, proof_if(lost_bytes > 0, proof));
@@ -349,9 +352,9 @@ async fn lost_writes(drill: &mut Drill) {
 async fn isolate_primary(drill: &mut Drill) {
     let fault = drill.begin_fault("one primary and one authmesh node are cut off from all others");
     let primary = drill.world.redis().primary_of(0).await;
-    let spaces = drill.world.spaces();
+    let spaces = drill.world.namespaces();
     // Space 0 is that of authmesh node 0.
-    let minority = [0, drill.world.space_of_redis(primary)];
+    let minority = [0, drill.world.redis_namespace(primary)];
     let majority: Vec<usize> = (0..spaces.count()).filter(|space| !minority.contains(space)).collect();
     spaces.partition(&minority, &majority);
     let mut dice = drill.dice.clone();

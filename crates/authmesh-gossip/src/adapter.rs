@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::config::{ConfigError, GossipConfig};
 use crate::counters::Counters;
-use crate::driver::{COMMAND_QUEUE_SIZE, Command, Driver, EVENT_QUEUE_SIZE, Sockets, connect, look_up, own_ip};
+use crate::driver::{COMMAND_QUEUE_SIZE, Command, Driver, EVENT_QUEUE_SIZE, Sockets, connect, local_ip_for, look_up};
 use crate::engine::Engine;
 use crate::packet_filter::{AllowAll, PacketFilter};
 use crate::stream::{self, Acceptor, EXCHANGE_TIMEOUT};
@@ -116,7 +116,10 @@ impl SwimGossip {
                     }
                     false => None,
                 };
-                SocketAddr::new(own_ip(local, seed_address).await.map_err(unavailable)?, local.port())
+                SocketAddr::new(
+                    local_ip_for(local, seed_address).await.map_err(unavailable)?,
+                    local.port(),
+                )
             }
         };
         let identity = Identity {

@@ -170,7 +170,7 @@ impl Mesh {
     }
 
     /// Counts the matching events of node `n`.
-    pub(crate) fn heard(&self, n: usize, matches: impl Fn(&Event) -> bool) -> usize {
+    pub(crate) fn count_events(&self, n: usize, matches: impl Fn(&Event) -> bool) -> usize {
         self.events[&address(n)]
             .iter()
             .filter(|(_, event)| matches(event))

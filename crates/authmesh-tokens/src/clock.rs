@@ -52,12 +52,12 @@ impl TableClock {
         let last_comparison = *self.last_comparison.read();
         match last_comparison {
             Some(_) => Ok(self.now().wall),
-            None => self.earlier_of_local_and_database(store).await,
+            None => self.earlier_of_corrected_and_database(store).await,
         }
     }
 
     /// The earlier of the corrected time and the database's time, so that a fast clock deletes nothing early.
-    pub(crate) async fn earlier_of_local_and_database(&self, store: &dyn Store) -> Result<Unix, StoreError> {
+    pub(crate) async fn earlier_of_corrected_and_database(&self, store: &dyn Store) -> Result<Unix, StoreError> {
         let database = store.now().await?;
         let corrected = self.now().wall;
         Ok(database.map_or(corrected, |database| database.min(corrected)))

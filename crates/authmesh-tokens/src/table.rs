@@ -180,7 +180,7 @@ impl Table {
     /// # Errors
     /// When the database is unavailable.
     pub async fn key_uses(&self) -> Result<KeyUses, Error> {
-        let now = self.clock.earlier_of_local_and_database(&*self.store).await?;
+        let now = self.clock.earlier_of_corrected_and_database(&*self.store).await?;
         KeyUses::read(&*self.store, now).await
     }
 

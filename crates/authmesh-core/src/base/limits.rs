@@ -11,7 +11,7 @@ pub(crate) const REVOCATIONS: usize = 1_000_000;
 /// The maximum number of revocations in one batch.
 pub(crate) const BATCH: usize = 1000;
 /// The longest subject, session ID or other value that can be revoked, in bytes.
-pub(crate) const REVOKED_VALUE: usize = 1024;
+pub(crate) const MAX_REVOKED_VALUE_BYTES: usize = 1024;
 /// How many tokens of one subject a node revokes singly. Beyond that, one revocation of the subject covers them all.
 pub(crate) const MAX_REVOKED_TOKENS_PER_SUBJECT: usize = 64;
 /// How many different claims the active revocations of one issuer may name. The limit exists because, after each
@@ -69,7 +69,10 @@ mod tests {
             ("signing keys tried for one token", thousands(MAX_UNNAMED_CANDIDATES)),
             ("size of a DPoP proof", kib(DPOP_PROOF)),
             ("revocations in effect in a cluster", thousands(REVOCATIONS)),
-            ("length of a revoked value, such as a subject", bytes(REVOKED_VALUE)),
+            (
+                "length of a revoked value, such as a subject",
+                bytes(MAX_REVOKED_VALUE_BYTES),
+            ),
             ("length of a revocation's reason", bytes(MAX_NOTE_BYTES)),
             ("revocations in an atomic batch", thousands(BATCH)),
             (

@@ -24,7 +24,7 @@ use crate::packet_filter::PacketFilter;
 use crate::stream::{self, Acceptor, StreamLimits};
 
 pub(crate) use seeds::look_up;
-pub(crate) use sockets::{Sockets, connect, own_ip};
+pub(crate) use sockets::{Sockets, connect, local_ip_for};
 
 pub(crate) const COMMAND_QUEUE_SIZE: usize = 1024;
 pub(crate) const EVENT_QUEUE_SIZE: usize = 1024;

@@ -35,7 +35,7 @@ impl Sockets {
 }
 
 /// The local address that the system would use to reach `target`. Sends nothing.
-pub(crate) async fn own_ip(local: SocketAddr, target: Option<SocketAddr>) -> io::Result<IpAddr> {
+pub(crate) async fn local_ip_for(local: SocketAddr, target: Option<SocketAddr>) -> io::Result<IpAddr> {
     if !local.ip().is_unspecified() {
         return Ok(local.ip());
     }

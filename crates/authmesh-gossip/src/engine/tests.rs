@@ -45,7 +45,7 @@ fn sixteen_nodes_find_each_other_through_one() {
             })
             .collect();
         assert_eq!(up.len(), 15, "one event for each member, with name and address");
-        assert_eq!(mesh.heard(n, is_down), 0);
+        assert_eq!(mesh.count_events(n, is_down), 0);
     }
     // The first contact takes round trips, not timeouts.
     let first = mesh.events[&address(1)].first().map(|(at, _)| at.since(begun)).unwrap();
@@ -63,7 +63,7 @@ fn an_item_reaches_sixteen_nodes_once_each() {
         mesh.run(SECOND);
         let mut latest = born;
         for other in (0..16).filter(|other| *other != usize::from(n % 16)) {
-            assert_eq!(mesh.heard(other, is_item), 1, "node {other}, item {n}");
+            assert_eq!(mesh.count_events(other, is_item), 1, "node {other}, item {n}");
             let (at, _) = mesh.events[&address(other)]
                 .iter()
                 .find(|(_, event)| is_item(event))
@@ -94,7 +94,7 @@ fn items_survive_30_percent_loss() {
         }
         mesh.run(SECOND * 2);
         missed += (0..16)
-            .map(|n| mesh.heard(n, is_item))
+            .map(|n| mesh.count_events(n, is_item))
             .fold(1500, |left, heard| left - heard.min(left));
         for n in 0..16 {
             assert_eq!(mesh.members(n), 15, "seed {seed}, node {n}");
@@ -114,8 +114,8 @@ fn the_longest_item_arrives_and_a_longer_one_is_refused() {
     mesh.run(SECOND);
     for n in 1..3 {
         let wanted = |event: &Event| *event == Event::Item(vec![1; MAX_SMALL]);
-        assert_eq!(mesh.heard(n, wanted), 1);
-        assert_eq!(mesh.heard(n, is_item), 1);
+        assert_eq!(mesh.count_events(n, wanted), 1);
+        assert_eq!(mesh.count_events(n, is_item), 1);
     }
     assert!(
         mesh.recorded
@@ -134,7 +134,7 @@ fn every_item_of_a_storm_arrives() {
     }
     mesh.run(SECOND * 30);
     for n in 1..8 {
-        assert_eq!(mesh.heard(n, is_item), 1000, "node {n}");
+        assert_eq!(mesh.count_events(n, is_item), 1000, "node {n}");
     }
 }
 
@@ -147,12 +147,12 @@ fn a_dead_node_is_removed_and_its_successor_joins() {
     let gone = |event: &Event| *event == Event::Down(identity(3, 0).origin);
     for n in [0, 1, 2, 4] {
         assert_eq!(mesh.members(n), 3);
-        assert_eq!(mesh.heard(n, gone), 1);
+        assert_eq!(mesh.count_events(n, gone), 1);
     }
     mesh.start(3, 1);
     mesh.run(SECOND * 3);
     for n in [0, 1, 2, 4] {
-        assert_eq!(mesh.heard(n, found(3, 1)), 1, "node {n}");
+        assert_eq!(mesh.count_events(n, found(3, 1)), 1, "node {n}");
     }
 }
 
@@ -184,7 +184,7 @@ fn a_node_rejoins_although_its_clock_went_back_a_day() {
     for n in 0..4 {
         assert_eq!(mesh.members(n), 3, "node {n}");
     }
-    assert!(mesh.heard(0, found(3, 1)) >= 1);
+    assert!(mesh.count_events(0, found(3, 1)) >= 1);
 }
 
 #[test]
@@ -227,7 +227,11 @@ fn a_node_that_leaves_unheard_is_gone_for_good() {
     mesh.run(SECOND * 30);
     for n in [0, 1, 3, 4] {
         let gone = |event: &Event| *event == Event::Down(node_origin(2));
-        assert_eq!((mesh.heard(n, gone), mesh.heard(n, is_up)), (1, 0), "node {n}");
+        assert_eq!(
+            (mesh.count_events(n, gone), mesh.count_events(n, is_up)),
+            (1, 0),
+            "node {n}"
+        );
     }
 }
 
@@ -255,7 +259,7 @@ fn a_node_that_left_does_not_rejoin_when_declared_down() {
         assert_eq!(engine.swim.me(), &identity(2, 0), "it keeps its identity");
     });
     mesh.run(SECOND * 5);
-    assert_eq!(mesh.heard(0, is_up), 0);
+    assert_eq!(mesh.count_events(0, is_up), 0);
 }
 
 #[test]
@@ -383,7 +387,7 @@ fn duplicates_and_reordering_change_nothing() {
     }
     mesh.run(SECOND * 2);
     for n in 1..4 {
-        assert_eq!(mesh.heard(n, is_item), 50);
+        assert_eq!(mesh.count_events(n, is_item), 50);
     }
     assert!(mesh.counters[&address(1)].replayed.get() > 0);
 }
@@ -453,7 +457,7 @@ fn a_flood_from_one_source_does_not_stop_others() {
         });
         mesh.run(Duration::from_millis(10));
     }
-    assert_eq!(mesh.heard(1, is_item), 100, "members get through");
+    assert_eq!(mesh.count_events(1, is_item), 100, "members get through");
     assert_eq!(mesh.members(3), 3, "the new node joins");
     // Only a few of 20,000 datagrams are decrypted.
     let attempts = mesh.counters[&address(1)].unopened.get();
@@ -475,7 +479,7 @@ fn a_flood_from_many_sources_does_not_delay_members() {
     }
     mesh.at(0, |engine, now| engine.broadcast(b"an item during the flood", now));
     mesh.run(SECOND);
-    assert_eq!(mesh.heard(1, is_item), 1);
+    assert_eq!(mesh.count_events(1, is_item), 1);
     // All unproven sources share one bucket.
     assert!(mesh.counters[&address(1)].unopened.get() <= 520);
 }
@@ -493,8 +497,8 @@ fn a_slow_node_does_not_suspect_others() {
     mesh.nodes.insert(address(1), suspended);
     mesh.run(SECOND * 20);
     let slow = |event: &Event| matches!(event, Event::Slow(lag) if *lag > SECOND);
-    assert_eq!(mesh.heard(1, slow), 1);
-    assert_eq!(mesh.heard(1, is_down), 0, "it removes no member");
+    assert_eq!(mesh.count_events(1, slow), 1);
+    assert_eq!(mesh.count_events(1, is_down), 0, "it removes no member");
     // After a while its timeouts are normal again.
     mesh.run(SECOND * 30);
     assert_eq!(mesh.nodes[&address(1)].swim.stretch(), 1);
@@ -517,7 +521,7 @@ fn nodes_that_often_stall_remove_a_dead_one_and_no_other() {
             mesh.run(between);
         }
         for n in 0..3 {
-            let heard = (mesh.heard(n, is_down), mesh.members(n));
+            let heard = (mesh.count_events(n, is_down), mesh.members(n));
             assert_eq!(heard, (1, 2), "node {n}, {stall:?} after every {between:?}");
         }
     }

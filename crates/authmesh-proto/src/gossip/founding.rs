@@ -30,7 +30,7 @@ impl Gossip {
     /// lacks them, so every member must compare its whole table with this node's.
     pub(crate) fn restored(&mut self) {
         self.view.has_stored_marks = true;
-        self.recent.restart();
+        self.recent.discard_changes();
     }
 
     /// Sets whether the node lacks revocations that are known to exist. Such a node founds no cluster.

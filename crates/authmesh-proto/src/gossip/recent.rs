@@ -265,13 +265,13 @@ impl RecentStatements {
             }
         }
         if !stale_channels.is_empty() {
-            self.restart();
+            self.discard_changes();
         }
         stale_channels
     }
 
     /// Clears the list of changes because it is incomplete. Members that request changes must then do a full sync.
-    pub(super) fn restart(&mut self) {
+    pub(super) fn discard_changes(&mut self) {
         // Skips one version, so that even a member that had the newest version notices that changes are missing.
         self.first = self.version() + 2;
         self.changes.clear();
@@ -282,7 +282,7 @@ impl RecentStatements {
     pub(super) fn forget_origin(&mut self, origin: &Origin) {
         self.origins.remove(origin);
         self.store.remove_origin(origin);
-        self.restart();
+        self.discard_changes();
     }
 
     /// The first missing statement of each gap that was noticed by `at`, and when it was noticed.
@@ -355,7 +355,7 @@ impl RecentStatements {
             if !positioned && self.has_log {
                 unpositioned.push(statement);
             }
-            self.restart();
+            self.discard_changes();
         }
         // Frees unused memory.
         self.store.reclaim();
@@ -398,7 +398,7 @@ mod tests {
         let mut recent = RecentStatements::new(LIFE, 100, 10, true);
         recent.offer(at(1), &invalidation(1), true);
         recent.offer(at(1), &invalidation(2), false);
-        recent.restart();
+        recent.discard_changes();
         assert!(recent.trim(at(600), |_| true).is_empty() && recent.len() == 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");

@@ -781,7 +781,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The members whose registrations must be removed: members that have stopped renewing theirs, members that others
     /// have removed, and earlier runs of this node. A member that was merely slow registers again.
-    fn records_to_remove(&self, at: Moment, registered: &[Registered]) -> Vec<Origin> {
+    fn registrations_to_remove(&self, at: Moment, registered: &[Registered]) -> Vec<Origin> {
         let max_age = STALE_AFTER.saturating_add(self.config.follower.lease);
         let gossip = self.gossip.as_ref();
         let decrypted = registered.iter().map(|member| {
@@ -880,7 +880,11 @@ mod tests {
             };
             let registered = node.see_members(now, now.boot, members);
             let ended = if secs > 38 { vec![dead] } else { Vec::new() };
-            assert_eq!(node.records_to_remove(now.boot, &registered), ended, "after {secs} s");
+            assert_eq!(
+                node.registrations_to_remove(now.boot, &registered),
+                ended,
+                "after {secs} s"
+            );
         }
     }
 }

@@ -364,7 +364,7 @@ impl<S: Rules> NodeMachine<S> {
         }
         let registered = self.see_members(now, sent_at, members);
         if self.config.shares_log {
-            for origin in self.records_to_remove(sent_at, &registered) {
+            for origin in self.registrations_to_remove(sent_at, &registered) {
                 self.queue_call(Call::Forget(origin), CallPurpose::Forget);
             }
         }

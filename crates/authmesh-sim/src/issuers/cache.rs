@@ -233,7 +233,7 @@ impl KeyWorld {
             Action::Look => self.send(action_id, KeyOp::Read),
             Action::Lease(_) => self.send(action_id, KeyOp::Lease(nonce, lease_ttl)),
             Action::Draw => self.send(action_id, KeyOp::TakeAttempt),
-            Action::Wait(holder) => self.send(action_id, KeyOp::Gone(holder)),
+            Action::Wait(holder) => self.send(action_id, KeyOp::AwaitLeaseEnd(holder)),
             // Both renew the lease, but only `Hold` waits to learn whether the node still has it.
             Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lease_ttl, false)),
             Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lease_ttl, true)),
@@ -348,7 +348,7 @@ impl KeyWorld {
                     self.on_l2_read(id, &mut active, l2_value, ticket)
                 }
                 ActionResult::Redis(Reply::Leased(end)) => Input::Leased(end),
-                ActionResult::Redis(Reply::Drawn(wait)) => Input::Drawn(wait),
+                ActionResult::Redis(Reply::RetryAfter(wait)) => Input::Drawn(wait),
                 ActionResult::Redis(Reply::Gone) => Input::Gone,
                 ActionResult::Redis(Reply::Holds(holds)) => Input::Holds(holds),
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),

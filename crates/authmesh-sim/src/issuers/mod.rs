@@ -290,9 +290,9 @@ impl KeyWorld {
             return;
         }
         let wall = self.local_time(action_id.id.node).wall;
-        // `Gone` waits for another node's fetch lock (lease) to end. It is repeated until it gets a reply.
+        // `AwaitLeaseEnd` waits for another node's fetch lock (lease). It is repeated until it gets a reply.
         let awaited_lease = match &op {
-            KeyOp::Gone(nonce) => Some(*nonce),
+            KeyOp::AwaitLeaseEnd(nonce) => Some(*nonce),
             _ => None,
         };
         let reply = self.l2[action_id.id.issuer].run(self.now, wall, op, &POLICY, self.rules);
@@ -303,7 +303,7 @@ impl KeyWorld {
             }
             (None, Some(nonce)) if self.is_running(action_id.id.node, action_id.run) => {
                 let wait = self.rng.between(20 * MS, 200 * MS);
-                self.after(wait, KeyEvent::Redis(action_id, KeyOp::Gone(nonce)));
+                self.after(wait, KeyEvent::Redis(action_id, KeyOp::AwaitLeaseEnd(nonce)));
             }
             (None, _) => {}
         }

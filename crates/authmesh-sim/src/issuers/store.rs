@@ -33,7 +33,7 @@ pub(super) enum KeyOp {
     /// Takes an attempt from the budget for unknown keys.
     TakeAttempt,
     /// Waits until this lease has ended.
-    Gone(Nonce),
+    AwaitLeaseEnd(Nonce),
     /// Renews the lease. The flag says whether the node awaits a response.
     Renew(Nonce, Duration, bool),
     /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-set).
@@ -51,7 +51,7 @@ pub(super) enum Reply {
     /// `Taken`: the node got the lease. `Held`: another node has it. `Present`: there is a ticket instead.
     Leased(LeaseEnd),
     /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
-    Drawn(Option<Duration>),
+    RetryAfter(Option<Duration>),
     /// The lease for which the node waited has ended.
     Gone,
     /// Whether the node still holds the lease that it renewed.
@@ -66,8 +66,8 @@ impl KeyOp {
         match self {
             Self::Read => Some(Reply::Looked(None, TicketState::Unknown)),
             Self::Lease(..) => Some(Reply::Leased(LeaseEnd::Unknown)),
-            Self::TakeAttempt => Some(Reply::Drawn(None)),
-            Self::Gone(_) => Some(Reply::Gone),
+            Self::TakeAttempt => Some(Reply::RetryAfter(None)),
+            Self::AwaitLeaseEnd(_) => Some(Reply::Gone),
             Self::Renew(_, _, true) => Some(Reply::Holds(false)),
             Self::Put(..) => Some(Reply::Stored(false)),
             Self::Renew(_, _, false) | Self::Settle(..) | Self::Release(_) => None,
@@ -182,10 +182,10 @@ impl L2State {
                 let window = policy.unknown_kid_period * policy.unknown_kid_burst;
                 let is_allowed = self.burst.add(now, window) <= policy.unknown_kid_burst
                     || self.steady_rate.add(now, policy.unknown_kid_period) == 1;
-                Reply::Drawn((!is_allowed).then_some(policy.unknown_kid_period))
+                Reply::RetryAfter((!is_allowed).then_some(policy.unknown_kid_period))
             }
-            KeyOp::Gone(nonce) if self.is_leased_to(now, nonce) => return None,
-            KeyOp::Gone(_) => Reply::Gone,
+            KeyOp::AwaitLeaseEnd(nonce) if self.is_leased_to(now, nonce) => return None,
+            KeyOp::AwaitLeaseEnd(_) => Reply::Gone,
             KeyOp::Renew(nonce, ttl, is_awaited) => {
                 let is_holder = self.is_leased_to(now, nonce);
                 if is_holder {

@@ -347,7 +347,7 @@ impl World {
                 self.checker.on_revoke(name, &mark, subject, time);
                 self.track_revocation(run.0, &mark);
                 self.tally.corrected_cutoffs += u64::from(clock_error < 0 && not_before >= time.at);
-                if self.month.is_active && !self.has_log() {
+                if self.month.is_active && !self.has_redis() {
                     // A node without Redis appends each of its revocations to its snapshot at once.
                     self.hosts[run.0].snapshot.push(mark);
                 }

@@ -68,8 +68,7 @@ impl World {
         if statement.name.counter != StatementName::RESTATED || expired_secs == 0 {
             return;
         }
-        let runs_older_version = self.hosts[node].is_older;
-        if runs_older_version {
+        if self.hosts[node].runs_older_version {
             self.excuse(Excuse::OlderVersion);
         } else if expired_secs <= self.expiry_lag(node) {
             self.excuse(Excuse::ExpiryWithWrongClock);

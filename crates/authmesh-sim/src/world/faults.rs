@@ -285,8 +285,8 @@ impl World {
         // revocations are loaded, which that release lacks. `month` is the state of a 30-day scenario.
         let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded_at;
         let is_older = self.month.is_older || starts_older;
-        host.is_older = is_older;
-        host.is_existing = self.month.is_existing && !host.is_older;
+        host.runs_older_version = is_older;
+        host.is_existing = self.month.is_existing && !host.runs_older_version;
         host.coherent_since = None;
         host.wake_at = None;
         host.suspended_until = 0;

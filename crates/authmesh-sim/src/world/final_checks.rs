@@ -40,7 +40,7 @@ impl World {
             let uncommitted = node.machine.uncommitted();
             // A channel is *settled* once the node has caught up with its log.
             let unrepaired =
-                ChannelId::all().find(|id| self.has_log() && node.machine.follower().settled(*id).is_none());
+                ChannelId::all().find(|id| self.has_redis() && node.machine.follower().settled(*id).is_none());
             if !is_member(node) {
                 self.check_removed(n);
                 continue;
@@ -84,7 +84,7 @@ impl World {
                 let (head, value) = (state.head(), state.value(&name, self.elapsed()).cloned());
                 let l1_hit = node.l1_version(now, key).map(|version| (version, "memory"));
                 let l2_hit = match node.judge(now, key, head, value, now.boot) {
-                    L2Lookup::Valid(version) if self.has_log() => Some((version, "L2")),
+                    L2Lookup::Valid(version) if self.has_redis() => Some((version, "L2")),
                     L2Lookup::Valid(_) | L2Lookup::Invalid(_) | L2Lookup::Miss => None,
                 };
                 let stale = l1_hit
@@ -125,7 +125,7 @@ impl World {
                 tables.push((format!("node {n}"), Some(n), newest_cutoffs(&mut marks)));
             }
         }
-        if self.has_log() {
+        if self.has_redis() {
             let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
             let mut marks = states.flat_map(|state| state.marks().map(|mark| (mark.key, mark.not_before)));
             tables.push(("the table".to_owned(), None, newest_cutoffs(&mut marks)));
@@ -165,8 +165,7 @@ impl World {
         gossip.is_some_and(|gossip| members().count() < gossip.expect && members().all(|host| host.joined.is_none()))
     }
 
-    /// Whether the cluster has Redis.
-    pub(super) fn has_log(&self) -> bool {
+    pub(super) fn has_redis(&self) -> bool {
         self.scenario.gossip.as_ref().is_none_or(|gossip| gossip.has_log)
     }
 
@@ -222,7 +221,7 @@ impl World {
         for id in ChannelId::all() {
             let state = self.shards[self.shard_of[id.index()]].state(id);
             let head = state.head().map_or(Digest::EMPTY, |head| head.root);
-            if self.has_log() && head != state.root() {
+            if self.has_redis() && head != state.root() {
                 let message = format!("the head of {id:?} does not have the digest of its table");
                 self.fail("5: digests are equal", vec![Topic::Channel(id)], message);
             }

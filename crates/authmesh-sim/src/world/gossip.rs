@@ -514,7 +514,7 @@ impl World {
         }
         node.leave(now);
         let origin = node.machine.origin();
-        if self.has_log() {
+        if self.has_redis() {
             // Removes the node's registration from Redis. Nothing waits for the response.
             self.send(run, 0, Op::Forget(origin), SECOND);
         }

@@ -81,7 +81,7 @@ impl World {
             let had_time = host
                 .coherent_since
                 .is_some_and(|since| since + PUBLISHED_WITHIN < self.now);
-            had_time && host.max_token_hours >= hours && !host.is_older && !self.has_misleading_clock(node)
+            had_time && host.max_token_hours >= hours && !host.runs_older_version && !self.has_misleading_clock(node)
         });
         if is_due {
             self.wall_time() + MIN_GUARANTEE_SECS
@@ -97,7 +97,7 @@ impl World {
         // The revocation (`mark`) lives for `hours`, and covers the tokens that were issued up to `cutoff`.
         let (hours, cutoff) = lifetimes::hours_of(mark);
         for (_, history) in self.lifetimes.range_mut(hours + 1..) {
-            if history.guaranteed_until <= wall || host.is_older {
+            if history.guaranteed_until <= wall || host.runs_older_version {
                 let excused_until = match host.clock_error.ahead_secs > 0 {
                     true => &mut history.cutoff_ahead,
                     false => &mut history.raised_at,

@@ -2,7 +2,7 @@
 //!
 //! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. An `Excuse` is a documented
 //! limitation that explains a failed check. A *host* is the simulated machine of one node, and has that node's index.
-//! A *window* is a group of planned events. `has_log` says whether the cluster has Redis.
+//! A *window* is a group of planned events.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ impl World {
         if has_restarted || self.has_successor(ended.host) || witnesses.any(|run| self.is_alive(*run)) {
             return None;
         }
-        if !self.has_log() {
+        if !self.has_redis() {
             return Some(if ended.has_left {
                 Excuse::UnheardLeave
             } else {

@@ -56,8 +56,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, run: RunId, job: u64, op: Op, timeout: Nanos) {
-        let has_redis = self.has_log();
-        if !has_redis {
+        if !self.has_redis() {
             return self.run_on_local_log(run, job, &op);
         }
         // The timeout is always delivered. The node ignores it if the response came first.

@@ -127,7 +127,7 @@ impl Tokens {
             *tombstoned_at = Some(Instant::now());
         }
         let clock = &self.0.table.clock;
-        let now = clock.earlier_of_local_and_database(&**self.store()).await?;
+        let now = clock.earlier_of_corrected_and_database(&**self.store()).await?;
         // Selects the rows whose lifetime is over, and those that were revoked or consumed ("ended") long ago.
         let filter = Sweep::Old {
             life_before: now,

@@ -21,7 +21,9 @@ pub fn forms(input: &str) -> Vec<String> {
     for id in [input, &cleaned] {
         let decoded = percent_decode_str(id).decode_utf8().ok();
         for form in [id].into_iter().chain(decoded.as_deref()) {
-            if (1..=limits::REVOKED_VALUE).contains(&form.len()) && !forms.iter().any(|existing| existing == form) {
+            if (1..=limits::MAX_REVOKED_VALUE_BYTES).contains(&form.len())
+                && !forms.iter().any(|existing| existing == form)
+            {
                 forms.push(form.to_owned());
             }
         }

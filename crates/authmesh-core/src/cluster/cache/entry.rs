@@ -19,7 +19,8 @@ const EXACT_HITS: u32 = 16;
 /// The invalidation versions of an entry's name, namespace and tags, from before its source was read.
 pub(crate) type Stamps = SmallVec<[Stamp; 2]>;
 
-/// A hit reads the fields from `state` to `summary.renews`. `repr(C)` keeps them together on few CPU cache lines.
+/// A hit reads the fields from `state` to `summary.holds_provider_responses`. `repr(C)` keeps them together on
+/// few CPU cache lines.
 #[repr(C)]
 pub(crate) struct Entry {
     /// The bookkeeping of L1's store.
@@ -65,7 +66,9 @@ impl Entry {
     /// Whether the entry, its namespace and its tags have not been invalidated since the fill.
     #[inline]
     pub(crate) fn is_current(&self, validity: &Validity) -> bool {
-        validity.versions_for(self.summary.renews).all_current(&self.stamps)
+        validity
+            .versions_for(self.summary.holds_provider_responses)
+            .all_current(&self.stamps)
     }
 
     /// Counts a hit. To avoid contention, a hot entry adds `step` for one in `step` hits on average (R. Morris,
@@ -96,7 +99,7 @@ impl std::fmt::Debug for Entry {
 pub(crate) struct EntrySummary {
     /// Whether the value is refreshed before it expires, so that nodes may hold different valid values. Only the
     /// provider's responses are. They have their own invalidation versions, which this flag also selects.
-    pub(crate) renews: bool,
+    pub(crate) holds_provider_responses: bool,
     /// The keyed digest of the encoded value.
     pub(crate) digest: Digest,
     /// When the source was read, by the wall clock of the filling node.

@@ -7,7 +7,7 @@
 //! to a *slot*, whose version rises with every invalidation. An entry's *stamps* are the versions of its slots from
 //! before its value was loaded. `Body::Drop` is the message that invalidates one entry on every node. A *tag* labels
 //! entries, so that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes
-//! these hashes, and `Node::boot` reads the monotonic clock.
+//! these hashes.
 
 mod caches;
 mod entry;
@@ -64,8 +64,8 @@ pub struct Namespace {
     lifetime: Duration,
     l2: bool,
     when_blind: WhenBlind,
-    /// See [`Namespace::renews`].
-    renews: bool,
+    /// See [`Namespace::holds_provider_responses`].
+    holds_provider_responses: bool,
 }
 
 impl Namespace {
@@ -79,7 +79,7 @@ impl Namespace {
             when_blind: WhenBlind::Serve {
                 at_most: DEFAULT_MAX_BLIND_TIME,
             },
-            renews: false,
+            holds_provider_responses: false,
         }
     }
 
@@ -92,8 +92,8 @@ impl Namespace {
 
     /// Declares that the values are provider responses, which are refreshed before they expire. Nodes may then hold
     /// different valid values, so the consistency check skips them. They stay in L1 if Redis loses writes.
-    pub(crate) fn renews(mut self) -> Self {
-        self.renews = true;
+    pub(crate) fn holds_provider_responses(mut self) -> Self {
+        self.holds_provider_responses = true;
         self
     }
 
@@ -466,7 +466,7 @@ impl CacheState {
     }
 
     fn versions(&self) -> &InvalidationVersions {
-        self.node.validity.versions_for(self.namespace.renews)
+        self.node.validity.versions_for(self.namespace.holds_provider_responses)
     }
 
     fn capture(&self) -> FillCapture {
@@ -489,14 +489,14 @@ impl CacheState {
     /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave an *alias*:
     /// a second L1 key, which is the fast hash of `key`.
     fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
-        let now = self.node.boot();
+        let now = self.node.monotonic_now();
         let digest = self.digester.digest(key);
         self.caches.entries.hit(&digest, |entry| self.serve(entry, now))
     }
 
     /// Returns the value in L1, if it may be served now. With `key`, adds the key's hash as an alias of the entry.
     fn read_l1_by_name(&self, name: &EntryName, key: Option<&[u8]>) -> Option<AnyValue> {
-        let (now, entries) = (self.node.boot(), &self.caches.entries);
+        let (now, entries) = (self.node.monotonic_now(), &self.caches.entries);
         entries.hit(&name.into(), |entry| {
             let value = self.serve(entry, now)?;
             if let Some(key) = key {
@@ -557,7 +557,7 @@ impl CacheState {
             alias: OnceLock::new(),
             value: Arc::clone(&prepared.value),
             stamps: stamps.unwrap_or_default(),
-            until: self.node.boot().plus(prepared.lifetime),
+            until: self.node.monotonic_now().plus(prepared.lifetime),
             bytes: prepared.encoded.len(),
             // What the consistency check between nodes compares.
             summary: self.summarize(name, prepared),

@@ -15,13 +15,13 @@ use crate::base::limits;
 use crate::cluster::node::Node;
 
 impl CacheState {
-    /// Summarizes a value for L1. `renews` says that the namespace refreshes its values before they expire.
+    /// Summarizes a value for L1.
     pub(super) fn summarize(&self, name: &EntryName, prepared: &PreparedValue) -> EntrySummary {
         EntrySummary {
             digest: self.caches.values.digest(name, &prepared.encoded),
             filled_at: prepared.filled_at,
             namespace_tag: self.namespace_tag,
-            renews: self.namespace.renews,
+            holds_provider_responses: self.namespace.holds_provider_responses,
         }
     }
 }

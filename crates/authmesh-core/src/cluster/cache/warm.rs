@@ -198,7 +198,7 @@ pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
 
 fn hottest(node: &Node, caches: &Caches, query: &HotQuestion) -> HotAnswer {
     let max_names = usize::from(query.most);
-    let now = node.boot();
+    let now = node.monotonic_now();
     let mut heap = BinaryHeap::with_capacity(max_names + 1);
     for entry in caches.entries.rows() {
         let is_candidate =

@@ -62,8 +62,7 @@ impl Codec {
         has_same_naming_key
     }
 
-    /// Fills `bytes` with random bytes.
-    pub(crate) fn fill(&self, bytes: &mut [u8]) {
+    pub(crate) fn fill_random(&self, bytes: &mut [u8]) {
         self.entropy.fill(bytes);
     }
 

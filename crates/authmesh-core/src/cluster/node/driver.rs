@@ -156,7 +156,7 @@ impl Driver {
             if let Some(seeds) = port.seeds().filter(|_| is_bootstrapping) {
                 machine.set_seeds(seeds);
             }
-            self.rejection_logger.log_new(node.boot(), &port.counts());
+            self.rejection_logger.log_new(node.monotonic_now(), &port.counts());
         }
         for name in unawaited_statements {
             machine.handle(node.now(), Input::Unawaited(name), &*node);
@@ -249,7 +249,7 @@ impl Driver {
         let node = Arc::clone(&self.node);
         self.spawn(JobResult::Subscribed(None), async move {
             tokio::time::sleep(delay).await;
-            JobResult::Subscribed(call_log(&node, "subscribe", node.ports.bus.subscribe_as(node.origin)).await)
+            JobResult::Subscribed(call_redis(&node, "subscribe", node.ports.bus.subscribe_as(node.origin)).await)
         });
     }
 
@@ -302,7 +302,7 @@ impl Driver {
                 Err(error) => {
                     let (node, topic) = (&self.node, Topic::Notification);
                     node.counters.malformed_bells.add();
-                    if node.reports.admits(node.boot(), topic, "malformed", 1) {
+                    if node.reports.admits(node.monotonic_now(), topic, "malformed", 1) {
                         tracing::warn!(target: "authmesh::node::driver", %error, "ignoring a pub/sub message that is not a log entry of this version");
                     }
                     Input::Disconnected
@@ -375,17 +375,17 @@ fn repair_span(step: &'static str, channel: ChannelId) -> Span {
     )
 }
 
-/// As [`try_call_log`], for callers that do not need the error.
-pub(super) async fn call_log<T>(
+/// As [`try_call_redis`], for callers that do not need the error.
+pub(super) async fn call_redis<T>(
     node: &Node,
     operation: &'static str,
     call: BoxFuture<'_, Result<T, PortError>>,
 ) -> Option<T> {
-    try_call_log(node, operation, call).await.ok()
+    try_call_redis(node, operation, call).await.ok()
 }
 
 /// Calls Redis with a timeout, and records it for logs, metrics and traces.
-async fn try_call_log<T>(
+async fn try_call_redis<T>(
     node: &Node,
     operation: &'static str,
     call: BoxFuture<'_, Result<T, PortError>>,
@@ -405,7 +405,8 @@ async fn try_call_log<T>(
     if let Some(error) = &error {
         tracing::debug!(target: "authmesh::node::jobs", %error, what = operation, "a port call failed");
     }
-    node.reports.record_call(node.boot(), operation, error.as_deref());
+    node.reports
+        .record_call(node.monotonic_now(), operation, error.as_deref());
     let (value, error_code) = split_result(result);
     node.record_call_end(Timing::Log, operation, timer, error_code, &span);
     value.ok_or_else(|| error.unwrap_or_default())
@@ -423,12 +424,12 @@ async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
         Call::Commit { statement, announced } => commit(node, &statement, announced).await,
         Call::Purge(channel, elements) => {
             let purge = node.ports.log.purge(channel, elements);
-            call_log(node, "purge", purge).await.map(|()| Answer::Done)
+            call_redis(node, "purge", purge).await.map(|()| Answer::Done)
         }
         Call::StartEpoch(channel, expected) => {
             let (epoch, nonce) = (Epoch(node.random()), Nonce(node.random()));
             let start = node.ports.log.mint(channel, expected, epoch, nonce);
-            let started = call_log(node, "mint", start).await?;
+            let started = call_redis(node, "mint", start).await?;
             // Warn once, not for each channel.
             if started && expected.is_none() && channel.index() == 0 {
                 warn_of_new_cluster(node);
@@ -437,14 +438,14 @@ async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
         }
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
-            let registry = call_log(node, "list", node.ports.members.list_current()).await?;
+            let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
             let members = node.open_members(&registry.members);
             let server = registry.server;
             Some(Answer::Members(Members { server, ..members }))
         }
         Call::Forget(member) => {
             let forget = node.ports.members.forget(member.0.to_vec());
-            call_log(node, "forget", forget).await.map(|()| Answer::Done)
+            call_redis(node, "forget", forget).await.map(|()| Answer::Done)
         }
     }
 }
@@ -465,7 +466,7 @@ fn warn_of_new_cluster(node: &Node) {
 
 /// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
 async fn read_heads(node: &Node) -> Option<Answer> {
-    let (mut has_response, sent_at) = (false, node.boot());
+    let (mut has_response, sent_at) = (false, node.monotonic_now());
     let call = async {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
         let (heads, registered) = tokio::join!(node.ports.log.heads(), registered);
@@ -477,7 +478,7 @@ async fn read_heads(node: &Node) -> Option<Answer> {
         *node.ports.log_error.lock() = result.as_ref().err().map(ToString::to_string);
         result
     };
-    let heads = call_log(node, HEADS_CALL, Box::pin(call)).await;
+    let heads = call_redis(node, HEADS_CALL, Box::pin(call)).await;
     if heads.is_some() {
         node.ports.record_log_response(sent_at);
     }
@@ -485,7 +486,7 @@ async fn read_heads(node: &Node) -> Option<Answer> {
 }
 
 async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
-    let slice = call_log(node, "read", node.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
+    let slice = call_redis(node, "read", node.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
     let entries = slice.entries.into_iter().filter(|entry| entry.channel == channel);
     Some(Slice {
         head: slice.head,
@@ -520,7 +521,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
             Err(error) => Err(error),
         }
     };
-    match try_call_log(node, "commit", Box::pin(call)).await {
+    match try_call_redis(node, "commit", Box::pin(call)).await {
         Ok(answer) => {
             node.reports.record_commit_success(statement.name);
             Some(answer)
@@ -528,7 +529,8 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
         Err(error) => {
             // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
             if !announced && node.log_error().is_none() {
-                node.reports.record_commit_failure(node.boot(), statement.name, error);
+                node.reports
+                    .record_commit_failure(node.monotonic_now(), statement.name, error);
             }
             None
         }
@@ -555,18 +557,18 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
         .codec
         .sealer()
         .seal(Kind::Member, &context, node.codec.nonce(), &wire::encode(&record));
-    let sent_at = node.boot();
+    let sent_at = node.monotonic_now();
     let call = node.ports.members.register(node.origin.0.to_vec(), sealed);
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(Ok((time, was_registered))) => {
-            node.reports.record_call(node.boot(), "register", None);
+            node.reports.record_call(node.monotonic_now(), "register", None);
             node.compare_clocks(time, sent_at);
             Some(Answer::Registered(was_registered))
         }
         Ok(Err(error)) => {
             tracing::debug!(target: "authmesh::node::members", %error, "this node could not register");
             node.reports
-                .record_call(node.boot(), "register", Some(&error.to_string()));
+                .record_call(node.monotonic_now(), "register", Some(&error.to_string()));
             None
         }
         Err(_) => None,
@@ -576,7 +578,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
 /// Reads and decrypts a table. `None`: it could not be read, or has revocations that only other nodes can decrypt.
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
     // `proves`: the table came from a writable primary, so it is known to be current.
-    let (table, proves) = call_log(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
+    let (table, proves) = call_redis(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
     let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
     // Redis has lost this table. Joining nodes must wait until this node has written its revocations back.
     if will_restore_table && !node.awaits_cluster() {
@@ -584,7 +586,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     }
     let report_unreadable = |event| {
         node.counters.unopened.add();
-        node.reports.record_event(node.boot(), event, channel);
+        node.reports.record_event(node.monotonic_now(), event, channel);
     };
     // `root` is the XOR (`toggled`) of all digests, to compare with the head. The table's parts are *buckets*. Redis
     // omits those whose digests are the `same` as this node's.
@@ -664,7 +666,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     node.on_table_read(channel, &other_keys);
     if !is_complete && known_digests.is_none() {
         node.reports
-            .record_event(node.boot(), ChannelEvent::Incomplete, channel);
+            .record_event(node.monotonic_now(), ChannelEvent::Incomplete, channel);
     }
     Some(Table {
         head: table.head,
@@ -723,7 +725,11 @@ impl Driver {
 
     fn report_log(&mut self, event: follower::Event) {
         let counters = &self.node.counters;
-        let record_event = |event, channel| self.node.reports.record_event(self.node.boot(), event, channel);
+        let record_event = |event, channel| {
+            self.node
+                .reports
+                .record_event(self.node.monotonic_now(), event, channel)
+        };
         match event {
             follower::Event::Suspect(channel) => {
                 counters.suspects.add();
@@ -827,7 +833,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
 /// Logs changes of the node's coherence, failing commits and pending reports, until the node shuts down.
 pub(crate) async fn keep_reporting(node: Arc<Node>) {
     let mut changes = node.validity.wakes.coherence();
-    let mut watch = CoherenceWatch::new(node.boot());
+    let mut watch = CoherenceWatch::new(node.monotonic_now());
     let mut commit_outage = Outage::default();
     loop {
         tokio::select! {
@@ -836,7 +842,7 @@ pub(crate) async fn keep_reporting(node: Arc<Node>) {
             _ = changes.changed() => {}
             () = tokio::time::sleep(REPORT_PERIOD) => {}
         }
-        let now = node.boot();
+        let now = node.monotonic_now();
         report_commits(&node, &mut commit_outage);
         let blind_since = match node.coherence_at(now) {
             Coherence::Coherent => None,
@@ -854,13 +860,13 @@ pub(crate) async fn keep_reporting(node: Arc<Node>) {
         node.reports.write(now, is_shutdown);
     }
     let is_shutdown = true;
-    node.reports.write(node.boot(), is_shutdown);
+    node.reports.write(node.monotonic_now(), is_shutdown);
 }
 
 /// Logs when commits begin to fail, and when that ends.
 fn report_commits(node: &Node, outage: &mut Outage) {
     if let Some(failure) = node.commit_failure() {
-        if outage.failed(node.boot(), &failure.error).is_some() {
+        if outage.failed(node.monotonic_now(), &failure.error).is_some() {
             tracing::error!(
                 target: "authmesh::reports::commits",
                 error = failure.error.as_str(),
@@ -868,14 +874,17 @@ fn report_commits(node: &Node, outage: &mut Outage) {
             );
         }
     } else if node.log_error().is_none()
-        && let Some(duration) = outage.succeeded(node.boot())
+        && let Some(duration) = outage.succeeded(node.monotonic_now())
     {
         tracing::info!(target: "authmesh::reports::commits", seconds = duration.as_secs(), "commits to Redis no longer fail");
     }
 }
 
 fn blind_cause(node: &Node) -> BlindCause {
-    let mut causes: Vec<String> = node.trouble(node.reports.call_error(node.boot())).into_iter().collect();
+    let mut causes: Vec<String> = node
+        .trouble(node.reports.call_error(node.monotonic_now()))
+        .into_iter()
+        .collect();
     if let Some(gossip) = node.gossip_health() {
         if gossip.forgotten {
             causes = vec!["the other nodes have removed this node from the cluster: restart it".to_owned()];

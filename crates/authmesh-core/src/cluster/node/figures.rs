@@ -1,5 +1,5 @@
 //! Statistics for operators ([`Figures`]). Each node publishes its own every 10 s, and can read those of the others.
-//! An *origin* is the ID of a node's process, `boot()` is the monotonic clock, and to *seal* is to encrypt.
+//! An *origin* is the ID of a node's process, and to *seal* is to encrypt.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -20,13 +20,13 @@ const INTERVALS_PER_MINUTE: usize = 6;
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
-    let mut history = VecDeque::from([(node.boot(), node.counters.read())]);
+    let mut history = VecDeque::from([(node.monotonic_now(), node.counters.read())]);
     loop {
         tokio::select! {
             () = node.tasks.shutdown.cancelled() => return,
             () = tokio::time::sleep(PUBLISH_INTERVAL) => {}
         }
-        let (now, counts) = (node.boot(), node.counters.read());
+        let (now, counts) = (node.monotonic_now(), node.counters.read());
         if let Some((old_time, old_counts)) = history.front() {
             let minutes = now.since(*old_time).as_secs_f64().max(1.0) / 60.0;
             let rate =
@@ -51,7 +51,7 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
 
 impl Node {
     fn own_figures(&self) -> Figures {
-        let now = self.boot();
+        let now = self.monotonic_now();
         let lease_end = self.validity.coherent_until();
         Figures {
             coherent: self.coherence_at(now).is_coherent(),

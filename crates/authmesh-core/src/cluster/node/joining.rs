@@ -2,7 +2,7 @@
 //!
 //! Such a Redis has only some of the revocations, and nothing in it shows that. So a writer announces its writing in
 //! the statistics (*figures*) that each node publishes in Redis. A node that joins without gossip takes no lease until
-//! all writers have finished. `Node::boot` reads the monotonic clock.
+//! all writers have finished.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -39,8 +39,7 @@ pub(crate) struct JoinState {
 }
 
 impl JoinState {
-    /// Records that revocations were loaded from the snapshot.
-    pub(crate) fn restored(&self) {
+    pub(crate) fn record_snapshot_loaded(&self) {
         self.has_snapshot.store(true, Ordering::Release);
     }
 
@@ -97,7 +96,7 @@ async fn wait_for_writers(node: Arc<Node>) {
         }
         // Accept only a lease that begins from now on, because only its read of the logs includes the last writes.
         let min_end = if has_waited {
-            node.boot().plus(node.lease).as_nanos()
+            node.monotonic_now().plus(node.lease).as_nanos()
         } else {
             0
         };
@@ -113,7 +112,7 @@ async fn wait_for_writers(node: Arc<Node>) {
 
 /// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed.
 async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec<u8>, Moment)>) -> bool {
-    let now = node.boot();
+    let now = node.monotonic_now();
     let writers = node.published_stats().await.into_iter();
     let own_id = node.origin.0;
     let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != own_id);
@@ -147,8 +146,8 @@ async fn end_announcements(node: Arc<Node>) {
     let announcements = async {
         loop {
             node.joining.began_to_write.notified().await;
-            let began = node.boot();
-            while node.boot().since(began) < MAX_ANNOUNCEMENT_TIME {
+            let began = node.monotonic_now();
+            while node.monotonic_now().since(began) < MAX_ANNOUNCEMENT_TIME {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 // The *follower* reads the logs, and its repair writes the revocations that Redis lacks.
                 if !node.machine().follower().is_repairing() {

@@ -1,6 +1,6 @@
 //! Lists and removes the members of the cluster, as Redis and gossip know them. An *origin* is the random ID of one run
 //! of a node. A node's *view* is the set of members that it knows through gossip. Each node's *registration* is an
-//! encrypted (*sealed*) record in Redis, and its *figures* are its published statistics. `boot` is the monotonic clock.
+//! encrypted (*sealed*) record in Redis, and its *figures* are its published statistics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Node {
     /// Records the time that Redis reported for a request sent at `sent_at`. Logs changes of the clock skew.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
         // Skip without Redis, where both clocks are this host's, or if the host was suspended and the response is old.
-        if !self.ports.has_log || self.boot().since(sent_at) > 2 * CALL_TIMEOUT {
+        if !self.ports.has_log || self.monotonic_now().since(sent_at) > 2 * CALL_TIMEOUT {
             return;
         }
         // `record` returns the offset only if the clocks have begun to differ, or agree again.
@@ -119,7 +119,7 @@ impl Node {
     /// All members that Redis or gossip knows, ordered by name.
     pub(crate) async fn list_members(&self) -> Result<Vec<Member>, PortError> {
         let mut members: BTreeMap<Origin, Member> = BTreeMap::new();
-        let sent_at = self.boot();
+        let sent_at = self.monotonic_now();
         match (self.ports.members.list().await, self.gossip()) {
             (Ok(entries), _) => {
                 let registrations = self.open_members(&entries);
@@ -183,7 +183,7 @@ impl Node {
         let (Some(port), Some(gossip)) = (self.gossip(), machine.gossip()) else {
             return;
         };
-        let now = self.boot();
+        let now = self.monotonic_now();
         let waited_for: Vec<Origin> = gossip.waits_for().map(|peer| peer.origin).collect();
         let this_peer = Peer {
             origin: self.origin,

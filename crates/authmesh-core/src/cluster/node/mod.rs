@@ -15,11 +15,11 @@ mod gossip;
 mod joining;
 mod members;
 mod ports;
+mod revocable;
 mod rotation;
 mod shared_clock;
 mod startup;
 mod statements;
-mod voided;
 mod wakes;
 mod write_queue;
 
@@ -60,10 +60,10 @@ pub(crate) use joining::start_join_tasks;
 pub use members::Member;
 use ports::split_result;
 pub(crate) use ports::{Adapters, Ports};
+pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
 pub(crate) use startup::SnapshotState;
 pub(crate) use statements::{COMMIT_WAIT, Deduplication, Ticket, WriteGuard};
-pub(crate) use voided::{Revocable, other_spelling};
 use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
 
@@ -221,7 +221,7 @@ impl Node {
     }
 
     /// The monotonic (boot-time) clock, which keeps counting while the machine is suspended.
-    pub(crate) fn boot(&self) -> Moment {
+    pub(crate) fn monotonic_now(&self) -> Moment {
         self.ports.clock.boot()
     }
 
@@ -340,7 +340,7 @@ impl Node {
 
     /// Why commits keep failing while reads work. If reads fail too, [`Node::log_error`] has the cause.
     pub(crate) fn commit_failure(&self) -> Option<CommitFailure> {
-        let failure = self.reports.commit_failure(self.boot());
+        let failure = self.reports.commit_failure(self.monotonic_now());
         failure.filter(|_| self.log_error().is_none())
     }
 
@@ -376,7 +376,7 @@ impl Node {
         if result.is_err() && self.ports.has_log {
             self.ports
                 .l2_timed_out_at
-                .store(self.boot().as_nanos(), Ordering::Relaxed);
+                .store(self.monotonic_now().as_nanos(), Ordering::Relaxed);
         }
         let (value, error) = split_result(result);
         self.record_call_end(Timing::L2, operation, timer, error, &span);
@@ -570,11 +570,11 @@ impl Node {
     }
 
     pub(crate) fn coherence(&self) -> Coherence {
-        self.coherence_at(self.boot())
+        self.coherence_at(self.monotonic_now())
     }
 
     pub(crate) fn blind_for(&self) -> Duration {
-        let now = self.boot();
+        let now = self.monotonic_now();
         match self.coherence_at(now) {
             Coherence::Coherent => Duration::ZERO,
             Coherence::Blind(duration) => duration,
@@ -654,11 +654,15 @@ impl SharedState for Node {
                 validity.data_versions.bump_channel(channel);
             }
             Invalidation::LostTag(tag) => {
-                validity.lost_at.store(self.boot().as_nanos(), Ordering::Release);
+                validity
+                    .lost_at
+                    .store(self.monotonic_now().as_nanos(), Ordering::Release);
                 validity.data_versions.bump(tag.slot());
             }
             Invalidation::LostChannel(channel) => {
-                validity.lost_at.store(self.boot().as_nanos(), Ordering::Release);
+                validity
+                    .lost_at
+                    .store(self.monotonic_now().as_nanos(), Ordering::Release);
                 validity.data_versions.bump_channel(channel);
             }
         }

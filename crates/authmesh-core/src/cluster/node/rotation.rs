@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use super::Node;
 use super::codec::UnreadableMark;
-use super::driver::call_log;
+use super::driver::call_redis;
 use crate::ports::StoredMark;
 
 /// Twice the 16 keys that a ring can have.
@@ -196,7 +196,7 @@ fn pause_after(table_len: usize, audit_period: Duration) -> Duration {
 /// a call failed or an element has to be retried later.
 async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     // `load_unproven` also reads from a Redis that currently rejects writes.
-    let (table, _) = call_log(node, "load", node.ports.log.load_unproven(channel, None)).await?;
+    let (table, _) = call_redis(node, "load", node.ports.log.load_unproven(channel, None)).await?;
     let table_len = table.marks.len();
     let current_key = node.codec.sealer().key_ids().next();
     let mut outdated = table.marks;
@@ -218,7 +218,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
         let elements: Vec<(StoredMark, Vec<u8>)> = elements.collect();
         if !elements.is_empty() {
             count += elements.len();
-            call_log(node, "reseal", node.ports.log.reseal(channel, elements)).await?;
+            call_redis(node, "reseal", node.ports.log.reseal(channel, elements)).await?;
         }
         outdated = rest;
     }

@@ -104,7 +104,7 @@ impl Snapshot {
             Ok(true) => {
                 if count > 0 {
                     // Lets the node serve before it is coherent.
-                    node.joining.restored();
+                    node.joining.record_snapshot_loaded();
                 }
                 tracing::info!(target: "authmesh::snapshot", marks = count, "read the revocation snapshot");
                 SnapshotState::Complete { is_empty: count == 0 }

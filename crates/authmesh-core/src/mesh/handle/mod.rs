@@ -488,7 +488,7 @@ impl AuthMesh {
     #[must_use]
     pub fn may_log(&self, topic: Topic, reason: &'static str, each_minute: u32) -> bool {
         let node = self.node();
-        node.reports.admits(node.boot(), topic, reason, each_minute)
+        node.reports.admits(node.monotonic_now(), topic, reason, each_minute)
     }
 
     /// Begins the shutdown: [`Answer::revoked`](crate::Answer::revoked) resolves with

@@ -182,7 +182,7 @@ fn register_issuers(meter: &Meter, shared: &Arc<VerifierState>) {
                 let Some(shared) = shared.upgrade() else { return };
                 let node = &shared.node;
                 for issuer in shared.all_issuers().filter(|issuer| !issuer.on_trial()) {
-                    if let Some(value) = read(&issuer.status(node.boot())) {
+                    if let Some(value) = read(&issuer.status(node.monotonic_now())) {
                         let labels = [
                             KeyValue::new("node", node.name.clone()),
                             KeyValue::new("issuer", issuer.url.to_string()),

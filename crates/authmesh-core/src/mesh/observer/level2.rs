@@ -31,9 +31,9 @@ enum Comparison {
     Different(ValueSummary),
 }
 
-/// Whether an entry has neither expired, by the monotonic clock (`boot`), nor been invalidated.
+/// Whether an entry has neither expired nor been invalidated.
 pub(super) fn is_served(node: &Node, entry: &Entry) -> bool {
-    node.boot() < entry.until && entry.is_current(&node.validity)
+    node.monotonic_now() < entry.until && entry.is_current(&node.validity)
 }
 
 /// Whether L1 still has this very entry, and would serve it.
@@ -75,7 +75,7 @@ pub(super) async fn compare(
 }
 
 /// Compares the mismatches again, and keeps only those that still differ.
-pub(super) async fn recheck(shared: &Arc<VerifierState>, suspects: &mut Vec<L2Mismatch>) {
+pub(super) async fn confirm_suspects(shared: &Arc<VerifierState>, suspects: &mut Vec<L2Mismatch>) {
     let suspected = std::mem::take(suspects);
     let entries = suspected.into_iter().map(|suspect| (suspect.name, suspect.entry));
     for (name, entry, comparison) in compare_entries(shared, entries.collect()).await {

@@ -1,8 +1,8 @@
 //! Compares this node with other nodes (members), for the consistency check. Revocations (*marks*) are compared by
 //! digests: first one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an
 //! *element*). Cached values are compared by digests too, for a `sample` of the L1 entries by their hashed keys
-//! (*names*). A difference may be a message in flight, so it is only a *suspect* until [`recheck`] finds it again.
-//! That function is unrelated to the recheck of tokens. `Checked` counts what the check has compared.
+//! (*names*). A difference may be a message in flight, so it is only a *suspect* until [`confirm_suspects`] finds it
+//! again. `Checked` counts what the check has compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -168,7 +168,7 @@ async fn ask(node: &Node, peer: &GossipPeer, question: &Question) -> Option<Repl
     }
 }
 
-pub(super) async fn recheck(shared: &VerifierState, suspects: &mut Vec<PeerMismatch>) {
+pub(super) async fn confirm_suspects(shared: &VerifierState, suspects: &mut Vec<PeerMismatch>) {
     let mut by_peer: BTreeMap<GossipPeer, Vec<Difference>> = BTreeMap::new();
     for PeerMismatch { peer, difference } in suspects.drain(..) {
         by_peer.entry(peer).or_default().push(difference);

@@ -60,7 +60,7 @@ impl Suspects {
         }
     }
 
-    async fn recheck(&mut self, shared: &Arc<VerifierState>) {
+    async fn confirm_suspects(&mut self, shared: &Arc<VerifierState>) {
         let node = &shared.node;
         self.in_l1.retain(|suspect| suspect.is_still_served(shared));
         if !node.coherence().is_coherent() {
@@ -71,9 +71,9 @@ impl Suspects {
             };
             return;
         }
-        level2::recheck(shared, &mut self.in_l2).await;
-        table::recheck(node, &mut self.in_table).await;
-        peers::recheck(shared, &mut self.at_peers).await;
+        level2::confirm_suspects(shared, &mut self.in_l2).await;
+        table::confirm_suspects(node, &mut self.in_table).await;
+        peers::confirm_suspects(shared, &mut self.at_peers).await;
     }
 }
 
@@ -100,7 +100,7 @@ impl Observer {
         let (compared_at, mut findings) = (Instant::now(), Vec::new());
         while suspects.len() > 0 {
             tokio::time::sleep((observation.settle / CHECKS_PER_SETTLE_TIME).max(MAX_COUNTER_DELAY)).await;
-            suspects.recheck(shared).await;
+            suspects.confirm_suspects(shared).await;
             suspects.collect_lasting(node, compared_at.elapsed(), observation.settle, &mut findings);
         }
         self.log(&findings);

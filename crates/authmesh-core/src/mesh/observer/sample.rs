@@ -21,8 +21,12 @@ pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
     let seeds = [(); 2].map(|()| u64::from_le_bytes(shared.node.random()));
     let shared = Arc::clone(shared);
     let task = tokio::task::spawn_blocking(move || {
-        // Skip entries that are refreshed before they expire (`renews`): nodes may hold different valid values.
-        let entries = shared.caches.entries.rows().filter(|entry| !entry.summary.renews);
+        // Skip provider responses, which are refreshed before they expire: nodes may hold different valid values.
+        let entries = shared
+            .caches
+            .entries
+            .rows()
+            .filter(|entry| !entry.summary.holds_provider_responses);
         Sample {
             verdicts: reservoir(size, seeds[0], shared.verdicts.rows()),
             entries: reservoir(size, seeds[1], entries.map(|entry| (entry.name, entry))),

@@ -1,5 +1,6 @@
 //! Compares this node's revocations with the table in Redis, for the consistency check. A *mark* is a revocation.
-//! A difference is only a *suspect* until [`recheck`] finds it again, because an update may still be on its way.
+//! A difference is only a *suspect* until [`confirm_suspects`] finds it again, because an update may still be
+//! on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,7 +86,7 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
 }
 
 /// Compares again, and keeps only the suspects that still differ.
-pub(super) async fn recheck(node: &Arc<Node>, suspects: &mut Vec<TableMismatch>) {
+pub(super) async fn confirm_suspects(node: &Arc<Node>, suspects: &mut Vec<TableMismatch>) {
     let mut by_channel: BTreeMap<ChannelId, BTreeSet<Option<MissingRevocation>>> = BTreeMap::new();
     for suspect in suspects.drain(..) {
         let missing = suspect.missing.map(|(missing, _)| missing);

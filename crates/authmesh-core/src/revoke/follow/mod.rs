@@ -4,7 +4,7 @@
 //! complete. The node reads its lease before the revocations and sends it after them, so a follower with a lease
 //! rejects every token that this node rejects. The stream sends the whole table first, and then the *feed*, the node's
 //! list of newly applied revocations (*marks*). A *cursor* lets a follower resume later. It encodes a *checkpoint*: the
-//! digest (*root*) of each channel of the table at one moment. `Node::boot` reads the monotonic clock.
+//! digest (*root*) of each channel of the table at one moment.
 
 mod cursor;
 mod keys;
@@ -84,7 +84,7 @@ impl Follower {
         if !node.has_revocations() || node.tasks.stopping.is_cancelled() {
             return None;
         }
-        let received_at = node.boot();
+        let received_at = node.monotonic_now();
         // Subscribe first, because the feed only keeps revocations while it has subscribers.
         let feed_changes = node.feed.subscribe();
         let random = f64::from(u16::from_be_bytes(node.random())) / f64::from(u16::MAX);
@@ -176,7 +176,7 @@ impl Follower {
         let (lease, checkpoint) = self.lease.take()?;
         self.lease_due = Instant::now() + LEASE_INTERVAL;
         self.has_ended = Instant::now() >= self.ends_at;
-        let now = node.boot();
+        let now = node.monotonic_now();
         let is_blind = lease <= now;
         self.blind_since = is_blind.then(|| self.blind_since.unwrap_or_else(Instant::now));
         let until = if is_blind {

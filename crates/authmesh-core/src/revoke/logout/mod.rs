@@ -53,7 +53,7 @@ impl Revoker {
                 }
                 // Rate-limited, because anyone who can reach the endpoint can cause these log lines.
                 let reports = &node.reports;
-                if reports.admits(node.boot(), Topic::Logout, code, MAX_LOGGED_PER_MINUTE) {
+                if reports.admits(node.monotonic_now(), Topic::Logout, code, MAX_LOGGED_PER_MINUTE) {
                     tracing::info!(target: "authmesh::audit", code, why = error.to_string(), "a logout token was rejected");
                 }
             }
@@ -107,7 +107,7 @@ impl Revoker {
             ),
             (false, _) => return,
         };
-        if node.reports.admits(node.boot(), Topic::Logout, reason, 1) {
+        if node.reports.admits(node.monotonic_now(), Topic::Logout, reason, 1) {
             tracing::warn!(target: "authmesh::audit", issuer = &*issuer.url, "{message}");
         }
     }

@@ -112,10 +112,10 @@ fn rs256_is_accepted_unless_algorithms_are_set() {
 fn a_token_must_name_a_session_or_a_subject() {
     assert_eq!(refused(json!({ "sid": null, "sub": null })), LogoutError::NobodyNamed);
     for name in ["sid", "sub"] {
-        for value in elements(json!(["", 7, ["s1"], "x".repeat(limits::REVOKED_VALUE + 1)])) {
+        for value in elements(json!(["", 7, ["s1"], "x".repeat(limits::MAX_REVOKED_VALUE_BYTES + 1)])) {
             assert_eq!(refused(json!({ name: value })), invalid(name));
         }
-        assert!(checked(json!({ name: "x".repeat(limits::REVOKED_VALUE) })).is_ok());
+        assert!(checked(json!({ name: "x".repeat(limits::MAX_REVOKED_VALUE_BYTES) })).is_ok());
     }
 }
 

@@ -103,7 +103,9 @@ fn check_times(
 
 fn read_id(claims: &Map<String, Value>, name: &'static str) -> Result<Option<Box<str>>, VerifyError> {
     match claims::text(claims, name)? {
-        Some(text) if text.is_empty() || text.len() > limits::REVOKED_VALUE => Err(VerifyError::InvalidClaim(name)),
+        Some(text) if text.is_empty() || text.len() > limits::MAX_REVOKED_VALUE_BYTES => {
+            Err(VerifyError::InvalidClaim(name))
+        }
         text => Ok(text),
     }
 }

@@ -20,7 +20,7 @@ const PORTION_TIME: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 const MIN_PORTION: usize = 32;
 const FIRST_PORTION: usize = 64;
-pub(super) const MAX_PORTION: usize = 512;
+pub(super) const MAX_BATCH_SIZE: usize = 512;
 /// A portion waits until it fits within this many uncommitted statements. Other callers may queue up to 8,192.
 pub(super) const MAX_UNCOMMITTED: usize = 1024;
 /// How long to wait for room in the queue, or for the commit of a portion.
@@ -54,10 +54,10 @@ impl Pace {
         if count >= self.size {
             let nanos = commit_time.as_nanos().max(1);
             let ideal_size = PORTION_TIME.as_nanos().saturating_mul(count as u128) / nanos;
-            let ideal_size = usize::try_from(ideal_size).unwrap_or(MAX_PORTION);
+            let ideal_size = usize::try_from(ideal_size).unwrap_or(MAX_BATCH_SIZE);
             self.size = ideal_size
                 .clamp(self.size / 2, self.size * 2)
-                .clamp(MIN_PORTION, MAX_PORTION);
+                .clamp(MIN_PORTION, MAX_BATCH_SIZE);
         }
         let rate_limit_wait = per_second.map(|limit| Duration::from_secs(count as u64) / limit);
         let pause_end = Instant::now() + commit_time.min(MAX_PAUSE);
@@ -244,7 +244,7 @@ where
                     return Err(BatchError { at: at_index, error });
                 }
             }
-            if statements >= MAX_PORTION {
+            if statements >= MAX_BATCH_SIZE {
                 break;
             }
         }
@@ -358,6 +358,6 @@ mod tests {
         for _ in 0..9 {
             after(0, None);
         }
-        assert_eq!(after(1, None).0, MAX_PORTION);
+        assert_eq!(after(1, None).0, MAX_BATCH_SIZE);
     }
 }

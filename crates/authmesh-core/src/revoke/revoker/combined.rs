@@ -42,7 +42,7 @@ impl Claim {
     }
 
     pub(super) fn resolve(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
-        if self.value.is_empty() || self.value.len() > limits::REVOKED_VALUE {
+        if self.value.is_empty() || self.value.len() > limits::MAX_REVOKED_VALUE_BYTES {
             return Err(RevokeError::BadValue("the value of a claim must have 1 to 1,024 bytes"));
         }
         let pointer = self.pointer(revoker)?;

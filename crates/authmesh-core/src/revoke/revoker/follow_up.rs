@@ -16,7 +16,7 @@ use authmesh_proto::time::{Now, Unix};
 use tokio::time::{Instant, sleep};
 
 use super::MarkId;
-use super::bulk::{MAX_PORTION, MAX_UNCOMMITTED};
+use super::bulk::{MAX_BATCH_SIZE, MAX_UNCOMMITTED};
 use crate::base::error::RevokeError;
 use crate::cluster::node::Node;
 
@@ -136,7 +136,7 @@ fn build_follow_up(table: &Revocations, reminder: &Mark) -> Option<Mark> {
 }
 
 fn submit(node: &Node, follow_ups: &[Mark]) -> Result<(), RevokeError> {
-    for batch in follow_ups.chunks(MAX_PORTION) {
+    for batch in follow_ups.chunks(MAX_BATCH_SIZE) {
         node.submit_within(batch.iter().cloned().map(Body::Mark).collect(), MAX_UNCOMMITTED)?;
         for mark in batch {
             tracing::info!(

@@ -43,7 +43,7 @@ pub(super) fn submit(
         let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
         let reports = &node.reports;
         // `admits` rate-limits the log line.
-        if has_spellings && reports.admits(node.boot(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
+        if has_spellings && reports.admits(node.monotonic_now(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
             tracing::warn!(
                 target: "authmesh::revoke", forms,
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"

@@ -427,7 +427,7 @@ impl Target {
         match &self.0 {
             TargetKind::Scope(kind, issuer, value) | TargetKind::AnyForm(kind, issuer, value) => {
                 let audit_id = Some(value.clone()).filter(|value| !value.is_empty());
-                if (value.is_empty() && *kind != ScopeKind::Issuer) || value.len() > limits::REVOKED_VALUE {
+                if (value.is_empty() && *kind != ScopeKind::Issuer) || value.len() > limits::MAX_REVOKED_VALUE_BYTES {
                     return Err(BAD_LENGTH);
                 }
                 Scope::new(revoker, *kind, issuer.clone(), value.as_bytes(), audit_id)

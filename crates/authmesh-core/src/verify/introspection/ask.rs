@@ -1,6 +1,6 @@
 //! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache. An
 //! `Upstream` is the provider with its caches and limits, and an *answer* is its response about an active token. The
-//! `gate` is the concurrency limit and circuit breaker. `now.boot` and `node.boot()` are the monotonic clock.
+//! `gate` is the concurrency limit and circuit breaker. `now.boot` is the monotonic clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -162,7 +162,7 @@ impl Upstream {
     }
 
     fn log_outage(&self, node: &Node, error: &UpstreamError) {
-        let should_log = self.outage.lock().failed(node.boot(), &error.what);
+        let should_log = self.outage.lock().failed(node.monotonic_now(), &error.what);
         if let Some(suppressed) = should_log {
             let suppressed = Some(suppressed).filter(|suppressed| *suppressed > 0);
             let effect = match self.is_for_rechecks {
@@ -227,7 +227,7 @@ impl Upstream {
             Ok(answer) => {
                 permit.succeeded();
                 *self.last_error.lock() = None;
-                if let Some(outage) = self.outage.lock().succeeded(node.boot()) {
+                if let Some(outage) = self.outage.lock().succeeded(node.monotonic_now()) {
                     tracing::info!(
                         target: "authmesh::upstream::ask",
                         issuer = self.issuer(),
@@ -246,7 +246,7 @@ impl Upstream {
             }
             Err(error) => {
                 let jitter = u32::from_ne_bytes(node.random());
-                permit.failed(&error, node.boot(), jitter);
+                permit.failed(&error, node.monotonic_now(), jitter);
                 node.counters.upstream_failed.add();
                 tracing::debug!(target: "authmesh::upstream::ask", issuer = self.issuer(), %error, "no usable response to a token check");
                 // A single failure is not an outage.
@@ -302,7 +302,9 @@ impl ProviderRequest {
         }
         // The negative cache stores the key's invalidation version, so that a later invalidation also ends this entry.
         let version = self.node.validity.versions.capture(self.name.slot());
-        self.upstream.inactive.add(self.name, self.node.boot(), version);
+        self.upstream
+            .inactive
+            .add(self.name, self.node.monotonic_now(), version);
     }
 }
 
@@ -321,7 +323,7 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
 
     async fn admit(&mut self) -> Result<CallPermit, ProviderError> {
         let node = &self.node;
-        let permit = self.upstream.gate.enter(self.is_known, || node.boot());
+        let permit = self.upstream.gate.enter(self.is_known, || node.monotonic_now());
         // The callers give up after `hard_timeout`.
         let permit = tokio::time::timeout(self.upstream.rules.hard_timeout, permit).await;
         let rejection = match permit.unwrap_or(Err(GateError::Full)) {

@@ -53,7 +53,7 @@ impl InactiveStreak {
 
 impl Upstream {
     pub(super) fn record_active(&self, node: &Node) {
-        self.streak.lock().reset(node.boot());
+        self.streak.lock().reset(node.monotonic_now());
     }
 
     /// Records that the provider has reported a token as inactive, and warns once if it does so for every token.

@@ -120,7 +120,7 @@ impl Upstream {
             // Whether a blind node may serve is decided by the verifier's `when_blind` rule, not by this cache.
             .when_blind(WhenBlind::default())
             // Responses are refreshed before they expire, so nodes may hold different valid ones.
-            .renews();
+            .holds_provider_responses();
         let identity = source.identity();
         let mut prefix = (identity.len() as u64).to_be_bytes().to_vec();
         prefix.extend_from_slice(identity.as_bytes());

@@ -3,8 +3,8 @@
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
 //! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
 //! version number. Nodes announce a new generation by storing it in an entry (*mark*) of the revocation table, in the
-//! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster. `boot` is
-//! the node's monotonic clock.
+//! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster.
+//! `now.boot` is the node's monotonic clock.
 
 mod pattern;
 mod refresh;
@@ -188,7 +188,7 @@ impl Issuer {
 
     /// Returns the trusted JWKS and records its use, which may start a refresh. Waits if there is no trusted JWKS.
     pub(crate) async fn use_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
-        let now = node.boot();
+        let now = node.monotonic_now();
         let Some(keys) = self.trusted_keys(now) else {
             return self.await_keys(node).await;
         };
@@ -203,7 +203,7 @@ impl Issuer {
         let completed = self
             .await_refresh(node, 0, MAY_ASK_OWNERS, |machine, now| machine.want_set(now))
             .await;
-        match self.trusted_keys(node.boot()) {
+        match self.trusted_keys(node.monotonic_now()) {
             Some(keys) => Ok(keys),
             None => Err(completed
                 .err()
@@ -222,7 +222,10 @@ impl Issuer {
         may_ask_owners: bool,
         has_key: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Keys>, VerifyError> {
-        let matching_keys = || self.trusted_keys(node.boot()).filter(|keys| has_key(&keys.set));
+        let matching_keys = || {
+            self.trusted_keys(node.monotonic_now())
+                .filter(|keys| has_key(&keys.set))
+        };
         let mut last_seen = 0;
         // Two attempts suffice: if the first joins a refresh that began before this call, the second gets a later one.
         for _ in 0..2 {
@@ -236,7 +239,7 @@ impl Issuer {
                 (None, Err(error)) => return Err(error),
                 (None, Ok(next)) if next.proves_absence => {
                     // Despite its name, `is_absent` adds the `kid` to the negative cache.
-                    self.machine.lock().is_absent(node.boot(), kid);
+                    self.machine.lock().is_absent(node.monotonic_now(), kid);
                     return Err(VerifyError::UnknownKey);
                 }
                 (None, Ok(next)) => last_seen = next.number,
@@ -283,7 +286,10 @@ impl Issuer {
         let mut completed = self.completed.subscribe();
         let (need, timeout) = {
             let mut machine = self.machine.lock();
-            (want(&mut machine, node.boot()), machine.policy().deadline + LOCK_GRACE)
+            (
+                want(&mut machine, node.monotonic_now()),
+                machine.policy().deadline + LOCK_GRACE,
+            )
         };
         let (number, begins_after_call) = match need {
             Need::Absent => return Err(VerifyError::UnknownKey),
@@ -342,7 +348,7 @@ impl Issuer {
     /// Waits for a trusted JWKS, however many refreshes fail.
     pub(crate) async fn wait_until_trusted(&self, node: &Node) {
         let mut completed = self.completed.subscribe();
-        while !self.is_trusted(node.boot()) {
+        while !self.is_trusted(node.monotonic_now()) {
             // The sender lives as long as `self`.
             let _ = completed.changed().await;
         }
@@ -353,7 +359,7 @@ impl Issuer {
             || "the rate limit for JWKS fetches for unknown keys is reached".to_owned(),
             |error| error.what.clone(),
         );
-        let backoff = self.machine.lock().retry_at().since(node.boot());
+        let backoff = self.machine.lock().retry_at().since(node.monotonic_now());
         VerifyError::CouldNotAsk {
             what,
             retry_after: retry_after.max(backoff).max(Duration::from_secs(1)),
@@ -412,7 +418,7 @@ impl Issuer {
         *self.last_error.lock() = error;
         let retry_at = {
             let mut machine = self.machine.lock();
-            machine.ended(node.boot(), end, jitter);
+            machine.ended(node.monotonic_now(), end, jitter);
             self.trusted_until
                 .store(machine.trusted_until().as_nanos(), Ordering::SeqCst);
             // Checked after the store, so that the store cannot undo a concurrent `retire`.
@@ -447,7 +453,7 @@ impl Issuer {
             // Subscribe before reading the state, so that no change is missed.
             let mut announcements = node.validity.wakes.listen(&scopes);
             let Some(this) = issuer.upgrade() else { return };
-            let now = node.boot();
+            let now = node.monotonic_now();
             let newest_generation = this.announced_generation(&node);
             let (refresh, next_tick) = {
                 let mut machine = this.machine.lock();
@@ -607,7 +613,7 @@ impl Issuer {
                     "a signing key was removed; tokens signed by it are invalid");
                 if let Some(kid) = key.kid() {
                     // Adds the `kid` to the negative cache: its removal is known, so its tokens need no further fetch.
-                    self.machine.lock().is_absent(node.boot(), kid);
+                    self.machine.lock().is_absent(node.monotonic_now(), kid);
                 }
             }
         }
@@ -632,7 +638,7 @@ impl Issuer {
             tracing::error!(target: "authmesh::audit", issuer = &*self.url, stated = announced,
                 "L2 had an outdated JWKS; it is not trusted");
         }
-        self.machine.lock().heard(node.boot(), announced);
+        self.machine.lock().heard(node.monotonic_now(), announced);
         self.schedule_changed.notify_one();
     }
 }
@@ -797,7 +803,7 @@ impl Issuer {
         store: &dyn KeyStore,
         copied_kids: &mut BTreeSet<Arc<str>>,
     ) -> Result<(), PortError> {
-        let now = node.boot();
+        let now = node.monotonic_now();
         let Some(keys) = self.trusted_keys(now) else {
             return Ok(());
         };

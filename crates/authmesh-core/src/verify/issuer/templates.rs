@@ -2,7 +2,7 @@
 //!
 //! Anyone can write a token that names a matching issuer, so an issuer is *on trial* until one of its tokens has been
 //! verified. Issuers on trial share one *budget* (rate limit) for JWKS fetches, and are removed if no valid token
-//! arrives soon. They never evict a verified issuer. `boot` is the node's monotonic clock.
+//! arrives soon. They never evict a verified issuer.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -252,7 +252,7 @@ impl Template {
     /// # Errors
     /// [`VerifyError::CouldNotAsk`]: the budget is spent, the issuer has recently failed, or the factory failed.
     pub(crate) fn learn(self: &Arc<Self>, node: &Arc<Node>, issuer: &str) -> Result<Arc<Issuer>, VerifyError> {
-        let now = node.boot();
+        let now = node.monotonic_now();
         {
             let mut state = self.state.lock();
             if let Some(entry) = state.issuers.get(issuer) {
@@ -339,7 +339,7 @@ impl Template {
             return;
         }
         if let Some(error) = failure {
-            self.remember_failure(&mut state, node.boot(), &issuer.url, error);
+            self.remember_failure(&mut state, node.monotonic_now(), &issuer.url, error);
             node.counters.issuers_failed.add();
         }
         state.remove(&Arc::clone(&issuer.url));
@@ -347,7 +347,7 @@ impl Template {
 
     /// Removes an issuer that is gone, such as a former customer's tenant. Otherwise its refreshes would fail forever.
     fn remove_if_idle(&self, node: &Node, issuer: &Issuer) {
-        let now = node.boot();
+        let now = node.monotonic_now();
         let mut state = self.state.lock();
         let is_unused = now.since(Moment::from_nanos(issuer.last_used())) >= MAX_IDLE_TIME;
         if is_unused && !issuer.is_trusted(now) && state.has(issuer) {
@@ -426,7 +426,9 @@ async fn maintain_issuer(template: Weak<Template>, issuer: Weak<Issuer>, node: A
         if refreshes.wait_for(|completed| completed.number > 0).await.is_err() {
             return;
         }
-        let has_keys = issuer.upgrade().is_some_and(|issuer| issuer.is_trusted(node.boot()));
+        let has_keys = issuer
+            .upgrade()
+            .is_some_and(|issuer| issuer.is_trusted(node.monotonic_now()));
         if has_keys {
             tokio::time::sleep(TRIAL_PERIOD).await;
         }
@@ -461,7 +463,9 @@ impl Issuer {
     /// Ends the trial of a learned issuer, and updates its `last_used`.
     pub(crate) fn record_valid_token(&self, node: &Node) {
         let Some(learned) = &self.learned else { return };
-        learned.last_used.store(node.boot().as_nanos(), Ordering::Relaxed);
+        learned
+            .last_used
+            .store(node.monotonic_now().as_nanos(), Ordering::Relaxed);
         if !learned.is_verified.swap(true, Ordering::AcqRel)
             && let Some(template) = learned.template.upgrade()
         {

@@ -422,7 +422,10 @@ impl Verifier {
         if entry.jwks_version.load(Ordering::Acquire) == edition {
             return true;
         }
-        let (Some(keys), Some(key)) = (issuer.trusted_keys(self.shared.node.boot()), entry.verdict.key()) else {
+        let (Some(keys), Some(key)) = (
+            issuer.trusted_keys(self.shared.node.monotonic_now()),
+            entry.verdict.key(),
+        ) else {
             return false;
         };
         let has_key = keys.set.contains(key);
@@ -724,7 +727,9 @@ impl Verifier {
     pub fn came_from(&self, answer: &Answer, user_agent: Option<&[u8]>) {
         if answer.level != Level::L1 {
             let agent = String::from_utf8_lossy(user_agent.unwrap_or_default());
-            self.shared.misses.record_user_agent(self.shared.node.boot(), &agent);
+            self.shared
+                .misses
+                .record_user_agent(self.shared.node.monotonic_now(), &agent);
         }
     }
 

@@ -111,7 +111,7 @@ impl Verifier {
             Some(_) => upstream.rules.soft_timeout,
             None => upstream.rules.hard_timeout,
         };
-        let since_redis_loss = || self.shared.node.validity.since_loss(self.shared.node.boot());
+        let since_redis_loss = || self.shared.node.validity.since_loss(self.shared.node.monotonic_now());
         let max_age = self.max_age_now();
         // If Redis has lost writes, revocations may be missing, so a sensitive route needs a response from after that.
         let freshness = Freshness::YoungerThan(match self.sensitive {
@@ -310,7 +310,7 @@ impl Verifier {
 
     /// A stale verdict may be served within its time limit, unless the route demands a fresh check.
     fn may_serve_stale(&self, entry: &VerdictEntry) -> bool {
-        let now = self.shared.node.boot();
+        let now = self.shared.node.monotonic_now();
         let has_age_limit = self.max_age < self.policy.policy.max_verdict_age;
         self.when_blind != WhenBlind::Deny
             && !self.sensitive

@@ -81,7 +81,7 @@ impl Kept {
             // Without the node, revocations are unknown.
             return Err(VerifyError::Blind { blind_for: None });
         };
-        let now = node.boot();
+        let now = node.monotonic_now();
         answer.age = answer.age.saturating_add(now.since(self.kept_at));
         answer.blind_for = match node.coherence_at(now) {
             Coherence::Blind(blind_for) => Some(blind_for),

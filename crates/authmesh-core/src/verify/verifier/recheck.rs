@@ -106,7 +106,9 @@ impl Verifier {
             return Ok((VerdictSource::Keys(Arc::clone(issuer)), Outcome::Verified));
         }
         let state = self.recheck_state(token, verdict, issuer, rechecker);
-        if let Some(outcome) = self.outcome_without_waiting(token, rechecker, &state, node.boot(), Outcome::Verified) {
+        if let Some(outcome) =
+            self.outcome_without_waiting(token, rechecker, &state, node.monotonic_now(), Outcome::Verified)
+        {
             return Ok((VerdictSource::Rechecked(state), outcome));
         }
         let rules = &rechecker.upstream.rules;
@@ -122,7 +124,7 @@ impl Verifier {
             Ok(()) => Outcome::Verified,
             Err(ProviderError::CouldNotAsk { .. }) if !self.sensitive => {
                 // `lag` measures how overdue rechecks are. This one has only just become overdue.
-                rechecker.lag.record(node.boot(), Duration::ZERO);
+                rechecker.lag.record(node.monotonic_now(), Duration::ZERO);
                 Outcome::Stale
             }
             Err(error) => return Err(error.into()),
@@ -236,7 +238,7 @@ impl Verifier {
         timeout: Duration,
     ) -> Result<(), ProviderError> {
         let (node, upstream) = (&self.shared.node, &rechecker.upstream);
-        let (started_at, signed) = (node.boot(), SignedToken::new(token));
+        let (started_at, signed) = (node.monotonic_now(), SignedToken::new(token));
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.

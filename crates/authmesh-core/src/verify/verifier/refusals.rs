@@ -94,7 +94,7 @@ impl Verifier {
     #[doc(hidden)]
     pub fn log_refusal(&self, refusal: &Refusal<'_>) {
         let node = &self.shared.node;
-        if !node.reports.admits_refusal(node.boot(), refusal.reason) {
+        if !node.reports.admits_refusal(node.monotonic_now(), refusal.reason) {
             return;
         }
         let parse = |token| UnverifiedClaims::parse(token, refusal.reason);

@@ -168,6 +168,6 @@ impl VerifierState {
     }
 
     pub(crate) fn now(&self) -> Moment {
-        self.node.boot()
+        self.node.monotonic_now()
     }
 }

@@ -478,7 +478,7 @@ fn a_long_answer_comes_in_several_pages() {
     net.node_mut(1).gossip.awaited.clear();
     // A third node joins that knows nothing, so its first request leads to a comparison of everything.
     net.input(1, Input::Voided(ChannelId::new(1).unwrap(), VoidId([1; 16])));
-    net.node_mut(1).gossip.recent.restart();
+    net.node_mut(1).gossip.recent.discard_changes();
     net.broadcasts = false;
     net.start(3, config());
     net.secs(3);

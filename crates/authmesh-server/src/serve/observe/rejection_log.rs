@@ -6,7 +6,7 @@ use authmesh_tower::head::RequestHead;
 use authmesh_tower::rejection::Rejection;
 use http::HeaderMap;
 
-use super::trail::with_source_sync;
+use super::trail::with_client_address_sync;
 
 /// Logs why a request was rejected. Skips outages, because the node already logs them.
 pub(crate) fn log(mesh: &AuthMesh, token_source: &TokenSource, head: &RequestHead<'_>, rejection: &Rejection) {
@@ -25,7 +25,7 @@ pub(crate) fn log(mesh: &AuthMesh, token_source: &TokenSource, head: &RequestHea
     };
     let client_address = first_header(head.headers, &["x-forwarded-for", "x-real-ip"]);
     // Makes the client's address known to the audit trail while the line is logged.
-    with_source_sync(client_address, || mesh.verifier().log_refusal(&refusal));
+    with_client_address_sync(client_address, || mesh.verifier().log_refusal(&refusal));
 }
 
 /// Returns the host and path that the proxy sends. They are only logged, so it is harmless if headers disagree.

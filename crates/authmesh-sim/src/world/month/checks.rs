@@ -3,7 +3,7 @@
 //! A *mark* is a revocation. A *lifetime guarantee* is a node's promise of how long revocations live, and is stored as
 //! a mark of the kind `KeySet`. An `Excuse` is a documented limitation that explains a failed check. An *origin* is the
 //! ID of one run of a node, and a node's *view* is the set of members that it knows. A *statement* is a revocation or
-//! a cache invalidation. `has_log` says whether the cluster has Redis. A `Topic` selects the trace lines for a failure.
+//! a cache invalidation. A `Topic` selects the trace lines for a failure.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ impl World {
             let unsettled = ChannelId::all().find(|id| node.machine.follower().settled(*id).is_none());
             if !node.is_coherent(self.local_time(n)) {
                 return problem("liveness: nodes become coherent again", "is not coherent".to_owned());
-            } else if let Some(channel) = unsettled.filter(|_| self.has_log()) {
+            } else if let Some(channel) = unsettled.filter(|_| self.has_redis()) {
                 return problem(
                     "liveness: every channel is repaired",
                     format!("does not follow {channel:?}"),
@@ -178,7 +178,7 @@ impl World {
             Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
             Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
             // The node runs an older version of authmesh.
-            Some(_) if self.hosts[node].is_older => Some(Excuse::OlderVersion),
+            Some(_) if self.hosts[node].runs_older_version => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
             _ => None,
         };

@@ -4,8 +4,8 @@
 //! lists it in its *view* of the cluster. An `Excuse` is a documented limitation that explains a failed check. A
 //! *window* is a group of events, after which the invariants are checked. An *origin* is the ID of one *run* of a node,
 //! from its start to its exit. Each node belongs to one of two *services*, whose maximum token lifetimes may differ.
-//! `has_log` says whether the cluster has Redis. `self.ring` lists the keys of the key ring, with the encrypting key
-//! first. The others, and those that were removed, are *former* keys.
+//! `self.ring` lists the keys of the key ring, with the encrypting key first. The others, and those that were removed,
+//! are *former* keys.
 
 use std::collections::BTreeSet;
 
@@ -167,7 +167,7 @@ impl World {
         let delay = self.rng.between(SECOND, MAX_OPERATOR_DELAY);
         self.run_for(delay);
         // Without Redis only an operator knows that they will not return.
-        if !self.has_log() || self.rng.per_mille(300) {
+        if !self.has_redis() || self.rng.per_mille(300) {
             self.forget_dead();
         }
         self.month.dead.clear();
@@ -188,7 +188,7 @@ impl World {
     /// - Without Redis, nodes wait for a member if no running node has learned that it stopped.
     pub(super) fn forget_silent(&mut self, waiting_node: usize) -> bool {
         let is_majority = self.month.max_silent > 1 && self.month.max_silent >= self.running().len();
-        let excuse_member = |origin: Origin| match self.has_log() {
+        let excuse_member = |origin: Origin| match self.has_redis() {
             true => is_majority.then_some((origin, Excuse::SilentMajority)),
             false => Some((origin, self.excuse_for_waiting(waiting_node, origin)?)),
         };
@@ -204,7 +204,7 @@ impl World {
 
     /// Tracks the peak number of silent members after Redis lost data. The number falls as nodes drop them.
     pub(super) fn count_silent(&mut self) {
-        if self.departures.lost_data && self.has_log() {
+        if self.departures.lost_data && self.has_redis() {
             self.month.max_silent = self.month.max_silent.max(self.silent_members().len());
         }
     }

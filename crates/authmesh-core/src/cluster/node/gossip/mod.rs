@@ -48,7 +48,7 @@ impl DatagramSeal for DatagramSealer {
     }
 
     fn random(&self, bytes: &mut [u8]) {
-        self.0.fill(bytes);
+        self.0.fill_random(bytes);
     }
 }
 

@@ -59,7 +59,7 @@ pub struct GossipStats {
 
 impl Node {
     pub(crate) fn gossip_health(&self) -> Option<GossipHealth> {
-        let now = self.boot();
+        let now = self.monotonic_now();
         let machine = self.machine();
         let gossip = machine.gossip()?;
         let (redis_lease_end, gossip_lease_end) = gossip.leases(now, machine.follower().coherent_until());

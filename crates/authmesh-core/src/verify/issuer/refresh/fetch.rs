@@ -67,8 +67,8 @@ impl Issuer {
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
         if let Some(date) = response.date {
-            // The `Date` header shows the issuer's clock. `boot` is this node's monotonic clock.
-            *self.last_date.lock() = Some((date, node.boot()));
+            // The `Date` header shows the issuer's clock.
+            *self.last_date.lock() = Some((date, node.monotonic_now()));
         }
         let max_age = response.max_age;
         // The form that nodes share through L2. `asked` and `by` say when and by which node the JWKS was fetched.

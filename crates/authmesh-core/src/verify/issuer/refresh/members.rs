@@ -1,7 +1,7 @@
 //! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, a few nodes chosen by
 //! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version, and `asked` is
 //! the time at which it was fetched. A `SharedSet` summarizes a received JWKS for the state machine of the refresh.
-//! `boot` is the node's monotonic clock, and `set.names(kid)` says whether a JWKS has that key.
+//! `set.names(kid)` says whether a JWKS has that key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,7 +167,7 @@ impl Issuer {
     /// the cached JWKS. In the response, `proof` says that the JWKS was fetched after the request arrived.
     pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &KeyQuestion) -> KeyAnswer {
         if question.have == KeyQuestion::HELD {
-            let keys = self.trusted_keys(node.boot());
+            let keys = self.trusted_keys(node.monotonic_now());
             return keys.map_or(KeyAnswer::Nothing, |keys| KeyAnswer::Set {
                 set: (*keys.shared).clone(),
                 proof: false,
@@ -183,7 +183,7 @@ impl Issuer {
         };
         // The trusted JWKS as a response, and whether it satisfies the request.
         let cached = |proof| {
-            let keys = self.trusted_keys(node.boot())?;
+            let keys = self.trusted_keys(node.monotonic_now())?;
             let set = (*keys.shared).clone();
             Some((is_sufficient(&keys), KeyAnswer::Set { set, proof }))
         };
@@ -195,7 +195,7 @@ impl Issuer {
         let may_ask_owners = false;
         // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
         let proves_absence = match kid {
-            _ if !self.is_trusted(node.boot()) => self
+            _ if !self.is_trusted(node.monotonic_now()) => self
                 .await_refresh(node, 0, may_ask_owners, |machine, now| machine.want_set(now))
                 .await
                 .map(|completed| completed.proves_absence),

@@ -11,8 +11,8 @@
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 //!
-//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members. `boot` is
-//! the node's monotonic clock, and `asked` is when the request to the issuer was sent.
+//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members. `asked` is
+//! when the request to the issuer was sent.
 
 mod fetch;
 mod level2;
@@ -255,7 +255,7 @@ impl Refresh {
             Action::Settle { failed } => {
                 let place = self.lease_place?;
                 let ttl = match failed {
-                    true => self.retry_at.since(node.boot()),
+                    true => self.retry_at.since(node.monotonic_now()),
                     false => self.config.min_interval,
                 };
                 Box::pin(async move {
@@ -304,7 +304,7 @@ impl Refresh {
             Err(error) => {
                 node.counters.key_fetches_failed.add();
                 let error = upstream::describe_jwks_error(error);
-                self.issuer.log_fetch_failure(node.boot(), &error);
+                self.issuer.log_fetch_failure(node.monotonic_now(), &error);
                 let transient = matches!(error.fault, UpstreamFault::Unreachable | UpstreamFault::Timeout);
                 let retry_after = error.retry_after;
                 self.error = Some(error);
@@ -317,7 +317,7 @@ impl Refresh {
             }
         };
         node.counters.key_fetches_ok.add();
-        self.issuer.log_recovery(node.boot());
+        self.issuer.log_recovery(node.monotonic_now());
         let current = self.issuer.current_keys();
         let set = &response.parsed.set;
         let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);
@@ -426,7 +426,7 @@ fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: b
         false => Vec::new(),
     };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
-    let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.boot());
+    let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
     let (owner_count, start) = (owners.len(), Moment::ORIGIN);
     let machine = KeyRefresh::among(config, request, nonce, owner_count, may_ask_any_member, has_l2, start);
     (owners, machine)

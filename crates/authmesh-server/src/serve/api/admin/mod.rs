@@ -147,7 +147,7 @@ async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Reques
         request.extensions_mut().insert(sender);
         let (peer, timeout) = (PeerAddr::for_audit(&request), app.limits.request_timeout + extra_time);
         // Adds the client's address to the audit events of this request.
-        with_timeout(timeout, trail::with_source(peer, next.run(request))).await
+        with_timeout(timeout, trail::with_client_address(peer, next.run(request))).await
     } else {
         Problem::new(problem::ROLE, "the role of your credential does not allow this request")
             .with("needed", json!(role))

@@ -25,7 +25,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, oauth_no_store, unavailable, with_retry_after};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::requests::traced;
-use crate::serve::observe::trail::with_source;
+use crate::serve::observe::trail::with_client_address;
 
 pub(crate) use self::budget::Budget;
 
@@ -92,10 +92,10 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
             return oauth_error(StatusCode::REQUEST_TIMEOUT, "invalid_request", description);
         }
     };
-    // The provider has terminated the session itself, so only the tokens remain to be revoked. `with_source` adds the
-    // caller's address to the audit trail.
+    // The provider has terminated the session itself, so only the tokens remain to be revoked.
+    // `with_client_address` adds the caller's address to the audit trail.
     let logout = app.node.mesh.back_channel_logout(body.logout_token.as_bytes());
-    match tokio::time::timeout(app.limits.request_timeout, with_source(address, logout)).await {
+    match tokio::time::timeout(app.limits.request_timeout, with_client_address(address, logout)).await {
         Ok(Ok(receipt)) if receipt.state == CommitState::Committed => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(
             Duration::from_secs(1),

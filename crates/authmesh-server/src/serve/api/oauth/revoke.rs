@@ -14,7 +14,7 @@ use super::{OAuthState, timed_out, verify_unavailable};
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
 use crate::serve::node::sign_out::{SignOutRequest, SignOutResult, Wait};
-use crate::serve::observe::trail::with_source;
+use crate::serve::observe::trail::with_client_address;
 
 const PATH: &str = "/revoke";
 
@@ -53,7 +53,12 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         let results = app.node.sign_out(vec![sign_out], Wait::default()).await;
         results.map_err(|batch| batch.error)
     };
-    match timeout(app.limits.request_timeout, with_source(client_address, revocation)).await {
+    match timeout(
+        app.limits.request_timeout,
+        with_client_address(client_address, revocation),
+    )
+    .await
+    {
         Ok(Ok(results)) if results.iter().all(SignOutResult::is_committed) => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(
             Duration::from_secs(1),

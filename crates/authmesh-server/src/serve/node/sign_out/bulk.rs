@@ -1,6 +1,6 @@
 //! Revokes a list at a pace that leaves room for single revocations. An *entry* is one element of the caller's list.
-//! It has one [`SignOutRequest`] for each issuer that it applies to, and `at` is its index in the list. A *doubt* is
-//! a warning that an ID probably matches no token.
+//! It has one [`SignOutRequest`] for each issuer that it applies to, and a result's `at` is its index in the list.
+//! A *doubt* is a warning that an ID probably matches no token.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -147,7 +147,7 @@ impl SignOutService {
 /// Rounds a number of requests down, so that the last entry is not cut in two.
 pub(super) fn round_to_whole_entries(requests: &[SignOutRequest], count: usize) -> usize {
     match requests.get(count) {
-        Some(next) => requests.partition_point(|request| request.at < next.at),
+        Some(next) => requests.partition_point(|request| request.entry_index < next.entry_index),
         None => count,
     }
 }

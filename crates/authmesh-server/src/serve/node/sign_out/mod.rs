@@ -44,7 +44,7 @@ pub(crate) struct SignOutRequest {
     /// What to revoke, with the author and the reason.
     pub(crate) order: RevocationOrder,
     /// The index of the entry in the caller's list. An entry with `all_issuers` has one request for each issuer.
-    pub(crate) at: Option<usize>,
+    pub(crate) entry_index: Option<usize>,
     /// `None` for a token that is given by its value.
     pub(crate) issuer: Option<String>,
     /// The subject's spellings: as given, percent-decoded, and trimmed. Empty unless the subject is the only target.
@@ -64,7 +64,7 @@ impl SignOutRequest {
     pub(crate) fn new(order: RevocationOrder) -> Self {
         Self {
             order,
-            at: None,
+            entry_index: None,
             issuer: None,
             subjects: Vec::new(),
             has_cutoff: false,
@@ -77,7 +77,7 @@ impl SignOutRequest {
 
 /// Replaces the index of the rejected request with the index of its entry in the caller's list.
 fn locate_error(requests: &[SignOutRequest], mut error: BatchError) -> BatchError {
-    error.at = error.at.and_then(|index| requests.get(index)?.at);
+    error.at = error.at.and_then(|index| requests.get(index)?.entry_index);
     error
 }
 
@@ -202,7 +202,7 @@ impl SignOutService {
         let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
         SignOutResult {
             receipt,
-            at: request.at,
+            at: request.entry_index,
             issuer: request.issuer.clone(),
             forgotten_at_restart: self.mesh.forgets_at_restart(),
             clock_behind_seconds: missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS),

@@ -196,8 +196,7 @@ impl SignOutService {
         };
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut steps = terminations.into_iter().zip(receipts);
-        // `at` is the index of a request's entry in the list.
-        for entry in requests[..steps.len()].chunk_by(|a, b| a.at == b.at) {
+        for entry in requests[..steps.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
             let (mut is_unknown_somewhere, mut is_known_somewhere) = (false, false);
             for (request, (termination, receipt)) in entry.iter().zip(&mut steps) {
                 let mut result = self.new_result(request, receipt, cluster_time);

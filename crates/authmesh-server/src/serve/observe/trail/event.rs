@@ -43,7 +43,7 @@ impl TrailEntry {
         let mut fields = Fields::default();
         event.record(&mut fields);
         // The address of the client whose request caused the event.
-        if let Some(address) = source::current_source() {
+        if let Some(address) = source::current_client_address() {
             fields.values.entry("from").or_insert(Value::String(truncate(&address)));
         }
         let severity = *event.metadata().level();

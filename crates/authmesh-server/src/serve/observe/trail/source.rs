@@ -5,20 +5,20 @@ tokio::task_local! {
     static SOURCE: String;
 }
 
-pub(crate) async fn with_source<T>(address: Option<String>, work: impl Future<Output = T>) -> T {
+pub(crate) async fn with_client_address<T>(address: Option<String>, work: impl Future<Output = T>) -> T {
     match address {
         Some(address) => SOURCE.scope(address, work).await,
         None => work.await,
     }
 }
 
-pub(crate) fn with_source_sync<T>(address: Option<&str>, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_client_address_sync<T>(address: Option<&str>, work: impl FnOnce() -> T) -> T {
     match address {
         Some(address) => SOURCE.sync_scope(address.to_owned(), work),
         None => work(),
     }
 }
 
-pub(super) fn current_source() -> Option<String> {
+pub(super) fn current_client_address() -> Option<String> {
     SOURCE.try_with(Clone::clone).ok()
 }

@@ -115,7 +115,7 @@ impl AdminAccess {
         if headers.contains_key(AUTHORIZATION) {
             return bearer(headers).and_then(|presented| self.find_sender(presented));
         }
-        let id = self.session_id(headers).filter(|_| is_from_page(headers))?;
+        let id = self.session_id(headers).filter(|_| is_from_status_page(headers))?;
         let sessions = self.sessions.lock();
         let session = sessions.iter().find(|session| constant_time_eq(&session.id, id))?;
         let is_open = session.start.elapsed() < SESSION_LIFETIME;
@@ -222,7 +222,7 @@ pub(crate) fn load_access(config: &Config, files: &WatchedFiles) -> Option<Arc<A
 }
 
 /// Whether the request comes from this node's status page and not from another site.
-pub(super) fn is_from_page(headers: &HeaderMap) -> bool {
+pub(super) fn is_from_status_page(headers: &HeaderMap) -> bool {
     let site = headers.get("sec-fetch-site");
     headers.contains_key(PAGE_HEADER) && site.is_none_or(|site| site == "same-origin")
 }

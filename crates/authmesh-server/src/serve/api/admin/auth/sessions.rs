@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::access::{Sender, is_from_page};
+use super::access::{Sender, is_from_status_page};
 use super::audit;
 use crate::serve::api::admin::AdminState;
 use crate::serve::api::rest::handler_types::JsonBody;
@@ -55,7 +55,7 @@ pub(crate) async fn sign_in(
     let address = peer.map(|Extension(PeerAddr(address))| address.to_string());
     let unauthorized = |detail: &str| Problem::new(problem::ADMIN_CREDENTIAL, detail);
     // Prevents cross-site requests.
-    if !is_from_page(&headers) {
+    if !is_from_status_page(&headers) {
         return Err(unauthorized(
             "this endpoint only accepts sign-ins from this node's status page",
         ));

@@ -349,19 +349,22 @@ impl RevokeRequest {
         verdict.session().map(str::to_owned)
     }
 
-    /// Validates the request, and returns a sign-out for each of its issuers. `at` is the request's index in a batch.
+    /// Validates the request, and returns a sign-out for each of its issuers.
     /// With `count_cached`, each sign-out also counts the cached tokens that it will evict.
     pub(super) async fn into_sign_outs(
         self,
         app: &AdminState,
         sender: &Sender,
-        at: Option<usize>,
+        entry_index: Option<usize>,
         count_cached: bool,
     ) -> Result<Vec<SignOutRequest>, Problem> {
         let mut sign_outs = Vec::new();
         for request in self.split_by_issuer(app)? {
             let sign_out = request.into_sign_out(app, sender, count_cached).await?;
-            sign_outs.push(SignOutRequest { at, ..sign_out });
+            sign_outs.push(SignOutRequest {
+                entry_index,
+                ..sign_out
+            });
         }
         // An `IdCheck` warns if the ID is unlike the issuer's IDs. With several issuers, one match is enough.
         IdCheck::accept_any_match(sign_outs.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
@@ -443,7 +446,7 @@ impl RevokeRequest {
         }
         Ok(SignOutRequest {
             order,
-            at: None,
+            entry_index: None,
             issuer,
             subjects,
             has_cutoff: self.not_before.is_some(),
