@@ -13,7 +13,9 @@ use authmesh::{AuthMesh, RevokeError, WriteError, WriteRules};
 use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
-use crate::support::{TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, wired};
+use crate::support::{
+    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until_dropped, wired,
+};
 
 const KEY: &str = "user:1";
 
@@ -282,10 +284,7 @@ async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
         })
         .await;
         // The next renewal notices.
-        eventually("it was dropped again", || async {
-            cache(&reader).get(KEY).await.is_none()
-        })
-        .await;
+        until_dropped(&reader, KEY).await;
         death.now();
         source.set("new");
         pending::<()>().await;

@@ -7,7 +7,7 @@ use authmesh::memory::Cluster;
 use authmesh::{CommitState, Outcome, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{TestIssuer, builder, clocked, eventually, manual_clock, node, node_through, wired};
+use crate::support::{TestIssuer, all_accepted, builder, clocked, eventually, manual_clock, node, node_through, wired};
 
 const LEASE: Duration = Duration::from_secs(3);
 const AT_MOST: Duration = Duration::from_secs(60);
@@ -114,17 +114,13 @@ async fn a_node_catches_up_before_it_is_coherent_again() {
     let tokens: Vec<String> = (0..20)
         .map(|n| issuer.token_with(json!({"sub": format!("user-{n}")})))
         .collect();
-    for token in &tokens {
-        b.verifier().verify(token).await.unwrap();
-    }
+    all_accepted(&b, &tokens).await;
 
     wire.faults().cut();
     let users = (0..tokens.len()).map(|n| Subject::new(issuer.url(), format!("user-{n}")));
     let receipts = a.revoke_all(users).await.unwrap();
     assert!(receipts.iter().all(|receipt| receipt.state == CommitState::Committed));
-    for token in &tokens {
-        b.verifier().verify(token).await.unwrap();
-    }
+    all_accepted(&b, &tokens).await;
     clock.advance(LEASE);
     for token in &tokens {
         assert_eq!(b.verifier().answer(token).await.unwrap().outcome, Outcome::Blind);

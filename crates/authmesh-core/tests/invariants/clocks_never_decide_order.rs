@@ -10,8 +10,8 @@ use authmesh::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    Lagging, START, TestIssuer, accepted, builder, builder_with, cache, clocked, eventually, is_revoked, join, load,
-    manual_clock, node, refused,
+    Lagging, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked, eventually,
+    is_revoked, join, load, manual_clock, node, refused, until_dropped,
 };
 
 const HOUR: u64 = 3600;
@@ -84,7 +84,7 @@ async fn a_node_with_a_slow_clock_can_drop_newer_values() {
         } else {
             cache(&a).remove("key").await.unwrap();
         }
-        eventually("b has applied it", || async { cache(&b).get("key").await.is_none() }).await;
+        until_dropped(&b, "key").await;
         assert_eq!(cache(&a).get("key").await, None);
     }
 }
@@ -101,11 +101,7 @@ async fn a_clock_jump_removes_no_revocation() {
         clock.advance(by);
         clock.jump_to(wall);
         assert!(!mesh.health().coherent);
-        eventually("the driver has ticked", || async {
-            clock.advance(Duration::from_millis(1));
-            mesh.health().coherent
-        })
-        .await;
+        advance_until_coherent(&mesh, &clock, Duration::from_millis(1)).await;
     };
 
     collect(Duration::from_secs(70), START + 100 * HOUR).await;
@@ -126,11 +122,7 @@ async fn a_past_revocation_is_removed_for_good() {
         // One channel a second is cleared, and one is compared with the log.
         for _ in 0..2 {
             clock.advance(Duration::from_secs(70));
-            eventually("the node is coherent", || async {
-                clock.advance(Duration::from_millis(50));
-                mesh.health().coherent
-            })
-            .await;
+            advance_until_coherent(&mesh, &clock, Duration::from_millis(50)).await;
         }
         eventually("the revocation is removed", || async {
             clock.advance(Duration::from_secs(1));

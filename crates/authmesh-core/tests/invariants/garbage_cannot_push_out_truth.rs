@@ -1,11 +1,11 @@
 //! Invariant 7: unverified input evicts no verified entry, makes no revocation, and causes only a budgeted number of upstream
 //! calls.
 
-use authmesh::{KeyPolicy, Outcome, RevokeError, Token, VerifyError};
+use authmesh::{KeyPolicy, RevokeError, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
-use crate::support::{builder, clocked, join};
+use crate::support::{all_accepted, assert_all_hit, builder, clocked, join};
 
 const GOOD: usize = 100;
 const BAD: usize = 20_000;
@@ -39,12 +39,8 @@ async fn a_flood_of_bad_tokens_changes_nothing() {
     let good: Vec<String> = (0..GOOD)
         .map(|n| issuer.token_with(json!({"sub": format!("user-{n}")})))
         .collect();
-    for token in &good {
-        mesh.verifier().verify(token).await.unwrap();
-    }
-    for token in &good {
-        assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Hit);
-    }
+    all_accepted(&mesh, &good).await;
+    assert_all_hit(&mesh, &good).await;
     let fetches = issuer.requests();
 
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
@@ -78,9 +74,7 @@ async fn a_flood_of_bad_tokens_changes_nothing() {
     let budget = u64::from(KeyPolicy::default().unknown_kid_burst);
     let caused = issuer.requests() - fetches;
     assert!((1..=budget).contains(&caused), "{caused} fetches");
-    for token in &good {
-        assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Hit);
-    }
+    assert_all_hit(&mesh, &good).await;
     let stats = mesh.stats();
     assert_eq!((stats.marks, stats.outbox, stats.verdicts), (0, 0, GOOD as u64));
 }

@@ -6,7 +6,9 @@ use authmesh::proto::crypto::ScopeKind;
 use authmesh::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{TestIssuer, builder, clocked, eventually, manual_clock, node, one_node, policy, two_nodes};
+use crate::support::{
+    TestIssuer, advance_until_coherent, builder, clocked, eventually, manual_clock, node, one_node, policy, two_nodes,
+};
 
 async fn kept(verifier: &Verifier, token: &str) -> Kept {
     verifier.keep(token, verifier.answer(token).await.unwrap())
@@ -91,11 +93,7 @@ async fn a_blind_node_applies_the_rule_of_the_current_caller() {
         Err(VerifyError::Blind { .. })
     ));
     cluster.set_up(true);
-    eventually("the node has recovered", || async {
-        clock.advance(Duration::from_millis(20));
-        mesh.health().coherent
-    })
-    .await;
+    advance_until_coherent(&mesh, &clock, Duration::from_millis(20)).await;
     assert_eq!(judged(&serve, &token, &of_alice), Ok(Outcome::Verified));
 }
 

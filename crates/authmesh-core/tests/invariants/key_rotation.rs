@@ -12,8 +12,8 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, builder, cache, clocked, eventually, is_revoked, join, load, node, node_through, one_node, ring,
-    two_nodes, wired,
+    TestIssuer, assert_all_revoked, builder, clocked, eventually, is_revoked, join, load, node, node_through, one_node,
+    ring, two_nodes, until_cached, wired,
 };
 
 /// The key of [`ring`].
@@ -117,9 +117,7 @@ async fn revoke_users(mesh: &AuthMesh, issuer: &TestIssuer) -> Vec<String> {
 
 async fn knows_all(mesh: &AuthMesh, revoked: &[String], bystander: &str) {
     coherent(mesh, bystander).await;
-    for token in revoked {
-        assert!(is_revoked(mesh, token).await);
-    }
+    assert_all_revoked(mesh, revoked).await;
 }
 
 #[tokio::test]
@@ -174,7 +172,7 @@ async fn a_key_that_is_removed_at_once_blinds_no_new_node() {
 async fn values_of_a_removed_key_are_replaced() {
     let (cluster, issuer, a, b) = two_nodes().await;
     load(&a, "key", "old").await;
-    eventually("it is shared", || async { cache(&b).get("key").await.is_some() }).await;
+    until_cached(&b, "key").await;
     a.shutdown().await;
     b.shutdown().await;
 
@@ -182,10 +180,7 @@ async fn values_of_a_removed_key_are_replaced() {
     c.set_key_ring(&of(&[NEW])).unwrap();
     assert_eq!(load(&c, "key", "new").await, "new");
     let d = starts("d", &[NEW], &cluster, &issuer).await;
-    eventually("the new value is shared", || async {
-        cache(&d).get("key").await.is_some()
-    })
-    .await;
+    until_cached(&d, "key").await;
 }
 
 /// They stay in the table until another revocation meets them, for weeks where few are made.

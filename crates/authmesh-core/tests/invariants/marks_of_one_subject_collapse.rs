@@ -8,7 +8,7 @@ use authmesh::proto::time::Unix;
 use authmesh::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationOrder, Subject, Token, VerifyError};
 use serde_json::json;
 
-use crate::support::{START, TestIssuer, builder_with, clocked, eventually, join, node, one_node};
+use crate::support::{START, TestIssuer, assert_all_revoked, builder_with, clocked, eventually, join, node, one_node};
 
 fn token(issuer: &TestIssuer, user: &str, n: usize, issued_at: Unix) -> String {
     issuer.token_with(json!({"sub": user, "jti": format!("{user}-{n}"), "iat": issued_at, "exp": issued_at + 7200}))
@@ -86,9 +86,7 @@ async fn revocations_of_one_batch_collapse_too() {
     let receipts = a.revoke_all(batch).await.unwrap();
     assert_eq!(receipts.iter().filter(|receipt| receipt.collapsed).count(), 16);
     assert_eq!(a.stats().marks, 65);
-    for token in &tokens {
-        assert!(is_revoked(&a, token).await);
-    }
+    assert_all_revoked(&a, &tokens).await;
 }
 
 #[tokio::test]

@@ -10,40 +10,32 @@ use authmesh::proto::ident::ChannelId;
 use authmesh::{AuthMesh, CommitState, FollowerConfig, KeyRing, Session, Subject, VerifyError};
 use authmesh_testkit::Op;
 use serde_json::json;
+use tempfile::TempDir;
 
-use crate::support::{TestIssuer, builder, eventually, is_revoked, join, manual_clock, node, wired};
+use crate::support::{
+    TestIssuer, assert_all_revoked, builder, eventually, is_revoked, join, manual_clock, node, wired,
+};
 
 /// A temporary folder, removed at the end.
-struct Folder(PathBuf);
+struct Folder(TempDir);
 
 impl Folder {
     fn new() -> Self {
-        let mut name = [0; 8];
-        getrandom::fill(&mut name).unwrap();
-        let name = format!("authmesh-{:016x}", u64::from_be_bytes(name));
-        let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir(&folder).unwrap();
-        Self(folder)
+        Self(tempfile::tempdir().unwrap())
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 
     fn names(&self) -> Vec<String> {
-        let entries = std::fs::read_dir(&self.0).unwrap();
+        let entries = std::fs::read_dir(self.0.path()).unwrap();
         let mut names: Vec<_> = entries
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .filter(|name| !name.ends_with(".lock"))
             .collect();
         names.sort();
         names
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
@@ -119,9 +111,7 @@ async fn files_restore_revocations_after_all_nodes_are_gone() {
     a.shutdown().await;
     new.shutdown().await;
     let heir = node("heir", &cluster, &issuer).await;
-    for token in &covered {
-        assert!(is_revoked(&heir, token).await);
-    }
+    assert_all_revoked(&heir, &covered).await;
     let marks = heir.explain_marks(Subject::new(issuer.url(), "alice")).await.unwrap();
     assert_eq!(marks[0].why, "left", "the note is restored too");
 }
@@ -203,9 +193,7 @@ async fn a_joiner_waits_for_what_another_node_still_writes() {
     assert!(matches!(answer, Err(VerifyError::Blind { .. })), "{answer:?}");
     wire.faults().clear();
     eventually("b is coherent", || async { b.health().coherent }).await;
-    for token in &tokens {
-        assert!(is_revoked(&b, token).await);
-    }
+    assert_all_revoked(&b, &tokens).await;
 }
 
 /// Each case names the damage, and how many revocations can still be read.
@@ -335,9 +323,7 @@ async fn one_node_writes_a_file_and_its_heir_takes_it_over() {
     eventually("the heir owns the file", || async { !new.forgets_at_restart() }).await;
     new.shutdown().await;
     let last = alone().await.unwrap();
-    for token in &tokens {
-        assert!(is_revoked(&last, token).await);
-    }
+    assert_all_revoked(&last, &tokens).await;
 }
 
 /// The node that starts from a copy of the file sees what it would see after a crash at this instant.
@@ -422,7 +408,8 @@ async fn a_node_without_a_cluster_and_a_file_forgets() {
 #[tokio::test]
 async fn a_snapshot_needs_a_usable_path_and_a_key_ring() {
     let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    for place in [folder.0.clone(), folder.file("nowhere/marks"), PathBuf::from("/")] {
+    let the_folder = folder.0.path().to_owned();
+    for place in [the_folder, folder.file("nowhere/marks"), PathBuf::from("/")] {
         let refused = builder("a", &issuer).snapshot(&place).start().await.unwrap_err();
         assert_eq!(refused.setting, "snapshot", "{refused}");
     }

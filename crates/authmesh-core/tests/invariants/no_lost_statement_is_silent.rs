@@ -11,12 +11,8 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, accepted, cache, entry, eventually, is_revoked, load, node, node_through, one_node, soon,
-    subject, two_nodes, wired,
+    subject, two_nodes, until_cached, until_dropped, wired,
 };
-
-async fn shared(mesh: &AuthMesh, key: &str) {
-    eventually("L2 has the value", || async { cache(mesh).get(key).await.is_some() }).await;
-}
 
 fn user(n: usize) -> String {
     format!("user-{n}")
@@ -105,18 +101,20 @@ async fn doubled_and_swapped_notifications_raise_no_alarm() {
     }
 }
 
+/// `a` loads a value and drops it. `b` sees both.
+async fn share_and_drop(a: &AuthMesh, b: &AuthMesh) {
+    load(a, "key", "old").await;
+    until_cached(b, "key").await;
+    assert!(cache(a).remove("key").await.unwrap());
+    until_dropped(b, "key").await;
+}
+
 /// A drop is committed and applied, then a failover loses it, and L2 has the old value again.
 #[tokio::test]
 async fn a_failover_restores_no_dropped_value() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let name = entry(SPACE, "key");
-    load(&a, "key", "old").await;
-    shared(&b, "key").await;
-    assert!(cache(&a).remove("key").await.unwrap());
-    eventually("b has applied the drop", || async {
-        cache(&b).get("key").await.is_none()
-    })
-    .await;
+    share_and_drop(&a, &b).await;
 
     cluster.lose_newest(name.slot().channel, 1);
     eventually("the loss is found and a new epoch adopted", || async {
@@ -149,13 +147,7 @@ async fn a_lost_drop_is_found_though_the_log_has_grown() {
         .map(user)
         .find(|key| entry(SPACE, key).slot().channel == name.slot().channel)
         .unwrap();
-    load(&a, "key", "old").await;
-    shared(&b, "key").await;
-    assert!(cache(&a).remove("key").await.unwrap());
-    eventually("b has applied the drop", || async {
-        cache(&b).get("key").await.is_none()
-    })
-    .await;
+    share_and_drop(&a, &b).await;
 
     cluster.lose_newest(name.slot().channel, 1);
     let removing = cache(&b);
@@ -270,8 +262,5 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     // The key can be shared through L2 again.
     load(&a, "key", "new").await;
     let b = node("b", &cluster, &issuer).await;
-    eventually("L2 works for the key", || async {
-        cache(&b).get("key").await.is_some()
-    })
-    .await;
+    until_cached(&b, "key").await;
 }

@@ -11,8 +11,8 @@ use authmesh::{AuthMesh, Client, JwtId, KeyPolicy, Outcome, RevokeError, Session
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, TestIssuer, ToTarget, builder, builder_with, clocked, es256, eventually, is_revoked, join, node,
-    node_through, one_node, poll_once, refused, soon, twin, two_nodes, wired, wired_node,
+    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, clocked, es256, eventually, is_revoked,
+    join, node, node_through, one_node, poll_once, refused, soon, twin, two_nodes, wired, wired_node,
 };
 
 /// From memory, with a fresh signature check, and for a sensitive route.
@@ -313,9 +313,7 @@ async fn no_thread_cache_serves_a_revoked_token() {
         let looks: Vec<usize> = threads.into_iter().map(|thread| thread.join().unwrap()).collect();
         assert!(looks.iter().all(|looks| *looks > 0), "{looks:?}");
     });
-    for token in &tokens {
-        assert!(is_revoked(&mesh, token).await);
-    }
+    assert_all_revoked(&mesh, &tokens).await;
 }
 
 /// `invalidate` revokes nothing: the token stays valid, but every thread has to verify it again.

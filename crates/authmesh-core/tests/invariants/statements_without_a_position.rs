@@ -6,7 +6,7 @@ use authmesh::{CommitState, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 
-use crate::support::{Place, Site, cache, eventually, is_revoked, load, node, pass};
+use crate::support::{Place, Site, cache, eventually, is_revoked, load, node, pass, until_cached};
 
 const KEY: &str = "alice";
 
@@ -21,7 +21,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
     let place = Place::new();
     let [a, b] = place.sites().await;
     assert_eq!(load(&a.mesh, KEY, "old").await, "old");
-    eventually("L2 has the value", || async { cache(&b.mesh).get(KEY).await.is_some() }).await;
+    until_cached(&b.mesh, KEY).await;
 
     a.wire.faults().on(Op::Commit).fail();
     b.wire.faults().on(Op::Commit).fail();
@@ -45,7 +45,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
     b.wire.faults().clear();
     eventually("the log has it", || async { unpositioned(&a) + unpositioned(&b) == 0 }).await;
     assert_eq!(load(&b.mesh, KEY, "newer").await, "newer");
-    eventually("L2 is used again", || async { cache(&a.mesh).get(KEY).await.is_some() }).await;
+    until_cached(&a.mesh, KEY).await;
     assert_eq!(*cache(&a.mesh).get(KEY).await.unwrap(), "newer");
 }
 

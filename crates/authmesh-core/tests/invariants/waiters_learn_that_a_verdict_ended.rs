@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::{
-    HookedClock, TARGETS, TestIssuer, ToTarget, builder_with, clocked, eventually, manual_clock, node, one_node,
-    poll_once, soon, two_nodes,
+    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, builder_with, clocked, eventually,
+    manual_clock, node, one_node, poll_once, soon, two_nodes,
 };
 
 /// Well below the 30 s after which a waiter checks by itself, and far above what a wake takes.
@@ -234,11 +234,7 @@ async fn blindness_beyond_the_rule_wakes_waiters() {
 
     // The node is coherent again, so waiters that blindness has not ended go on.
     cluster.set_up(true);
-    eventually("the node has recovered", || async {
-        clock.advance(Duration::from_millis(20));
-        mesh.health().coherent
-    })
-    .await;
+    advance_until_coherent(&mesh, &clock, Duration::from_millis(20)).await;
     assert_eq!(poll_once(minute.as_mut()).await, None, "coherent again");
 
     cluster.set_up(false);

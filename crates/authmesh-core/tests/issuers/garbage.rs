@@ -8,7 +8,7 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, url};
-use crate::support::{Place, accepted, join, pass, refused, sleepy};
+use crate::support::{Place, accepted, assert_all_hit, join, pass, refused, sleepy};
 
 /// How long the caller has to wait before it asks again. Any other result is wrong.
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> Duration {
@@ -65,13 +65,11 @@ async fn a_flood_of_unknown_tenants_costs_only_the_budget() {
 /// Here the first fetches succeed, as for an attacker who knows the names of other tenants.
 #[tokio::test(start_paused = true)]
 async fn unverified_tenants_never_evict_verified_ones() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
     // Room for seven verified tenants and one on trial, and an ample budget for first fetches.
     let template = IssuerTemplate::new(PATTERN)
         .most(8)
         .first_fetches(100, Duration::from_millis(10));
-    let mesh = provider.node(&place, template).await;
+    let (provider, mesh) = Provider::with_node(template).await;
     let mut good = Vec::new();
     for n in 0..7 {
         let token = provider.tenant(&format!("good-{n}")).token_with(json!({}));
@@ -89,17 +87,13 @@ async fn unverified_tenants_never_evict_verified_ones() {
         pass(Duration::from_millis(20)).await;
     }
     assert_eq!(provider.made() - made, 500);
-    for token in &good {
-        assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Hit);
-    }
+    assert_all_hit(&mesh, &good).await;
     assert_eq!(provider.made() - made, 500, "none was learned again");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_least_recently_used_tenant_makes_room() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
-    let mesh = provider.node(&place, IssuerTemplate::new(PATTERN).most(8)).await;
+    let (provider, mesh) = Provider::with_node(IssuerTemplate::new(PATTERN).most(8)).await;
     let tokens: Vec<_> = (0..8)
         .map(|n| provider.tenant(&format!("t{n}")).token_with(json!({})))
         .collect();
@@ -120,9 +114,7 @@ async fn the_least_recently_used_tenant_makes_room() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_first_fetch_is_remembered_but_no_verdict() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let (provider, mesh) = Provider::with_node(PATTERN.into()).await;
     let token = provider.forged_token("acme");
     for _ in 0..50 {
         could_not_ask(mesh.verifier().verify(&token).await);
@@ -153,9 +145,7 @@ async fn an_issuer_that_verifies_no_token_is_forgotten() {
 /// Otherwise each invented tenant would add another budget.
 #[tokio::test(start_paused = true)]
 async fn unknown_kids_of_unverified_tenants_share_one_budget() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let (provider, mesh) = Provider::with_node(PATTERN.into()).await;
     for n in 0..20 {
         let tenant = provider.tenant(&format!("t{n}"));
         for kid in 0..20 {
@@ -173,9 +163,7 @@ async fn unknown_kids_of_unverified_tenants_share_one_budget() {
 /// A first fetch that leads to a verified token costs no budget.
 #[tokio::test(start_paused = true)]
 async fn real_tenants_do_not_use_up_the_budget() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let (provider, mesh) = Provider::with_node(PATTERN.into()).await;
     for n in 0..200 {
         let token = provider.tenant(&format!("t{n}")).token_with(json!({}));
         mesh.verifier().verify(&token).await.unwrap();

@@ -46,6 +46,14 @@ impl Provider {
         })
     }
 
+    /// A provider, and the only node of a cluster. The node knows no other issuers.
+    pub(crate) async fn with_node(template: IssuerTemplate) -> (Arc<Self>, AuthMesh) {
+        let place = Place::new();
+        let provider = Self::new(&place);
+        let mesh = provider.node(&place, template).await;
+        (provider, mesh)
+    }
+
     /// A tenant that exists from now on.
     pub(crate) fn tenant(&self, name: &str) -> Arc<TestIssuer> {
         let mut tenants = self.tenants.lock().unwrap();

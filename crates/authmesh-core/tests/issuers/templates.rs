@@ -248,9 +248,7 @@ async fn a_tenant_that_has_left_is_forgotten() {
 
 #[tokio::test(start_paused = true)]
 async fn the_tasks_of_learned_issuers_end_with_the_node() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let (provider, mesh) = Provider::with_node(PATTERN.into()).await;
     for tenant in 0..20 {
         let tenant = provider.tenant(&format!("t{tenant}"));
         mesh.verifier().verify(tenant.token_with(json!({}))).await.unwrap();

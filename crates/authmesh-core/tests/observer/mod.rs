@@ -11,7 +11,7 @@ use authmesh::proto::observe::Element;
 use authmesh::{AuthMesh, CommitState, Explained, Inconsistency, Observation, ObserveError, Report, Subject};
 use authmesh_testkit::{Faulty, Op};
 
-use crate::support::{Place, START, Site, builder, cache, entry, eventually, join, load, pass, subject};
+use crate::support::{Place, START, Site, builder, cache, entry, eventually, join, load, pass, subject, until_dropped};
 use lies::Lie;
 
 const KEY: &str = "alice";
@@ -261,10 +261,7 @@ async fn a_member_that_serves_another_value_is_found() {
     assert_eq!(first.name, hex::encode(entry("users", KEY).as_bytes()));
 
     cache(&a.mesh).remove(KEY).await.unwrap();
-    eventually("b has applied the drop", async || {
-        cache(&b.mesh).get(KEY).await.is_none()
-    })
-    .await;
+    until_dropped(&b.mesh, KEY).await;
     assert!(is_sound(&observe(&a.mesh).await));
 }
 

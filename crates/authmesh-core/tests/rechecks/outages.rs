@@ -6,7 +6,7 @@ use authmesh::{ExplainedRecheck, Status};
 
 use super::calls::explained;
 use super::world::{Condition, LIFETIME, S, SOFT_TIMEOUT, World, outcome, timed};
-use crate::support::pass;
+use crate::support::{all_accepted, pass};
 
 #[tokio::test(start_paused = true)]
 async fn the_signature_decides_except_on_sensitive_routes() {
@@ -81,9 +81,7 @@ async fn rechecks_beyond_the_queue_are_postponed_and_no_request_fails() {
     world.provider.set(Condition::Responds(S / 2));
     let tokens: Vec<_> = (0..100).map(|n| world.token(&format!("user-{n}"), S)).collect();
     for _ in 0..90 {
-        for token in &tokens {
-            mesh.verifier().verify(token).await.unwrap();
-        }
+        all_accepted(&mesh, &tokens).await;
         pass(S).await;
     }
     assert!(

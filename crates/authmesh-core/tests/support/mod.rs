@@ -19,8 +19,8 @@ use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::ident::{EntryName, ScopeId};
 use authmesh::proto::time::{Moment, Now, Unix};
 use authmesh::{
-    AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Policy, Rules, Session, Subject, Target,
-    Token, Verdict, VerifyError, WholeIssuer,
+    AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Outcome, Policy, Rules, Session, Subject,
+    Target, Token, Verdict, VerifyError, WholeIssuer,
 };
 use authmesh_testkit::Faulty;
 use tokio::sync::oneshot;
@@ -107,9 +107,35 @@ pub(crate) async fn load(mesh: &AuthMesh, key: &str, value: &str) -> String {
     loaded.unwrap().to_string()
 }
 
+/// Waits until a node finds a value for a key of [`cache`].
+pub(crate) async fn until_cached(mesh: &AuthMesh, key: &str) {
+    eventually("L2 has the value", || async { cache(mesh).get(key).await.is_some() }).await;
+}
+
+/// Waits until a node finds no value for a key of [`cache`].
+pub(crate) async fn until_dropped(mesh: &AuthMesh, key: &str) {
+    eventually("the drop is applied", || async { cache(mesh).get(key).await.is_none() }).await;
+}
+
+/// Advances a node's clock in steps until the node is coherent.
+pub(crate) async fn advance_until_coherent(mesh: &AuthMesh, clock: &ManualClock, step: Duration) {
+    eventually("the node is coherent", || async {
+        clock.advance(step);
+        mesh.health().coherent
+    })
+    .await;
+}
+
 /// Verifies a token that the node has to accept.
 pub(crate) async fn accepted(mesh: &AuthMesh, token: impl AsRef<[u8]>) -> Arc<Verdict> {
     mesh.verifier().verify(token).await.unwrap()
+}
+
+/// Verifies tokens that the node has to accept.
+pub(crate) async fn all_accepted(mesh: &AuthMesh, tokens: &[String]) {
+    for token in tokens {
+        accepted(mesh, token).await;
+    }
 }
 
 /// The error with which a node refuses a token.
@@ -120,6 +146,20 @@ pub(crate) async fn refused(mesh: &AuthMesh, token: impl AsRef<[u8]>) -> VerifyE
 /// Whether a node refuses a token as revoked.
 pub(crate) async fn is_revoked(mesh: &AuthMesh, token: &str) -> bool {
     matches!(mesh.verifier().verify(token).await, Err(VerifyError::Revoked(_)))
+}
+
+/// Asserts that a node refuses each token as revoked.
+pub(crate) async fn assert_all_revoked(mesh: &AuthMesh, tokens: &[String]) {
+    for (n, token) in tokens.iter().enumerate() {
+        assert!(is_revoked(mesh, token).await, "token {n}");
+    }
+}
+
+/// Asserts that a node accepts each token from memory.
+pub(crate) async fn assert_all_hit(mesh: &AuthMesh, tokens: &[String]) {
+    for token in tokens {
+        assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Hit);
+    }
 }
 
 /// A policy that accepts only this issuer, or this template, under these rules.

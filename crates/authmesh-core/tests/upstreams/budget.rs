@@ -61,9 +61,7 @@ async fn a_flood_does_not_delay_calls_for_known_tokens() {
 /// A stranger can provoke errors, so they open the circuit breaker for unknown tokens only.
 #[tokio::test(start_paused = true)]
 async fn failures_of_unknown_tokens_do_not_block_known_ones() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    outcome(&mesh, "good").await;
+    let (world, mesh) = World::with_warm_node().await;
     for n in 0..50 {
         let token = format!("odd-{n}");
         world.provider.says(&token, Says::fails(UpstreamFault::Answer));

@@ -17,9 +17,7 @@ const SOFT: Duration = Duration::from_millis(250);
 
 #[tokio::test(start_paused = true)]
 async fn with_a_stale_answer_a_slow_provider_costs_250_ms() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    outcome(&mesh, "good").await;
+    let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + 10 * S).await;
     world.provider.takes(3 * S);
     let asked = Instant::now();
@@ -95,9 +93,7 @@ async fn a_stale_answer_is_never_served_after_exp() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_answer_is_marked_counted_and_explained() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    outcome(&mesh, "good").await;
+    let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + S).await;
     world.provider.goes_down();
     let stale = answer(&mesh, "good").await;
@@ -137,9 +133,7 @@ async fn strict_routes_get_no_stale_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn no_stale_answer_after_the_provider_has_ended_the_token() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    outcome(&mesh, "good").await;
+    let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + S).await;
     world.provider.says("good", Says::Inactive);
     assert_eq!(refused(&mesh, "good").await, VerifyError::Inactive);

@@ -190,6 +190,14 @@ impl World {
         }
     }
 
+    /// Like [`World::new`], with a node that has the answer for `good` in memory.
+    pub(crate) async fn with_warm_node() -> (Self, AuthMesh) {
+        let world = Self::new();
+        let mesh = world.node("a").await;
+        outcome(&mesh, "good").await;
+        (world, mesh)
+    }
+
     pub(crate) fn builder(&self, name: &str) -> Builder {
         AuthMesh::builder()
             .name(name)

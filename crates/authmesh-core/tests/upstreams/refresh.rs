@@ -8,9 +8,7 @@ use crate::upstreams::provider::{LIFETIME, S, Says, World, answer, outcome};
 /// One caller starts the refresh, and no caller waits for it.
 #[tokio::test(start_paused = true)]
 async fn an_answer_is_refreshed_in_its_last_tenth() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    outcome(&mesh, "good").await;
+    let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME * 9 / 10 - S).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
     pass(S / 2).await;
@@ -48,9 +46,7 @@ async fn nodes_refresh_an_answer_by_one_call() {
 
 #[tokio::test(start_paused = true)]
 async fn the_next_caller_repeats_a_failed_refresh() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    outcome(&mesh, "good").await;
+    let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME * 9 / 10).await;
     world.provider.says("good", Says::fails(UpstreamFault::Timeout));
     for calls in 2..=4 {

@@ -42,6 +42,11 @@ async fn node(cluster: &Cluster) -> AuthMesh {
     node_at(cluster, None).await
 }
 
+async fn until_value(cache: &Cache<String>, key: &str, expected: &str) {
+    let has_it = || async { cache.get(key).await.is_some_and(|value| *value == expected) };
+    eventually(&format!("the value is {expected}"), has_it).await;
+}
+
 fn users(mesh: &AuthMesh) -> Cache<String> {
     mesh.cache(Namespace::new("users")).unwrap()
 }
@@ -241,10 +246,7 @@ async fn insert_replaces_a_value_on_every_node() {
     }
     users(&a).insert("key", "new".to_owned()).await.unwrap();
     assert_eq!(load(&users(&a), "key", "loaded").await, "new");
-    eventually("b has it", || async {
-        users(&b).get("key").await.is_some_and(|value| *value == "new")
-    })
-    .await;
+    until_value(&users(&b), "key", "new").await;
 }
 
 /// Many callers try on two nodes. In each round one wins, and all see its value.
@@ -378,17 +380,11 @@ async fn an_invalidated_value_in_l2_is_replaced() {
     eventually("the old one is shared", || async { users(&b).exists("key").await }).await;
     assert!(users(&a).clear().await.unwrap());
     assert_eq!(load(&users(&a), "key", "new").await, "new");
-    eventually("the new one is shared", || async {
-        users(&b).get("key").await.is_some_and(|value| *value == "new")
-    })
-    .await;
+    until_value(&users(&b), "key", "new").await;
     assert_eq!(loads(&b), 0);
 
     assert!(users(&b).clear().await.unwrap());
     assert!(users(&b).insert_if_absent("key", "third".to_owned()).await.unwrap());
     assert!(!users(&b).insert_if_absent("key", "fourth".to_owned()).await.unwrap());
-    eventually("the third is seen", || async {
-        users(&a).get("key").await.is_some_and(|value| *value == "third")
-    })
-    .await;
+    until_value(&users(&a), "key", "third").await;
 }
