@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use authmesh::{Subject, VerifyError};
-use authmesh_tests::eventually;
-use authmesh_tokens::{Error, Imported, MemoryStore, NEVER, New, Refusal, Row, Store as _, Table, WithTokens as _};
+use authmesh_tokens::{Imported, MemoryStore, NEVER, New, Refusal, Row, Store as _, Table, WithTokens as _};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::deaths::Mortal;
+use crate::links::refused;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,10 +36,7 @@ async fn an_ended_key_is_refused_by_every_node() {
     let ended = world.tokens[2].end(key.id).await.unwrap();
     assert_eq!(ended.rows, 1);
     for node in 0..4 {
-        eventually("the key is refused", async || {
-            world.node(node).verifier().verify(&key.value).await.is_err()
-        })
-        .await;
+        world.until_refused(node, &key.value, "the key is refused").await;
         let record = world.tokens[node].get(key.id).await.unwrap().unwrap();
         assert!(record.ended_at.is_some(), "node {node} has an old view");
     }
@@ -90,10 +87,7 @@ async fn keys_of_another_system_go_on() {
     assert_eq!(verdict.subject(), Some("bob"));
     let record = &world.tokens[1].list("bob").await.unwrap()[0];
     world.tokens[1].end(record.id).await.unwrap();
-    eventually("it is refused", async || {
-        world.node(0).verifier().verify(old).await.is_err()
-    })
-    .await;
+    world.until_refused(0, old, "it is refused").await;
     world.mesh.shutdown().await;
 }
 
@@ -108,14 +102,8 @@ async fn a_deleted_user_leaves_nothing() {
     world.node(1).verifier().verify(&key.value).await.unwrap();
     assert_eq!(tokens.delete_owner("carol").await.unwrap().rows, 3);
     assert!(world.tokens[1].list("carol").await.unwrap().is_empty());
-    assert_eq!(
-        tokens.refresh(&session.value).await.unwrap_err(),
-        Error::Refused(Refusal::Unknown)
-    );
-    eventually("the key is refused", async || {
-        world.node(1).verifier().verify(&key.value).await.is_err()
-    })
-    .await;
+    assert_eq!(refused(tokens.refresh(&session.value).await), Refusal::Unknown);
+    world.until_refused(1, &key.value, "the key is refused").await;
     world.node(1).verifier().verify(&other.value).await.unwrap();
     world.mesh.shutdown().await;
 }

@@ -7,7 +7,7 @@ use authmesh_tokens::{New, Row, Store, Table};
 
 use crate::deaths::Mortal;
 use crate::month::cluster::Cluster;
-use crate::world::World;
+use crate::world::{World, row};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -16,14 +16,7 @@ async fn insert_old(store: &impl Store) -> Row {
     let old = Row {
         id: "00000000-1000-8000-8000-000000000000".parse().unwrap(),
         owner: "bob".into(),
-        kind: "reset".into(),
-        version: 1,
-        created_at: 10,
-        expires_at: 100,
-        used_at: 0,
-        ended_at: None,
-        secret: vec![1],
-        data: "{}".into(),
+        ..row(1)
     };
     assert!(store.insert(&old).await.unwrap());
     old

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::faults::row;
+use crate::world::row;
 
 /// The machine may be busy.
 const PATIENT: Duration = Duration::from_secs(60);

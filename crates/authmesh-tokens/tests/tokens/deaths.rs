@@ -205,13 +205,6 @@ async fn a_refresh_can_be_repeated() {
 /// The revocation comes first, so no death leaves a key that works.
 #[tokio::test(start_paused = true)]
 async fn a_key_is_refused_from_the_first_step_of_its_end() {
-    let is_refused = async |world: &World, hers: &Hers| {
-        let verifier = world.node(1).verifier();
-        eventually("the key is refused", async || {
-            verifier.verify(&hers.key.value).await.is_err()
-        })
-        .await;
-    };
     let has_ended = async |world: &World, hers: &Hers| {
         let record = world.tokens[1].get(hers.key.id).await.unwrap().unwrap();
         record.ended_at.is_some()
@@ -221,21 +214,21 @@ async fn a_key_is_refused_from_the_first_step_of_its_end() {
         async move { drop(tokens.end(id).await) }
     };
     dies_in(end, async |world, hers| {
-        is_refused(world, hers).await;
+        world.until_refused(1, &hers.key.value, "the key is refused").await;
         world.tokens[1].end(hers.key.id).await.expect("it can be repeated");
         assert!(has_ended(world, hers).await);
     })
     .await;
     let end_all = |tokens: Tokens, _: &Hers| async move { drop(tokens.end_all("alice", "api-key").await) };
     dies_in(end_all, async |world, hers| {
-        is_refused(world, hers).await;
+        world.until_refused(1, &hers.key.value, "the key is refused").await;
         world.tokens[1].end_all("alice", "api-key").await.unwrap();
         assert!(has_ended(world, hers).await);
     })
     .await;
     let delete = |tokens: Tokens, _: &Hers| async move { drop(tokens.delete_owner("alice").await) };
     dies_in(delete, async |world, hers| {
-        is_refused(world, hers).await;
+        world.until_refused(1, &hers.key.value, "the key is refused").await;
         world.tokens[1].delete_owner("alice").await.unwrap();
         assert_eq!(world.tokens[1].list("alice").await.unwrap(), []);
     })
@@ -263,10 +256,7 @@ async fn a_compromised_key_can_be_replaced_again() {
     dies_in(flow, async |world, hers| {
         let (tokens, kid) = (&world.tokens[1], kid(&hers.signed));
         assert_eq!(tokens.rotate(Some(&kid)).await.unwrap(), Some(kid));
-        eventually("what it signed is refused", async || {
-            world.node(1).verifier().verify(&hers.signed).await.is_err()
-        })
-        .await;
+        world.until_refused(1, &hers.signed, "what it signed is refused").await;
         world.node(1).verifier().verify(&sign(tokens)).await.unwrap();
     })
     .await;

@@ -11,26 +11,11 @@ use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::world::{AUDIENCE, World};
+use crate::world::{AUDIENCE, World, row};
 
 async fn store_of(server: &Postgres, patience: Duration) -> SqlStore {
     Table::migrate(&server.url()).await.unwrap();
     SqlStore::new(&server.url()).unwrap().patience(patience)
-}
-
-pub(crate) fn row(n: u8) -> Row {
-    Row {
-        id: format!("ffffffff-ffff-8000-8000-0000000000{n:02x}").parse().unwrap(),
-        owner: format!("user-{n}"),
-        kind: "reset".into(),
-        version: 1,
-        created_at: 10,
-        expires_at: 100,
-        used_at: 0,
-        ended_at: None,
-        secret: vec![n],
-        data: "{}".into(),
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

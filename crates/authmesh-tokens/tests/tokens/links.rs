@@ -32,7 +32,6 @@ async fn a_link_is_for_one_purpose_and_a_time() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_code_has_five_guesses_and_an_hour_five_codes() {
     let world = World::of(4).await;
-    let mut all = 0;
     for n in 0..5 {
         let code = world.tokens[n % 4].create(New::code("phone", "alice")).await.unwrap();
         assert!(code.value.len() == 6 && code.value.parse::<u32>().is_ok());
@@ -42,14 +41,10 @@ async fn a_code_has_five_guesses_and_an_hour_five_codes() {
             let tokens = world.tokens[guess % 4].clone();
             guesses.spawn(async move { refused(tokens.consume_code("phone", "alice", wrong).await) });
         }
-        while let Some(answer) = guesses.join_next().await {
-            assert_eq!(answer.unwrap(), Refusal::Unknown);
-            all += 1;
-        }
+        assert_eq!(guesses.join_all().await, vec![Refusal::Unknown; 100]);
         let late = world.tokens[0].consume_code("phone", "alice", &code.value).await;
         assert_eq!(refused(late), Refusal::Unknown, "the right code comes too late");
     }
-    assert_eq!(all, 500);
     let many = world.tokens[0].create(New::code("phone", "alice")).await;
     assert!(matches!(many, Err(Error::TooMany { retry_after }) if retry_after <= Duration::from_secs(3600)));
     world.tokens[0]

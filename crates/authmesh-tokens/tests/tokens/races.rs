@@ -124,10 +124,7 @@ async fn refreshes_at_once_agree_and_none_escapes_the_end() {
         let (tokens, value) = (world.tokens[n % 8].clone(), session.value.clone());
         refreshes.spawn(async move { tokens.refresh(&value).await.unwrap().value });
     }
-    let mut next = Vec::new();
-    while let Some(value) = refreshes.join_next().await {
-        next.push(value.unwrap());
-    }
+    let mut next = refreshes.join_all().await;
     next.dedup();
     assert_eq!(next.len(), 1, "all holders of a token get the same successor");
 
@@ -143,10 +140,7 @@ async fn refreshes_at_once_agree_and_none_escapes_the_end() {
     while let Some(token) = refreshes.join_next().await {
         let Some(token) = token.unwrap() else { continue };
         for node in 0..8 {
-            eventually("no access token is left", async || {
-                world.node(node).verifier().verify(&token).await.is_err()
-            })
-            .await;
+            world.until_refused(node, &token, "no access token is left").await;
         }
     }
     world.mesh.shutdown().await;
@@ -198,10 +192,7 @@ async fn without_the_database_known_keys_work_and_can_be_refused() {
         matches!(failed, Error::Unavailable { done: Done::Marked, .. }),
         "{failed}"
     );
-    eventually("the key is refused", async || {
-        world.node(1).verifier().verify(&key.value).await.is_err()
-    })
-    .await;
+    world.until_refused(1, &key.value, "the key is refused").await;
 
     server.restart().await;
     for tokens in &world.tokens {

@@ -2,7 +2,7 @@
 
 use authmesh_tests::eventually;
 use authmesh_tests::postgres::Postgres;
-use authmesh_tokens::{EndedEarlier, Error, Issued, New, Refusal, SqlStore, Table, Tokens};
+use authmesh_tokens::{EndedEarlier, Error, Issued, New, Refusal, Table, Tokens};
 use sqlx::{Connection as _, PgConnection, SqliteConnection};
 
 use crate::links::refused;
@@ -32,14 +32,7 @@ async fn refreshed(tokens: &Tokens, mut session: Issued) -> Issued {
 
 async fn nothing_comes_back(url: &str) {
     Table::migrate(url).await.unwrap();
-    let table = || {
-        Table::new(
-            SqlStore::new(url)
-                .unwrap()
-                .patience(std::time::Duration::from_secs(120)),
-        )
-    };
-    let world = World::with(1, |_| table()).await;
+    let world = World::on_url(1, url).await;
     let tokens = &world.tokens[0];
     let stolen = sign(tokens);
     let session = tokens.create(New::session("alice")).await.unwrap();
@@ -57,7 +50,7 @@ async fn nothing_comes_back(url: &str) {
 
     run(url, RESTORE).await;
     // Two nodes, without the revocations of that time.
-    let world = World::with(2, |_| table()).await;
+    let world = World::on_url(2, url).await;
     let (tokens, verifier) = (&world.tokens[0], world.node(1).verifier());
     let before = access(tokens, &tokens.create(New::session("dave")).await.unwrap());
     let mut next = None;
@@ -73,7 +66,7 @@ async fn nothing_comes_back(url: &str) {
     assert_eq!(links, 1);
     let ended = tokens.end_again(&EndedEarlier::Key(leaked.id)).await.unwrap();
     let at = of_bob.record.created_at;
-    let later = tokens.create(New::api_key("bob")).await.unwrap();
+    tokens.create(New::api_key("bob")).await.unwrap();
     let of_owner = |at| EndedEarlier::Owner {
         owner: "bob".into(),
         at,
@@ -83,22 +76,15 @@ async fn nothing_comes_back(url: &str) {
         0,
         "it was made later"
     );
-    let _ = later;
     assert!(tokens.end_again(&of_owner(at)).await.unwrap() >= 1);
     assert_eq!(ended, 1);
 
     for token in [&stolen, &before] {
-        eventually("what was signed before is refused", async || {
-            verifier.verify(token).await.is_err()
-        })
-        .await;
+        world.until_refused(1, token, "what was signed before is refused").await;
     }
     assert!(!kids(tokens).contains(&kid(&stolen)));
     for key in [&leaked, &of_bob] {
-        eventually("the key is refused", async || {
-            verifier.verify(&key.value).await.is_err()
-        })
-        .await;
+        world.until_refused(1, &key.value, "the key is refused").await;
     }
     verifier.verify(&kept.value).await.unwrap();
     for tokens in &world.tokens {

@@ -46,10 +46,9 @@ async fn nothing_comes_back(store: impl Store + 'static) {
     mesh.revoke(Subject::new(ISSUER, "carol")).await.unwrap();
     // No node has seen these before.
     for key in &of_bob {
-        eventually("a key of a revoked user is refused", async || {
-            world.node(1).verifier().verify(&key.value).await.is_err()
-        })
-        .await;
+        world
+            .until_refused(1, &key.value, "a key of a revoked user is refused")
+            .await;
     }
     let (keys, sessions) = (
         [&by_value, &by_id, &of_bob[0], &of_bob[1]],

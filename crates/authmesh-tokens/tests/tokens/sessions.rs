@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use authmesh::Subject;
 use authmesh_tests::eventually;
-use authmesh_tokens::{Error, Issued, New, Refusal, Tokens};
+use authmesh_tokens::{Issued, New, Refusal, Tokens};
 
+use crate::links::refused;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 pub(crate) fn access(tokens: &Tokens, session: &Issued) -> String {
@@ -36,15 +37,10 @@ async fn a_copied_refresh_token_ends_the_session_on_every_node() {
         (Some("alice"), Some(&*session.id.to_string()))
     );
 
-    let copied = world.tokens[0].refresh(&stolen).await.unwrap_err();
-    assert_eq!(copied, Error::Refused(Refusal::Copied));
+    assert_eq!(refused(world.tokens[0].refresh(&stolen).await), Refusal::Copied);
     for node in 0..3 {
-        eventually("the access token is refused", async || {
-            world.node(node).verifier().verify(&token).await.is_err()
-        })
-        .await;
-        let refused = world.tokens[node].refresh(&third.value).await.unwrap_err();
-        assert_eq!(refused, Error::Refused(Refusal::Ended));
+        world.until_refused(node, &token, "the access token is refused").await;
+        assert_eq!(refused(world.tokens[node].refresh(&third.value).await), Refusal::Ended);
     }
     world.mesh.shutdown().await;
 }
@@ -60,8 +56,7 @@ async fn a_late_tab_gets_the_present_successor() {
     let late = world.tokens[1].refresh(&first.value).await.unwrap();
     assert_eq!(late.value, third.value);
     world.mesh.clock().skip(Duration::from_secs(30));
-    let copied = world.tokens[0].refresh(&first.value).await.unwrap_err();
-    assert_eq!(copied, Error::Refused(Refusal::Copied));
+    assert_eq!(refused(world.tokens[0].refresh(&first.value).await), Refusal::Copied);
     world.mesh.shutdown().await;
 }
 
@@ -99,14 +94,8 @@ async fn a_session_ends_when_it_is_idle_and_after_ninety_days() {
         clock.skip(29 * day / 2 * 3 / 2);
         used = tokens.refresh(&used.value).await.unwrap();
     }
-    assert_eq!(
-        tokens.refresh(&idle.value).await.unwrap_err(),
-        Error::Refused(Refusal::Expired)
-    );
+    assert_eq!(refused(tokens.refresh(&idle.value).await), Refusal::Expired);
     clock.skip(4 * day);
-    assert_eq!(
-        tokens.refresh(&used.value).await.unwrap_err(),
-        Error::Refused(Refusal::Expired)
-    );
+    assert_eq!(refused(tokens.refresh(&used.value).await), Refusal::Expired);
     world.mesh.shutdown().await;
 }

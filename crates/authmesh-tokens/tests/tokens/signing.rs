@@ -62,10 +62,7 @@ async fn no_node_signs_with_a_withdrawn_key() {
     }
     assert_eq!(world.tokens[0].rotate(Some("unknown")).await.unwrap(), None);
     for node in 0..3 {
-        eventually("the old token is refused", async || {
-            world.node(node).verifier().verify(&old).await.is_err()
-        })
-        .await;
+        world.until_refused(node, &old, "the old token is refused").await;
         eventually("the node signs by the new key", async || {
             signer(&world.tokens[node]).is_some()
         })

@@ -5,14 +5,31 @@ use std::sync::Arc;
 use authmesh::proto::follower::FollowerConfig;
 use authmesh::{AuthMesh, Builder, KeyRing};
 use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
+use authmesh_tests::eventually;
 #[cfg(feature = "sql")]
 use authmesh_tests::postgres::Postgres;
 #[cfg(feature = "sql")]
 use authmesh_tokens::SqlStore;
-use authmesh_tokens::{MemoryStore, Store, Table, Tokens, WithTokens as _};
+use authmesh_tokens::{MemoryStore, Row, Store, Table, Tokens, WithTokens as _};
 
 pub(crate) const ISSUER: &str = "https://auth.example.com";
 pub(crate) const AUDIENCE: &str = "orders-api";
+
+/// A row that expired long ago, with an ID and an owner for each `n`.
+pub(crate) fn row(n: u8) -> Row {
+    Row {
+        id: format!("ffffffff-ffff-8000-8000-0000000000{n:02x}").parse().unwrap(),
+        owner: format!("user-{n}"),
+        kind: "reset".into(),
+        version: 1,
+        created_at: 10,
+        expires_at: 100,
+        used_at: 0,
+        ended_at: None,
+        secret: vec![n],
+        data: "{}".into(),
+    }
+}
 
 /// Retries quickly, but polls the log as seldom as in production. Polling would take most of the CPU time of tests
 /// with many nodes, or in which minutes pass.
@@ -41,13 +58,15 @@ impl World {
     #[cfg(feature = "sql")]
     pub(crate) async fn on_postgres(nodes: usize, server: &Postgres) -> Self {
         Table::migrate(&server.url()).await.unwrap();
-        let url = server.url();
-        Self::with(nodes, move |_| {
-            let store = SqlStore::new(&url).unwrap();
-            // The machine may be busy.
-            Table::new(store.patience(std::time::Duration::from_secs(120)))
-        })
-        .await
+        Self::on_url(nodes, &server.url()).await
+    }
+
+    /// The same for any database that has the table already.
+    #[cfg(feature = "sql")]
+    pub(crate) async fn on_url(nodes: usize, url: &str) -> Self {
+        // The machine may be busy.
+        let patience = std::time::Duration::from_secs(120);
+        Self::with(nodes, |_| Table::new(SqlStore::new(url).unwrap().patience(patience))).await
     }
 
     pub(crate) async fn on(nodes: usize, store: impl Store + 'static) -> Self {
@@ -95,5 +114,11 @@ impl World {
 
     pub(crate) fn node(&self, node: usize) -> &AuthMesh {
         &self.mesh[node]
+    }
+
+    /// Waits until a node refuses the token. `what` names the wait if it fails.
+    pub(crate) async fn until_refused(&self, node: usize, token: &str, what: &str) {
+        let verifier = self.node(node).verifier();
+        eventually(what, async || verifier.verify(token).await.is_err()).await;
     }
 }
