@@ -1,6 +1,6 @@
 //! `public_addresses_only`: addresses that the client refuses.
 
-use crate::provider::{Provider, json, local};
+use crate::provider::{Provider, assert_error, json, local};
 use authmesh::ports::{KeyFetch, KeySource, UpstreamError, UpstreamFault};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 
@@ -41,8 +41,7 @@ async fn a_name_with_a_private_address_is_refused() {
     let provider = Provider::start(|_| json(KEYS)).await;
     let url = format!("http://localhost:{}/jwks", port(&provider));
     let error = fetch(&url, strict()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Configuration, "{}", error.what);
-    assert!(error.what.contains("localhost resolves to"), "{}", error.what);
+    assert_error(&error, UpstreamFault::Configuration, &["localhost resolves to"]);
     assert_eq!(provider.connections(), 0);
 
     // Without the policy the same client connects.
@@ -73,8 +72,7 @@ async fn a_discovery_document_cannot_name_a_private_address() {
     let http = strict().resolve("login.example.com", address).build().unwrap();
     let source = HttpKeySource::discover(&issuer, &http).unwrap();
     let error = source.fetch(KeyFetch::default()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Answer);
-    assert!(error.what.contains("loopback"), "{}", error.what);
+    assert_error(&error, UpstreamFault::Answer, &["loopback"]);
     assert_eq!(provider.paths(), ["/.well-known/openid-configuration"]);
 }
 

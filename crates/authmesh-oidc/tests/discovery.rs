@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::provider::{OPENID, Provider, Reply, Request, json, json_with, local, status};
+use crate::provider::{OPENID, Provider, Reply, Request, assert_error, json, json_with, local, status};
 use authmesh::ports::{FetchedBody, KeyFetch, KeySource, UpstreamFault};
 use authmesh_oidc::HttpKeySource;
 
@@ -19,8 +19,7 @@ fn source(issuer: &str) -> HttpKeySource {
 /// Checks that a new source refuses the provider's responses, with an error that contains `word`.
 async fn refuses(provider: &Provider, word: &str) {
     let error = source(&provider.url).fetch(KeyFetch::default()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Answer, "{}", error.what);
-    assert!(error.what.contains(word), "{}", error.what);
+    assert_error(&error, UpstreamFault::Answer, &[word]);
 }
 
 async fn advance(secs: u64) {

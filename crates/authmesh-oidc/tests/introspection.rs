@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::provider::{
-    Flood, NOW, OPENID, Provider, Reply, Request, answer, basic, clock, json, json_with, local, status,
+    Flood, NOW, OPENID, Provider, Reply, Request, answer, assert_error, basic, clock, json, json_with, local, status,
 };
 use authmesh::jose::{Algorithm, AlgorithmSet, KeySet, KeySetLimits, verify_jws};
-use authmesh::ports::UpstreamFault::{self, Answer, Configuration, Timeout, Unreachable};
+use authmesh::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
 use authmesh::ports::{ActiveToken, TokenSource, TokenState, UpstreamError};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, HttpClient, HttpClientBuilder, Introspection, PrivateKeyJwt, SigningKey,
@@ -56,14 +56,6 @@ async fn active(source: &Introspection) -> ActiveToken {
 async fn error(reply: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> UpstreamError {
     let provider = Provider::start(reply).await;
     ask(&at(&provider, basic(), local())).await.unwrap_err()
-}
-
-#[track_caller]
-fn assert_error(error: &UpstreamError, fault: UpstreamFault, words: &[&str]) {
-    assert_eq!(error.fault, fault, "{}", error.what);
-    for word in words {
-        assert!(error.what.contains(word), "{word}: {}", error.what);
-    }
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::provider::{NOW, OPENID, Provider, Request, answer, basic, clock, json, local, status};
+use crate::provider::{NOW, OPENID, Provider, Request, answer, assert_error, basic, clock, json, local, status};
 use crate::signer::{self, changed};
 use authmesh::clock::ManualClock;
 use authmesh::jose::{Algorithm, AlgorithmSet};
@@ -163,8 +163,7 @@ async fn a_plain_response_is_refused_if_signed_ones_are_required() {
     let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
     let source = source(&provider.url, SignedAnswers::new(ISSUER, keys)).unwrap();
     let error = source.ask("opaque").await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Answer);
-    assert!(error.what.contains("unsigned JSON"), "{}", error.what);
+    assert_error(&error, UpstreamFault::Answer, &["unsigned JSON"]);
 }
 
 #[tokio::test]

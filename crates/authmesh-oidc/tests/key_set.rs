@@ -3,8 +3,9 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use crate::provider::{Flood, Provider, Reply, answer, json, json_with, local, status};
-use authmesh::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use crate::provider::{Flood, Provider, Reply, answer, assert_error, json, json_with, local, status};
+use authmesh::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
+use authmesh::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -26,12 +27,6 @@ async fn error(provider: &Provider, http: HttpClientBuilder) -> UpstreamError {
     let error = source(provider, http).fetch(KeyFetch::default()).await.unwrap_err();
     assert!(!error.what.contains("hidden"), "{}", error.what);
     error
-}
-
-#[track_caller]
-fn assert_answer(error: &UpstreamError, word: &str) {
-    assert_eq!(error.fault, UpstreamFault::Answer, "{}", error.what);
-    assert!(error.what.contains(word), "{}", error.what);
 }
 
 #[tokio::test]
@@ -107,13 +102,13 @@ async fn requests_for_keys_carry_the_present_token_of_a_file() {
 
     let without = source(&provider, local().key_token_file(&path));
     let error = without.fetch(KeyFetch::default()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Configuration);
+    assert_eq!(error.fault, Configuration);
 }
 
 #[tokio::test]
 async fn not_modified_without_a_tag_is_an_error() {
     let provider = Provider::start(|_| status("304 Not Modified", "")).await;
-    assert_answer(&error(&provider, local()).await, "304");
+    assert_error(&error(&provider, local()).await, Answer, &["304"]);
 }
 
 #[tokio::test]
@@ -133,9 +128,7 @@ async fn an_entity_tag_that_is_not_a_header_value_is_not_sent() {
 async fn a_redirect_is_refused_and_not_followed() {
     let provider = Provider::start(|_| status("302 Found", "Location: /elsewhere?hidden\r\n")).await;
     let error = error(&provider, local()).await;
-    assert_answer(&error, "302");
-    assert!(error.what.contains("/elsewhere"), "{}", error.what);
-    assert!(error.what.contains("Configure the final address"), "{}", error.what);
+    assert_error(&error, Answer, &["302", "/elsewhere", "Configure the final address"]);
     assert_eq!(provider.paths().len(), 1);
 }
 
@@ -143,17 +136,19 @@ async fn a_redirect_is_refused_and_not_followed() {
 async fn a_body_with_a_content_length_over_the_limit_is_not_read() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 10485760\r\n\r\n";
     let provider = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
-    assert_answer(
-        &error(&provider, local()).await,
-        "10485760 bytes, but the limit is 524288",
-    );
+    let refused = error(&provider, local()).await;
+    assert_error(&refused, Answer, &["10485760 bytes, but the limit is 524288"]);
 }
 
 #[tokio::test]
 async fn an_endless_body_is_read_only_up_to_the_limit() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
     let provider = Provider::start(move |_| Reply::ThenFlood(head.to_owned())).await;
-    assert_answer(&error(&provider, local()).await, "HttpClientBuilder::key_set_limit");
+    assert_error(
+        &error(&provider, local()).await,
+        Answer,
+        &["HttpClientBuilder::key_set_limit"],
+    );
     let Flood::Stopped(sent) = provider.flood().await else {
         panic!("the client read everything");
     };
@@ -165,10 +160,8 @@ async fn the_body_limit_is_exact() {
     let provider = Provider::start(|_| json(KEYS)).await;
     let exact = source(&provider, local().key_set_limit(KEYS.len()));
     assert!(exact.fetch(KeyFetch::default()).await.is_ok());
-    assert_answer(
-        &error(&provider, local().key_set_limit(KEYS.len() - 1)).await,
-        "the limit is 10",
-    );
+    let refused = error(&provider, local().key_set_limit(KEYS.len() - 1)).await;
+    assert_error(&refused, Answer, &["the limit is 10"]);
 
     let chunked = format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{}\r\n7\r\n{}\r\n0\r\n\r\n",
@@ -179,10 +172,8 @@ async fn the_body_limit_is_exact() {
     let exact = source(&provider, local().key_set_limit(KEYS.len()));
     let fetched = exact.fetch(KeyFetch::default()).await.unwrap();
     assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
-    assert_answer(
-        &error(&provider, local().key_set_limit(KEYS.len() - 1)).await,
-        "the limit is 10",
-    );
+    let refused = error(&provider, local().key_set_limit(KEYS.len() - 1)).await;
+    assert_error(&refused, Answer, &["the limit is 10"]);
 }
 
 #[tokio::test]
@@ -194,8 +185,7 @@ async fn a_truncated_body_is_an_error() {
     ] {
         let provider = Provider::start(move |_| Reply::ThenClose(head.to_owned())).await;
         let error = error(&provider, local()).await;
-        assert_eq!(error.fault, UpstreamFault::Unreachable, "{}", error.what);
-        assert!(error.what.contains("broke before"), "{}", error.what);
+        assert_error(&error, Unreachable, &["broke before"]);
     }
 }
 
@@ -204,15 +194,14 @@ async fn the_timeout_covers_the_whole_response() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 1000\r\n\r\n";
     let provider = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
     let error = error(&provider, local().request_timeout(Duration::from_millis(300))).await;
-    assert_eq!(error.fault, UpstreamFault::Timeout, "{}", error.what);
-    assert!(error.what.contains("300ms"), "{}", error.what);
+    assert_error(&error, Timeout, &["300ms"]);
 }
 
 #[tokio::test]
 async fn a_silent_provider_causes_a_timeout() {
     let provider = Provider::start(|_| Reply::Silence).await;
     let error = error(&provider, local().request_timeout(Duration::from_millis(100))).await;
-    assert_eq!(error.fault, UpstreamFault::Timeout, "{}", error.what);
+    assert_eq!(error.fault, Timeout, "{}", error.what);
 }
 
 #[tokio::test]
@@ -223,9 +212,9 @@ async fn the_body_matters_more_than_its_content_type() {
         ("image/png", "content of type \"image/png\""),
     ] {
         let provider = Provider::start(move |_| answer("200 OK", content_type, "", page)).await;
-        assert_answer(&error(&provider, local()).await, word);
+        assert_error(&error(&provider, local()).await, Answer, &[word]);
         // The error names the type, not the length.
-        assert_answer(&error(&provider, local().key_set_limit(9)).await, word);
+        assert_error(&error(&provider, local().key_set_limit(9)).await, Answer, &[word]);
         for body in [KEYS.to_owned(), format!("\u{feff}\r\n{KEYS}")] {
             let sent = body.clone();
             let provider = Provider::start(move |_| answer("200 OK", content_type, "", &sent)).await;
@@ -234,7 +223,7 @@ async fn the_body_matters_more_than_its_content_type() {
         }
     }
     let provider = Provider::start(|_| json_with("Content-Encoding: br\r\n", "\u{1}")).await;
-    assert_answer(&error(&provider, local()).await, "compressed");
+    assert_error(&error(&provider, local()).await, Answer, &["compressed"]);
     let without_type = format!("HTTP/1.1 200 OK\r\nContent-Length: {{length}}\r\n\r\n{KEYS}");
     let provider = Provider::start(move |_| Reply::Whole(without_type.clone())).await;
     assert!(fetch(&provider, KeyFetch::default()).await.is_ok());
@@ -264,14 +253,18 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
     let bomb = packed(&vec![b' '; 10 << 20]);
     assert!(bomb.len() < 100_000);
     let error = ask("Content-Encoding: gzip\r\n", bomb, 100_000).await.unwrap_err();
-    assert_answer(&error, "HttpClientBuilder::key_set_limit");
+    assert_error(&error, Answer, &["HttpClientBuilder::key_set_limit"]);
     let exact = packed(&[b'{'; 1_000]);
     assert!(ask("", exact.clone(), 1_000).await.is_ok());
     assert!(ask("", exact, 999).await.is_err());
 
     let mut damaged = packed(KEYS.as_bytes());
     damaged.truncate(damaged.len() - 9);
-    assert_answer(&ask("", damaged, 1_000).await.unwrap_err(), "a damaged gzip file");
+    assert_error(
+        &ask("", damaged, 1_000).await.unwrap_err(),
+        Answer,
+        &["a damaged gzip file"],
+    );
 }
 
 #[tokio::test]
@@ -289,7 +282,7 @@ async fn retry_after_is_passed_on_and_capped() {
     ] {
         let provider = Provider::start(move |_| status(line, header)).await;
         let error = error(&provider, local()).await;
-        assert_answer(&error, &line[..3]);
+        assert_error(&error, Answer, &[&line[..3]]);
         assert_eq!(error.retry_after, expected.map(Duration::from_secs), "{line}");
     }
 }
@@ -303,7 +296,7 @@ async fn other_statuses_are_errors() {
         "500 Internal Server Error",
     ] {
         let provider = Provider::start(move |_| status(line, "")).await;
-        assert_answer(&error(&provider, local()).await, &line[..3]);
+        assert_error(&error(&provider, local()).await, Answer, &[&line[..3]]);
         assert_eq!(provider.paths().len(), 1, "no hidden retry");
     }
 }
@@ -315,8 +308,7 @@ async fn a_refused_connection_is_unreachable() {
     drop(listener);
     let source = HttpKeySource::jwks_url(&url, &local().build().unwrap()).unwrap();
     let error = source.fetch(KeyFetch::default()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Unreachable);
-    assert!(error.what.contains("refused"), "{}", error.what);
+    assert_error(&error, Unreachable, &["refused"]);
     assert!(!error.what.contains("hidden"), "{}", error.what);
 }
 
@@ -334,8 +326,7 @@ async fn a_server_without_tls_is_unreachable_over_https() {
     });
     let source = HttpKeySource::jwks_url(&url, &local().system_roots(false).build().unwrap()).unwrap();
     let error = source.fetch(KeyFetch::default()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Unreachable, "{}", error.what);
-    assert!(error.what.contains("no connection"), "{}", error.what);
+    assert_error(&error, Unreachable, &["no connection"]);
     let sent = server.await.unwrap();
     assert!(
         !sent.windows(6).any(|part| part == b"hidden"),
@@ -351,8 +342,7 @@ async fn http_is_refused_by_default_before_anything_is_sent() {
         HttpKeySource::jwks_url(&provider.url, &http).unwrap_err(),
         HttpKeySource::discover(&provider.url, &http).unwrap_err(),
     ] {
-        assert_eq!(error.fault, UpstreamFault::Configuration);
-        assert!(error.what.contains("uses http"), "{}", error.what);
+        assert_error(&error, Configuration, &["uses http"]);
     }
     assert_eq!(provider.connections(), 0);
 }

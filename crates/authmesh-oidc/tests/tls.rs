@@ -8,7 +8,7 @@ use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-use crate::provider::{read_head, tls};
+use crate::provider::{assert_error, read_head, tls};
 
 const ROOT: &str = include_str!("tls/root.pem");
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{\"keys\":[]}";
@@ -55,9 +55,11 @@ async fn a_certificate_of_an_unknown_authority_is_refused() {
         .fetch(KeyFetch::default())
         .await
         .unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Unreachable, "{}", error.what);
-    assert!(error.what.contains("certificate"), "{}", error.what);
-    assert!(error.what.contains("unknown authority"), "{}", error.what);
+    assert_error(
+        &error,
+        UpstreamFault::Unreachable,
+        &["certificate", "unknown authority"],
+    );
     assert!(!error.what.contains("hidden"), "{}", error.what);
 }
 
@@ -81,6 +83,5 @@ async fn a_certificate_for_another_name_is_refused() {
     let url = provider().await.replace("127.0.0.1", "localhost");
     let http = HttpClient::builder().extra_roots_pem(ROOT).system_roots(false);
     let error = source(&url, http).fetch(KeyFetch::default()).await.unwrap_err();
-    assert_eq!(error.fault, UpstreamFault::Unreachable, "{}", error.what);
-    assert!(error.what.contains("not valid for name"), "{}", error.what);
+    assert_error(&error, UpstreamFault::Unreachable, &["not valid for name"]);
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh::clock::ManualClock;
+use authmesh::ports::{UpstreamError, UpstreamFault};
 use authmesh::proto::time::{Moment, Now};
 use authmesh_oidc::{ClientAuth, HttpClient, HttpClientBuilder};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -40,6 +41,15 @@ pub(crate) fn local() -> HttpClientBuilder {
 /// The credentials of the service under test.
 pub(crate) fn basic() -> ClientAuth {
     ClientAuth::client_secret_basic("orders", "hunter2").unwrap()
+}
+
+/// Checks the fault of an error, and that its text contains all these words.
+#[track_caller]
+pub(crate) fn assert_error(error: &UpstreamError, fault: UpstreamFault, words: &[&str]) {
+    assert_eq!(error.fault, fault, "{}", error.what);
+    for word in words {
+        assert!(error.what.contains(word), "{word}: {}", error.what);
+    }
 }
 
 /// The TLS of a server with this certificate and key, in PEM.
