@@ -29,9 +29,7 @@ pub(super) fn started(seed: u64, has_l2: bool) -> World {
 
 /// A cluster in which every node has the issuer's first JWKS.
 pub(super) fn warm(seed: u64) -> World {
-    let mut world = World::new(seed, NODES, P);
-    world.start();
-    world.run(secs(5));
+    let world = started(seed, true);
     assert_eq!(world.idp.requests(), 1, "seed {seed}");
     world.assert_all_hold("k1");
     world

@@ -7,24 +7,24 @@ use super::idp::Behavior;
 use super::world::{Verdict, World};
 use super::{ms, secs};
 
-/// How many requests a single node makes if its issuer is down for this many seconds.
-fn one_node_makes(seed: u64, seconds: u64) -> usize {
-    let mut world = World::alone(seed, P);
-    world.start();
-    world.run(secs(5));
-    world.idp.behavior = Behavior::Down;
-    world.run(secs(seconds));
-    world.idp.requests()
+/// The most requests that a single node makes, in ten runs, if its issuer is down for an hour.
+fn most_of_one_node(seed: u64) -> usize {
+    let requests = (0..10).map(|run| {
+        let mut world = World::alone(seed * 10 + run, P);
+        world.start();
+        world.run(secs(5));
+        world.idp.behavior = Behavior::Down;
+        world.run(secs(3_600));
+        world.idp.requests()
+    });
+    requests.max().unwrap_or(0)
 }
 
 /// The failure of another node counts like a node's own, so the whole cluster backs off together.
 #[test]
 fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
     for seed in seeds(10) {
-        let one = (0..10)
-            .map(|other| one_node_makes(seed * 10 + other, 3_600))
-            .max()
-            .unwrap_or(0);
+        let one = most_of_one_node(seed);
         let mut world = warm(seed);
         world.idp.behavior = Behavior::Down;
         for second in 0..3_600 {
@@ -56,10 +56,7 @@ fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
 #[test]
 fn without_redis_only_the_owners_ask_a_down_issuer() {
     for seed in seeds(25) {
-        let one = (0..10)
-            .map(|other| one_node_makes(seed * 10 + other, 3_600))
-            .max()
-            .unwrap_or(0);
+        let one = most_of_one_node(seed);
         let mut world = started(seed, false);
         world.idp.behavior = Behavior::Down;
         world.run(secs(3_600));
@@ -147,12 +144,7 @@ fn an_owner_that_cannot_reach_the_issuer_stops_no_refresh() {
             world.call_in(ms(3), node, "k2");
         }
         world.run(secs(15));
-        let served = world
-            .outcomes
-            .iter()
-            .filter(|outcome| outcome.reply == Verdict::Served)
-            .count();
-        assert_eq!(served, NODES - 1, "seed {seed}");
+        assert_eq!(world.count_of(Verdict::Served), NODES - 1, "seed {seed}");
         let requests = world.idp.requests_since(before);
         assert!(requests <= 3, "seed {seed}: {requests}");
     }
@@ -272,9 +264,7 @@ fn without_redis_a_flood_stays_within_the_owners_budgets() {
 #[test]
 fn an_outdated_cache_does_not_hide_a_new_key() {
     for seed in seeds(4) {
-        let mut world = World::new(seed, NODES, P);
-        world.start();
-        world.run(secs(5));
+        let mut world = started(seed, true);
         let until = world.now.plus(secs(3_600));
         world.idp.freeze_edge(until);
         world.publish("k2");
