@@ -96,9 +96,9 @@ pub(crate) async fn head(adapter: &RedisAdapter) -> Option<Head> {
     adapter.heads().await.expect("heads can be read")[channel().index()]
 }
 
-/// The revocations of [`channel`], after checking them against the digest in the head.
+/// The revocations of [`channel`], sorted by field, after checking them against the digest in the head.
 pub(crate) async fn table(adapter: &RedisAdapter) -> Vec<StoredMark> {
-    let table = adapter.load(channel(), None).await.expect("the table can be loaded");
+    let mut table = adapter.load(channel(), None).await.expect("the table can be loaded");
     let root = table
         .marks
         .iter()
@@ -108,6 +108,7 @@ pub(crate) async fn table(adapter: &RedisAdapter) -> Vec<StoredMark> {
         Some(root),
         "the head has the digest of this table"
     );
+    table.marks.sort_by_key(|mark| mark.field);
     table.marks
 }
 

@@ -113,9 +113,7 @@ async fn after_a_log_is_deleted_the_new_one_has_the_tables_digest() {
     server.cli(&["DEL", LOG]);
     server.cli(&["HSET", BUCKET, "garbage", "garbage"]);
     commits(&adapter, marking(&marks[2])).await;
-    let mut held = table(&adapter).await;
-    held.sort_by_key(|mark| mark.field);
-    assert_eq!(held, marks);
+    assert_eq!(table(&adapter).await, marks);
     // A revocation that is committed again into a new log counts once.
     server.cli(&["DEL", LOG]);
     commits(&adapter, marking(&marks[0])).await;

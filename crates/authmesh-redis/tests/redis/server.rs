@@ -1,6 +1,7 @@
 //! A Redis server, with adapters and connections for the tests.
 
 use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,6 +13,20 @@ use tokio::net::{TcpListener, TcpStream};
 /// A running server. It ends with this value.
 #[derive(Debug)]
 pub(crate) struct Server(RedisServer);
+
+impl Deref for Server {
+    type Target = RedisServer;
+
+    fn deref(&self) -> &RedisServer {
+        &self.0
+    }
+}
+
+impl DerefMut for Server {
+    fn deref_mut(&mut self) -> &mut RedisServer {
+        &mut self.0
+    }
+}
 
 impl Server {
     pub(crate) async fn start() -> Self {
@@ -31,14 +46,6 @@ impl Server {
         (server, adapter)
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.0.address()
-    }
-
-    pub(crate) fn url(&self) -> String {
-        self.0.url()
-    }
-
     pub(crate) fn config(&self) -> RedisConfig {
         RedisConfig::new(&self.url()).unwrap()
     }
@@ -48,32 +55,9 @@ impl Server {
         Arc::new(RedisAdapter::connect(config).await.expect("the server is usable"))
     }
 
-    /// Suspends the process: connections stay open, but get no replies.
-    pub(crate) fn freeze(&self) {
-        self.0.freeze();
-    }
-
-    pub(crate) fn thaw(&self) {
-        self.0.thaw();
-    }
-
-    /// Runs a command, and returns the output of `redis-cli`.
-    pub(crate) fn cli(&self, words: &[&str]) -> String {
-        self.0.cli(words)
-    }
-
     /// Makes this server a replica of another one.
     pub(crate) fn follow(&self, primary: &Self) {
         self.cli(&["REPLICAOF", "127.0.0.1", &primary.address().port().to_string()]);
-    }
-
-    pub(crate) fn kill(&mut self) {
-        self.0.kill();
-    }
-
-    /// A new, empty process on the same port, after [`Server::kill`].
-    pub(crate) async fn restart(&mut self) {
-        self.0.restart().await;
     }
 
     /// A plain connection for the test itself.

@@ -7,6 +7,7 @@ use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::fixture::{commits, dropping, head, mark, marking, next, soon, subscribe, table};
 use crate::server::Server;
+use crate::tracking::count_calls;
 
 const BUCKET: &str = "authmesh:1:authmesh:{14}:marks:8";
 /// The most statements in one call.
@@ -43,10 +44,7 @@ async fn on(server: &Server, adapter: &Arc<RedisAdapter>, commits: Vec<Commit>) 
 
 /// How many scripts the server has run.
 fn calls(server: &Server) -> usize {
-    let stats = server.cli(&["INFO", "commandstats"]);
-    let scripts = stats.lines().filter_map(|line| line.strip_prefix("cmdstat_eval"));
-    let calls = scripts.filter_map(|line| line.split_once("calls=")?.1.split(',').next()?.parse::<usize>().ok());
-    calls.sum()
+    count_calls(&server.cli(&["INFO", "commandstats"]), "eval")
 }
 
 #[tokio::test]
@@ -70,9 +68,7 @@ async fn waiting_commits_go_in_one_call_and_in_their_order() {
         previous = entry.head;
     }
     assert_eq!(head(&adapter).await, Some(previous));
-    let mut held = table(&adapter).await;
-    held.sort_by_key(|mark| mark.field);
-    assert_eq!(held, marks);
+    assert_eq!(table(&adapter).await, marks);
 }
 
 #[tokio::test]
@@ -116,9 +112,7 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
     assert_eq!(refused, [false, false, true, false, false], "{outcomes:?}");
     assert!(matches!(&outcomes[2], Err(PortError::Refused(text)) if text.contains("delete the key")));
     server.cli(&["DEL", BUCKET]);
-    let mut held = table(&adapter).await;
-    held.sort_by_key(|mark| mark.field);
-    assert_eq!(held, good);
+    assert_eq!(table(&adapter).await, good);
 }
 
 #[tokio::test]

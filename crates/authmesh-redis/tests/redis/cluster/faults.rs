@@ -265,9 +265,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
         adapter.commit(marking(&late)).await.is_ok()
     })
     .await;
-    let mut held = table(&adapter).await;
-    held.sort_by_key(|mark| mark.field);
-    assert_eq!(held, [kept, late]);
+    assert_eq!(table(&adapter).await, [kept, late]);
     assert_eq!(head(&adapter).await.unwrap().generation, born.generation + 7);
     notifies_again(&adapter, &mut notifications).await;
 }

@@ -99,13 +99,6 @@ impl Scene {
         self.revoked.lock().unwrap().clone()
     }
 
-    /// Checks that no revoked token is served for longer than the bound. Needs an idle machine, because it measures
-    /// real time.
-    async fn bounded_under_load(&self, what: &str, fault: impl AsyncFnOnce(&Self)) {
-        let late = self.under_load(what, fault).await;
-        assert!(late < BOUND, "{what}: a token was served {late:?} after it was revoked");
-    }
-
     /// Revokes on all nodes in turn during the fault and for a second after it. Returns the longest time for which a
     /// revoked token was served.
     async fn under_load(&self, what: &str, fault: impl AsyncFnOnce(&Self)) -> Duration {
@@ -241,6 +234,15 @@ impl Scene {
     }
 }
 
+/// Checks that no revoked token is served for longer than the bound. Needs an idle machine, because it measures
+/// real time.
+async fn bounded_under_load(what: &str, fault: impl AsyncFnOnce(&Scene)) -> Scene {
+    let scene = Scene::new().await;
+    let late = scene.under_load(what, fault).await;
+    assert!(late < BOUND, "{what}: a token was served {late:?} after it was revoked");
+    scene
+}
+
 async fn serving(cluster: &RedisCluster) -> usize {
     cluster.primary_of(SLOT).await
 }
@@ -248,13 +250,11 @@ async fn serving(cluster: &RedisCluster) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn bounded_blindness_a_primary_is_killed_under_load() {
-    let scene = Scene::new().await;
-    scene
-        .bounded_under_load("primary killed", async |scene| {
-            scene.cluster.kill(serving(&scene.cluster).await);
-            tokio::time::sleep(Duration::from_secs(3)).await;
-        })
-        .await;
+    bounded_under_load("primary killed", async |scene| {
+        scene.cluster.kill(serving(&scene.cluster).await);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -271,43 +271,41 @@ async fn revocations_during_a_takeover_are_refused_everywhere() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn no_lost_statement_is_silent_slots_move_under_load() {
-    let scene = Scene::new().await;
-    scene
-        .bounded_under_load("slot migration", async |scene| {
-            let cluster = &scene.cluster;
-            let mut moves = Vec::new();
-            for tag in TAGS {
-                let slot = cluster.slot_of(tag).await;
-                let from = cluster.primary_of(slot).await;
-                let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
-                cluster.begin_move(slot, from, to).await;
-                moves.push((slot, from, to));
+    let scene = bounded_under_load("slot migration", async |scene| {
+        let cluster = &scene.cluster;
+        let mut moves = Vec::new();
+        for tag in TAGS {
+            let slot = cluster.slot_of(tag).await;
+            let from = cluster.primary_of(slot).await;
+            let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
+            cluster.begin_move(slot, from, to).await;
+            moves.push((slot, from, to));
+        }
+        for moved in [false, true] {
+            for (slot, from, to) in moves.iter().copied().filter(|_| moved) {
+                cluster.move_keys(slot, from, to, None).await;
             }
-            for moved in [false, true] {
-                for (slot, from, to) in moves.iter().copied().filter(|_| moved) {
-                    cluster.move_keys(slot, from, to, None).await;
-                }
-                tokio::time::sleep(Duration::from_millis(500)).await;
-                // A new node gets from the log what the table lacks.
-                let known = scene.revoked();
-                let (late, good) = (scene.newcomer().await, scene.issuer.token("unaffected"));
-                eventually("the new node is coherent", async || accepts(&late, &good).await).await;
-                for (at, token) in known {
-                    // The latest revocations may not have reached the log yet.
-                    if at.elapsed() > Duration::from_secs(1) {
-                        assert!(
-                            refuses(&late, &token).await,
-                            "revoked {:?} ago, but accepted by a new node",
-                            at.elapsed()
-                        );
-                    }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            // A new node gets from the log what the table lacks.
+            let known = scene.revoked();
+            let (late, good) = (scene.newcomer().await, scene.issuer.token("unaffected"));
+            eventually("the new node is coherent", async || accepts(&late, &good).await).await;
+            for (at, token) in known {
+                // The latest revocations may not have reached the log yet.
+                if at.elapsed() > Duration::from_secs(1) {
+                    assert!(
+                        refuses(&late, &token).await,
+                        "revoked {:?} ago, but accepted by a new node",
+                        at.elapsed()
+                    );
                 }
             }
-            for (slot, from, to) in moves {
-                cluster.end_move(slot, from, to).await;
-            }
-        })
-        .await;
+        }
+        for (slot, from, to) in moves {
+            cluster.end_move(slot, from, to).await;
+        }
+    })
+    .await;
     // All nodes notice again and again that the table lacks revocations, but must not fill the log with them.
     let (log_only, revoked) = (scene.log_only_entries().await, scene.revoked().len());
     println!("{log_only} log-only entries for {revoked} revocations");
@@ -321,56 +319,47 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn no_lost_statement_is_silent_subscribers_killed_under_load() {
-    let scene = Scene::new().await;
-    scene
-        .bounded_under_load("CLIENT KILL TYPE pubsub", async |scene| {
-            for _ in 0..3 {
-                scene.cluster.client_kill_pubsub().await;
-                tokio::time::sleep(Duration::from_millis(300)).await;
-            }
-        })
-        .await;
+    bounded_under_load("CLIENT KILL TYPE pubsub", async |scene| {
+        for _ in 0..3 {
+            scene.cluster.client_kill_pubsub().await;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn bounded_blindness_a_primary_sleeps_under_load() {
-    let scene = Scene::new().await;
-    scene
-        .bounded_under_load("DEBUG SLEEP 2", async |scene| {
-            let primary = serving(&scene.cluster).await;
-            let _ = scene.cluster.cli(primary, &["DEBUG", "SLEEP", "2"]).await;
-        })
-        .await;
+    bounded_under_load("DEBUG SLEEP 2", async |scene| {
+        let primary = serving(&scene.cluster).await;
+        let _ = scene.cluster.cli(primary, &["DEBUG", "SLEEP", "2"]).await;
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn marks_survive_redis_every_primary_is_emptied_under_load() {
-    let scene = Scene::new().await;
-    scene
-        .bounded_under_load("FLUSHALL", async |scene| scene.cluster.flushall().await)
-        .await;
+    bounded_under_load("FLUSHALL", async |scene| scene.cluster.flushall().await).await;
 }
 
 /// A failover loses acknowledged writes. The nodes commit them again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn marks_survive_redis_a_lagging_replica_takes_over() {
-    let scene = Scene::new().await;
-    scene
-        .bounded_under_load("promoted without the last writes", async |scene| {
-            let cluster = &scene.cluster;
-            let primary = serving(cluster).await;
-            let replica = cluster.replica_of(primary).await;
-            // The frozen replica never gets the last writes: the link is cut, and the primary dies.
-            cluster.pause(replica);
-            let cut = cluster.cli(primary, &["CLIENT", "KILL", "TYPE", "replica"]).await;
-            cut.expect("the link is cut");
-            tokio::time::sleep(Duration::from_millis(700)).await;
-            cluster.kill(primary);
-            cluster.resume(replica);
-            cluster.failover(replica, true).await;
-        })
-        .await;
+    bounded_under_load("promoted without the last writes", async |scene| {
+        let cluster = &scene.cluster;
+        let primary = serving(cluster).await;
+        let replica = cluster.replica_of(primary).await;
+        // The frozen replica never gets the last writes: the link is cut, and the primary dies.
+        cluster.pause(replica);
+        let cut = cluster.cli(primary, &["CLIENT", "KILL", "TYPE", "replica"]).await;
+        cut.expect("the link is cut");
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        cluster.kill(primary);
+        cluster.resume(replica);
+        cluster.failover(replica, true).await;
+    })
+    .await;
 }

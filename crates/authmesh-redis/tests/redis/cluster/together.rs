@@ -50,9 +50,7 @@ async fn while_a_slot_moves_each_statement_has_its_own_result() {
     }
     assert!(matches!(missing, Err(PortError::Partly(_))), "{missing:?}");
     assert!(matches!(dropped.unwrap().entry.payload, Payload::Bare(_)));
-    let mut held = table(&adapter).await;
-    held.sort_by_key(|mark| mark.field);
-    assert_eq!(held, kept);
+    assert_eq!(table(&adapter).await, kept);
     cluster.end_move(SLOT, from, to).await;
     eventually("the revocation is in the table", async || {
         adapter.commit(marking(&late)).await.is_ok()
