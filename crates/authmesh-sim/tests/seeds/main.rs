@@ -58,14 +58,19 @@ fn in_parallel(
     })
 }
 
-#[test]
-fn every_invariant_holds_in_every_seed() {
-    let outcomes = in_parallel(0..SEEDS, Rules::default(), Scenario::from_seed);
+/// Runs seeds with all rules, checks that every invariant holds, and returns the sum of their tallies.
+fn assert_seeds_hold(seeds: std::ops::Range<u64>, scenario: impl Fn(u64) -> Scenario + Copy + Send) -> Tally {
     let mut tally = Tally::default();
-    for outcome in &outcomes {
+    for outcome in &in_parallel(seeds, Rules::default(), scenario) {
         assert_holds(outcome);
         tally.add(&outcome.tally);
     }
+    tally
+}
+
+#[test]
+fn every_invariant_holds_in_every_seed() {
+    let tally = assert_seeds_hold(0..SEEDS, Scenario::from_seed);
     // A run in which nothing happens proves nothing.
     let Tally {
         hits,
@@ -118,14 +123,7 @@ fn wrong_clocks_are_corrected_or_excused() {
             scenario
         }
     };
-    let tally_of = |seconds| {
-        let mut tally = Tally::default();
-        for outcome in &in_parallel(0..6, Rules::default(), with_clock_error(seconds)) {
-            assert_holds(outcome);
-            tally.add(&outcome.tally);
-        }
-        tally
-    };
+    let tally_of = |seconds| assert_seeds_hold(0..6, with_clock_error(seconds));
     // Redis alone corrects a small error. A large one also needs the issuer's clock, which only some nodes know.
     let (small, large, ahead) = (tally_of(-40), tally_of(-7200), tally_of(7200));
     assert!(
@@ -148,27 +146,16 @@ fn views_receipts_and_guarantees_recover_from_races() {
         (Trap::CutOffStart, 10..11),
         (Trap::LostGuarantee, 1..4),
     ] {
-        for outcome in &in_parallel(seeds, Rules::default(), |seed| Scenario::trap(seed, trap)) {
-            assert_holds(outcome);
-        }
+        assert_seeds_hold(seeds, |seed| Scenario::trap(seed, trap));
     }
 }
 
 #[test]
 fn every_invariant_holds_in_every_seed_with_gossip() {
     let mut tally = Tally::default();
-    for transports in [Transports::Both, Transports::Gossip] {
-        let seeds = if transports == Transports::Both {
-            SEEDS
-        } else {
-            SEEDS / 2
-        };
-        for outcome in &in_parallel(0..seeds, Rules::default(), |seed| {
-            Scenario::with_transports(seed, transports)
-        }) {
-            assert_holds(outcome);
-            tally.add(&outcome.tally);
-        }
+    for (transports, seeds) in [(Transports::Both, SEEDS), (Transports::Gossip, SEEDS / 2)] {
+        let scenario = |seed| Scenario::with_transports(seed, transports);
+        tally.add(&assert_seeds_hold(0..seeds, scenario));
     }
     let Tally {
         accepted,
@@ -189,9 +176,7 @@ fn every_invariant_holds_in_every_seed_with_gossip() {
 #[test]
 fn every_invariant_holds_in_every_trap() {
     for trap in Trap::ALL {
-        for outcome in &in_parallel(0..SEEDS_PER_TRAP, Rules::default(), |seed| Scenario::trap(seed, trap)) {
-            assert_holds(outcome);
-        }
+        assert_seeds_hold(0..SEEDS_PER_TRAP, |seed| Scenario::trap(seed, trap));
     }
 }
 
@@ -239,11 +224,7 @@ fn the_checker_notices_every_missing_rule_of_gossip() {
                     Some(trap) => Scenario::trap(seed, *trap),
                     None => Scenario::with_transports(seed, Transports::Both),
                 });
-                let unsafe_answer = |outcome: &&Outcome| {
-                    let violation = outcome.violation.as_ref();
-                    violation.is_some_and(|violation| violation.invariant.starts_with(|c: char| c.is_ascii_digit()))
-                };
-                let caught = outcomes.iter().find(unsafe_answer);
+                let caught = outcomes.iter().find(|outcome| is_unsafe(outcome));
                 if let Some(caught) = caught {
                     let violation = caught.violation.as_ref().unwrap();
                     println!("{control:?}: seed {} violates {}", caught.seed, violation.invariant);
@@ -262,11 +243,7 @@ fn the_checker_notices_every_missing_rule_of_gossip() {
 
 #[test]
 fn demoted_primaries_are_noticed_on_open_connections() {
-    let mut tally = Tally::default();
-    for outcome in &in_parallel(0..SEEDS / 2, Rules::default(), Scenario::demoted) {
-        assert_holds(outcome);
-        tally.add(&outcome.tally);
-    }
+    let tally = assert_seeds_hold(0..SEEDS / 2, Scenario::demoted);
     assert!(tally.accepted > 25 * SEEDS && tally.revoked > 5 * SEEDS, "{tally:?}");
 }
 
@@ -296,11 +273,7 @@ fn assert_noticed(control: Defect, first_seed: u64, scenario: impl Fn(u64) -> Sc
 
 #[test]
 fn a_receipt_means_that_every_node_refuses() {
-    let mut tally = Tally::default();
-    for outcome in &in_parallel(0..SEEDS, Rules::default(), Scenario::receipts) {
-        assert_holds(outcome);
-        tally.add(&outcome.tally);
-    }
+    let tally = assert_seeds_hold(0..SEEDS, Scenario::receipts);
     assert!(
         tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,
         "{tally:?}"
@@ -317,11 +290,7 @@ fn the_checker_notices_every_missing_rule_of_receipts() {
 
 #[test]
 fn removed_nodes_that_still_run_are_not_coherent() {
-    let mut tally = Tally::default();
-    for outcome in &in_parallel(0..SEEDS / 2, Rules::default(), Scenario::replaced) {
-        assert_holds(outcome);
-        tally.add(&outcome.tally);
-    }
+    let tally = assert_seeds_hold(0..SEEDS / 2, Scenario::replaced);
     assert!(
         tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,
         "{tally:?}"
@@ -437,10 +406,7 @@ fn expired_revocations_stay_expired() {
 fn revocations_outlive_every_token_that_a_member_accepts() {
     let mut too_long = 0;
     for transports in ALL_TRANSPORTS {
-        for outcome in &in_parallel(0..SEEDS, Rules::default(), |seed| Scenario::limits(seed, transports)) {
-            assert_holds(outcome);
-            too_long += outcome.tally.too_long;
-        }
+        too_long += assert_seeds_hold(0..SEEDS, |seed| Scenario::limits(seed, transports)).too_long;
     }
     assert!(too_long > 10 * SEEDS);
     for (control, first_seed) in [(Defect::OwnLifetimes, 28), (Defect::FormerLimitsForgotten, 4)] {

@@ -8,7 +8,7 @@ use authmesh_sim::scenario::Scenario;
 use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
 
-use super::{assert_holds, in_parallel, is_unsafe};
+use super::{assert_seeds_hold, in_parallel, is_unsafe};
 
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 40;
@@ -25,12 +25,7 @@ fn excerpt(seed: u64, days: Range<u64>) -> Scenario {
 
 /// Plays the scenarios, and checks that much has happened in them.
 fn assert_all_hold(scenarios: &[Scenario]) {
-    let mut tally = Tally::default();
-    let indexes = 0..scenarios.len() as u64;
-    for outcome in &in_parallel(indexes, Rules::default(), |index| scenarios[index as usize].clone()) {
-        assert_holds(outcome);
-        tally.add(&outcome.tally);
-    }
+    let tally = assert_seeds_hold(0..scenarios.len() as u64, |index| scenarios[index as usize].clone());
     let Tally {
         accepted,
         revoked,
