@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::certificates::CertifiedKey;
 use crate::ports::Port;
-use crate::process::{NotReady, Process, command, started};
+use crate::process::{NotReady, Process, command, run, started};
 use crate::tools;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -148,8 +148,7 @@ fn is_root() -> bool {
 }
 
 fn run_id(arguments: &[&str]) -> u32 {
-    let output = Command::new("id").args(arguments).output().expect("`id` runs");
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = run(Command::new("id").args(arguments));
     text.trim().parse().expect("`id` prints a number")
 }
 
@@ -196,12 +195,7 @@ fn run_initdb(programs: &Path, folder: &Path) {
         "--locale=C",
         "-D",
     ]);
-    let output = initdb
-        .arg(folder.join("data"))
-        .current_dir("/")
-        .output()
-        .expect("`initdb` starts");
-    assert!(output.status.success(), "initdb: {output:?}");
+    run(initdb.arg(folder.join("data")).current_dir("/"));
 }
 
 async fn launch(programs: &Path, port: &Port, folder: &Path) -> Result<Process, NotReady> {

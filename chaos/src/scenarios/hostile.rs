@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::fleet::key_ring;
-use authmesh_tests::process::command;
+use authmesh_tests::process::{command, run};
 use authmesh_tests::tools;
 use tokio::net::UdpSocket;
 
@@ -118,17 +118,7 @@ async fn forge_packets(drill: &mut Drill) {
 }
 
 fn run_keyring_command(arguments: &[&str]) -> String {
-    let output = command(tools::authmesh_binary())
-        .arg("keyring")
-        .args(arguments)
-        .output()
-        .expect("the binary runs");
-    assert!(
-        output.status.success(),
-        "{arguments:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    run(command(tools::authmesh_binary()).arg("keyring").args(arguments))
 }
 
 fn key_ids(file: &str) -> Vec<String> {

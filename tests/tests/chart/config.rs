@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use authmesh_tests::certificates::Authority;
 use authmesh_tests::chart::Shape;
-use authmesh_tests::process::command;
+use authmesh_tests::process::{command, run};
 use authmesh_tests::tools;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -112,13 +112,7 @@ impl Root {
 
 /// Returns the usual file contents: key rings, operators and certificates.
 pub(crate) fn usual(authority: &Authority) -> impl Fn(&str) -> Option<String> {
-    let generated = || {
-        let output = command(tools::authmesh_binary())
-            .args(["keyring", "generate"])
-            .output()
-            .unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let generated = || run(command(tools::authmesh_binary()).args(["keyring", "generate"]));
     let (ring, of_tokens) = (generated(), generated());
     let signed = authority.sign("node");
     let ca = fs::read_to_string(authority.certificate()).unwrap();

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use authmesh_tests::chart::{self, Shape};
+use authmesh_tests::process::run;
 use authmesh_tests::tools;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -119,16 +120,8 @@ fn generated_key_rings_are_valid_and_unique() {
         let path = folder.path().join(shape_name);
         fs::write(&path, &ring).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        let status = Command::new(tools::authmesh_binary())
-            .args(["keyring", "status"])
-            .arg(&path)
-            .output()
-            .unwrap();
-        assert!(
-            status.status.success(),
-            "{shape_name}: {}",
-            String::from_utf8_lossy(&status.stderr)
-        );
+        let mut status = Command::new(tools::authmesh_binary());
+        run(status.args(["keyring", "status"]).arg(&path));
         assert!(seen.insert(ring), "{shape_name}: the key ring is not unique");
         let secret = shape
             .all("Secret")

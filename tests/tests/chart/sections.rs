@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::sync::LazyLock;
 
+use authmesh_tests::process::run;
 use authmesh_tests::{chart, tools};
 use serde_json::{Value, json};
 
@@ -132,11 +133,7 @@ fn examples() -> BTreeMap<String, Value> {
 }
 
 fn printed(what: &str) -> String {
-    let output = Command::new(tools::authmesh_binary())
-        .args(["config", what])
-        .output()
-        .unwrap();
-    String::from_utf8(output.stdout).unwrap()
+    run(Command::new(tools::authmesh_binary()).args(["config", what]))
 }
 
 /// The chart's and the node's own checks of these cases are in `chart_and_node_refuse_the_same_settings`.

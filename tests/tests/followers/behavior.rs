@@ -4,9 +4,10 @@ use std::process::Command;
 
 use authmesh_tests::client::{http, send};
 use authmesh_tests::dev::DevCluster;
+use authmesh_tests::process::run;
 use serde_json::{Value, json};
 
-use super::{Packages, succeeds};
+use super::Packages;
 
 /// Starts two nodes with 2,000 revocations, and runs the commands at the same time.
 async fn run_all(commands: Vec<Command>) {
@@ -28,7 +29,7 @@ async fn run_all(commands: Vec<Command>) {
             command.env("NODES", &nodes).env("ISSUER", &printed.issuer);
             command.env("ADMIN", admin).env("ADMIN_TOKEN", credential);
             command.env("AUTHMESH_SECRET", &secret);
-            scope.spawn(move || succeeds(&mut command));
+            scope.spawn(move || run(&mut command));
         }
     });
 }

@@ -8,9 +8,10 @@ use authmesh::ports::UpstreamError;
 use authmesh::{Claim, Client, JwtId, RevocationOrder, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 use authmesh_testkit::{TestIssuer, TestMesh, forge};
 use authmesh_tests::dice::Dice;
+use authmesh_tests::process::run;
 use serde_json::{Value, json};
 
-use super::{Packages, succeeds};
+use super::Packages;
 
 const REVOCATIONS: usize = 100;
 const TOKENS: usize = 1000;
@@ -158,11 +159,8 @@ async fn the_packages_judge_as_a_node_does() {
     mesh.shutdown().await;
     let packages = Packages::install();
     for script in ["compare.mjs", "compare.py"] {
-        let output = succeeds(packages.run(script).stdin(File::open(&path).unwrap()));
+        let output = run(packages.run(script).stdin(File::open(&path).unwrap()));
         let all = REVOCATIONS * (TOKENS + 1);
-        assert_eq!(
-            String::from_utf8_lossy(&output.stdout).trim(),
-            format!("{all} pairs agree")
-        );
+        assert_eq!(output.trim(), format!("{all} pairs agree"));
     }
 }

@@ -12,7 +12,6 @@ mod vectors;
 mod watcher;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::chart::root;
@@ -35,18 +34,6 @@ fn examples(language: &str) -> Vec<String> {
     let blocks = blocks(&format!("crates/authmesh-server/clients/{language}/README.md")).into_iter();
     let programs = blocks.filter(|block| ["js", "python"].contains(&&*block.language));
     programs.map(|block| block.text).collect()
-}
-
-fn succeeds(command: &mut Command) -> Output {
-    let output = command.output().unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(
-        output.status.success(),
-        "{command:?}\n{}{}",
-        text(&output.stdout),
-        text(&output.stderr)
-    );
-    output
 }
 
 /// Starts a node with a follower, and returns its secret.

@@ -6,12 +6,12 @@ use std::process::Command;
 use std::sync::{Arc, Weak};
 
 use authmesh_tests::chart::root;
-use authmesh_tests::process::command;
+use authmesh_tests::process::{command, run};
 use authmesh_tests::tools;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::{source, succeeds};
+use super::source;
 
 pub(super) const NPM_TARBALL: &str = concat!("authmesh-", env!("CARGO_PKG_VERSION"), "-node.tgz");
 pub(super) const WHEEL: &str = concat!("authmesh-", env!("CARGO_PKG_VERSION"), "-py3-none-any.whl");
@@ -32,7 +32,7 @@ impl Packages {
         let dist = tools::built("authmesh-dist").expect("`cargo build -p authmesh-dist` has run");
         let mut build = command(dist);
         build.args(["--only-clients", "--out"]).arg(packages.release());
-        succeeds(build.current_dir(root()).env("SOURCE_DATE_EPOCH", "1700000000"));
+        run(build.current_dir(root()).env("SOURCE_DATE_EPOCH", "1700000000"));
         packages.add(&packages.release().join(NPM_TARBALL), &packages.release().join(WHEEL));
         *shared = Arc::downgrade(&packages);
         packages
@@ -51,7 +51,7 @@ impl Packages {
         if !git.output().unwrap().status.success() {
             return None;
         }
-        succeeds(command("tar").args(["-xf", "old.tar"]).current_dir(folder));
+        run(command("tar").args(["-xf", "old.tar"]).current_dir(folder));
         packages.add(&folder.join("old/node"), &folder.join("old/python"));
         Some(packages)
     }
@@ -77,10 +77,10 @@ impl Packages {
     fn add(&self, node: &Path, python: &Path) {
         let mut npm = command("npm");
         npm.args(["install", "--no-audit", "--no-fund", "--offline"]);
-        succeeds(npm.arg(node).current_dir(self.app()));
+        run(npm.arg(node).current_dir(self.app()));
         let mut pip = command(tools::python());
         pip.args(["-m", "pip", "install", "--quiet", "--no-build-isolation", "--no-index"]);
-        succeeds(pip.arg("--target").arg(self.site()).arg(python));
+        run(pip.arg("--target").arg(self.site()).arg(python));
     }
 
     /// The output of `cargo xtask dist`.

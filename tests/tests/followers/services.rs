@@ -9,13 +9,13 @@ use authmesh_tests::client::{Answer, http, send};
 use authmesh_tests::fleet::{Fleet, key_ring};
 use authmesh_tests::idp::{Idp, Order};
 use authmesh_tests::ports::Port;
-use authmesh_tests::process::{Process, command};
+use authmesh_tests::process::{Process, command, run};
 use authmesh_tests::redis_server::RedisServer;
 use authmesh_tests::{eventually, tools};
 use serde_json::json;
 
 use super::relay::Relay;
-use super::{Packages, SETTINGS, examples, node, secret, succeeds};
+use super::{Packages, SETTINGS, examples, node, secret};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(3);
@@ -120,13 +120,13 @@ impl<'a> Launcher<'a> {
     async fn uwsgi(&self, name: &'static str, arguments: &[&str]) -> Service {
         tools::require("uwsgi_python3");
         let script = "import sysconfig; print(sysconfig.get_path('purelib'), end='')";
-        let libraries = succeeds(&mut self.packages.python(&["-c", script])).stdout;
+        let libraries = run(&mut self.packages.python(&["-c", script]));
         self.start(name, |port| {
             let mut uwsgi = command("uwsgi_python3");
             uwsgi.args(["--master", "--processes=2", "--no-orphans", "--need-app"]);
             uwsgi.arg(format!("--http-socket=127.0.0.1:{port}")).args(arguments);
             uwsgi.arg("--pythonpath").arg(self.packages.site());
-            uwsgi.arg("--pythonpath").arg(String::from_utf8(libraries).unwrap());
+            uwsgi.arg("--pythonpath").arg(libraries);
             uwsgi.current_dir(self.packages.app());
             uwsgi
         })
@@ -180,7 +180,7 @@ async fn the_examples_for_node_run_as_printed() {
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
     let [express, fastify, unit_test] = examples("node").try_into().unwrap();
     launcher.write("unit-test.mjs", &unit_test, "");
-    succeeds(&mut packages.run("unit-test.mjs"));
+    run(&mut packages.run("unit-test.mjs"));
     // In this folder, `express` is version 4.
     let modules = packages.app().join("old/node_modules");
     fs::create_dir_all(&modules).unwrap();
@@ -207,7 +207,7 @@ async fn the_examples_for_python_run_as_printed() {
     for (file, example) in files.iter().zip(&examples) {
         launcher.write(file, example, "");
     }
-    succeeds(&mut packages.python(&["-m", "unittest", "unit_test"]));
+    run(&mut packages.python(&["-m", "unittest", "unit_test"]));
     let (gevent, flask) = ("--worker-class=gevent", "with_flask:app");
     let services = [
         launcher.uvicorn("with_fastapi:app").await,

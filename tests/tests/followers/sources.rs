@@ -4,19 +4,19 @@ use std::fs;
 use std::path::Path;
 
 use authmesh_tests::chart::root;
-use authmesh_tests::process::command;
+use authmesh_tests::process::{command, run};
 use authmesh_tests::tools;
 
 use super::packages::{NPM_TARBALL, WHEEL};
-use super::{Packages, examples, source, succeeds};
+use super::{Packages, examples, source};
 
 #[test]
 fn the_package_for_node_and_its_examples_are_typed_and_free_of_lint() {
     let (packages, node) = (Packages::install(), source("node"));
     let tool = |name: &str| command(packages.node_modules().join(".bin").join(name));
     let types = packages.node_modules().join("@types");
-    succeeds(tool("tsc").arg("-p").arg(&node).arg("--typeRoots").arg(types));
-    succeeds(tool("biome").args(["check", "--error-on-warnings"]).current_dir(&node));
+    run(tool("tsc").arg("-p").arg(&node).arg("--typeRoots").arg(types));
+    run(tool("biome").args(["check", "--error-on-warnings"]).current_dir(&node));
 
     let mut tsc = tool("tsc");
     tsc.args(["--strict", "--noEmit", "--skipLibCheck", "--module", "node16"]);
@@ -25,15 +25,15 @@ fn the_package_for_node_and_its_examples_are_typed_and_free_of_lint() {
         fs::write(&file, example).unwrap();
         tsc.arg(file);
     }
-    succeeds(tsc.args(["--types", "node"]).current_dir(packages.app()));
+    run(tsc.args(["--types", "node"]).current_dir(packages.app()));
 }
 
 #[test]
 fn the_package_for_python_is_typed_and_free_of_lint() {
     let python = |arguments: &[&str]| {
-        let mut run = command(tools::python());
-        run.args(arguments).current_dir(source("python"));
-        succeeds(run.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", "/dev/null"));
+        let mut tool = command(tools::python());
+        tool.args(arguments).current_dir(source("python"));
+        run(tool.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", "/dev/null"));
     };
     // Ruff also rejects syntax that Python 3.9 lacks.
     python(&["-m", "ruff", "check"]);
@@ -45,13 +45,13 @@ fn the_package_for_python_is_typed_and_free_of_lint() {
 fn a_release_has_what_npm_and_pip_build_from_the_sources() {
     let (packages, scratch) = (Packages::install(), tempfile::tempdir().unwrap());
     let (folder, release) = (scratch.path(), packages.release());
-    succeeds(command("npm").arg("pack").arg(source("node")).current_dir(folder));
+    run(command("npm").arg("pack").arg(source("node")).current_dir(folder));
     let mut pip = packages.python(&["-m", "pip", "wheel", "--quiet", "--no-build-isolation", "--no-index"]);
-    succeeds(pip.arg(source("python")).current_dir(folder));
+    run(pip.arg(source("python")).current_dir(folder));
     let unpack = |name: &str, tarball: &Path, wheel: &Path| {
         let target = folder.join(name);
-        succeeds(packages.python(&["-m", "zipfile", "--extract"]).arg(wheel).arg(&target));
-        succeeds(command("tar").arg("-xf").arg(tarball).current_dir(&target));
+        run(packages.python(&["-m", "zipfile", "--extract"]).arg(wheel).arg(&target));
+        run(command("tar").arg("-xf").arg(tarball).current_dir(&target));
         target
     };
     let version = env!("CARGO_PKG_VERSION");
@@ -66,7 +66,7 @@ fn a_release_has_what_npm_and_pip_build_from_the_sources() {
         "--exclude=RECORD",
         "--exclude=METADATA",
     ]);
-    succeeds(diff.arg(&ours).arg(&theirs));
+    run(diff.arg(&ours).arg(&theirs));
 
     let info = format!("authmesh-{version}.dist-info");
     let metadata = |folder: &Path| {

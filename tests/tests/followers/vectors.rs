@@ -6,9 +6,10 @@ use std::io::Write as _;
 use authmesh::KeyRing;
 use authmesh::jose::base64url;
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
+use authmesh_tests::process::run;
 use serde_json::{Value, json};
 
-use super::{Packages, source, succeeds};
+use super::{Packages, source};
 
 const ISSUER: &str = "https://login.example.com";
 const HOUR: u64 = 3600;
@@ -139,6 +140,6 @@ fn both_packages_agree_with_the_examples() {
     }
     writeln!(file, "{}", json!({ "answers": answers })).unwrap();
     for script in ["compare.mjs", "compare.py"] {
-        succeeds(packages.run(script).stdin(File::open(&lines).unwrap()));
+        run(packages.run(script).stdin(File::open(&lines).unwrap()));
     }
 }

@@ -4,13 +4,10 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use authmesh_tests::chart::root;
 use authmesh_tests::manual::{Reader, block};
 use authmesh_tests::release::run;
 use authmesh_tests::tools::target_dir;
-
-fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
-}
 
 /// Cargo with a build directory that all projects of these tests share.
 fn cargo(folder: &Path) -> Command {
@@ -48,17 +45,14 @@ const PRINTED: &str = "accepted: alice\nrejected: ";
 fn readme_example_runs_beside_a_clone() {
     let folder = folder("readme");
     let clone = folder.join("authmesh");
-    run(Command::new("git")
-        .args(["clone", "--quiet"])
-        .arg(repository())
-        .arg(&clone));
+    run(Command::new("git").args(["clone", "--quiet"]).arg(root()).arg(&clone));
     let project = project(&folder, "orders", "README.md", "");
     let printed = run(cargo(&project).args(["run", "--quiet"]));
     assert!(printed.starts_with(PRINTED), "{printed}");
 
     // The URL of a repository gives the program.
     let url = format!("file://{}", clone.display());
-    let root = project.join("installed");
+    let installed = project.join("installed");
     run(cargo(&project)
         .args([
             "install",
@@ -69,8 +63,8 @@ fn readme_example_runs_beside_a_clone() {
             "authmesh-server",
             "--root",
         ])
-        .arg(&root));
-    let version = run(Command::new(root.join("bin/authmesh")).arg("--version"));
+        .arg(&installed));
+    let version = run(Command::new(installed.join("bin/authmesh")).arg("--version"));
     let commit = run(Command::new("git").arg("-C").arg(&clone).args(["rev-parse", "HEAD"]));
     assert!(version.contains(&commit[..10]), "{version} does not name {commit}");
 }
@@ -79,7 +73,7 @@ fn readme_example_runs_beside_a_clone() {
 fn readme_example_runs_with_packages_alone() {
     let packages = tempfile::tempdir().unwrap();
     let list = ["metadata", "--no-deps", "--format-version", "1"];
-    let listed: serde_json::Value = serde_json::from_str(&run(cargo(&repository()).args(list))).unwrap();
+    let listed: serde_json::Value = serde_json::from_str(&run(cargo(&root()).args(list))).unwrap();
     // `publish = false` is an empty list of registries.
     let published: Vec<&str> = listed["packages"]
         .as_array()
@@ -90,7 +84,7 @@ fn readme_example_runs_with_packages_alone() {
         .collect();
     assert!(published.contains(&"authmesh") && published.contains(&"authmesh-server"));
     // The packages contain what is committed or would be.
-    let mut package = cargo(&repository());
+    let mut package = cargo(&root());
     package
         .args(["package", "--no-verify", "--allow-dirty", "--target-dir"])
         .arg(packages.path());
@@ -122,7 +116,7 @@ fn readme_example_runs_with_packages_alone() {
 #[test]
 fn guide_names_all_dependencies() {
     let folder = folder("guide");
-    symlink(repository(), folder.join("authmesh")).unwrap();
+    symlink(root(), folder.join("authmesh")).unwrap();
     let project = folder.join("guide");
     std::fs::create_dir_all(project.join("src")).unwrap();
     let package = "[workspace]\n[package]\nname = \"guide\"\nversion = \"0.0.0\"\nedition = \"2024\"\n";
@@ -138,11 +132,11 @@ fn guide_names_all_dependencies() {
 #[test]
 fn services_work_with_other_cryptography_and_newest_libraries() {
     let folder = folder("services");
-    symlink(repository(), folder.join("authmesh")).unwrap();
+    symlink(root(), folder.join("authmesh")).unwrap();
     let project = folder.join("services");
     run(Command::new("cp")
         .arg("-R")
-        .arg(repository().join("tests/services"))
+        .arg(root().join("tests/services"))
         .arg(&project));
     let manifest = ["Cargo.toml", "other-libraries.toml"].map(|file| std::fs::read(project.join(file)).unwrap());
     std::fs::write(project.join("Cargo.toml"), manifest.concat()).unwrap();
