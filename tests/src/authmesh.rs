@@ -249,6 +249,12 @@ impl Authmesh {
         ready.unwrap_or_else(|_| panic!("the node does not start again: {}", self.process.log()));
     }
 
+    /// Sends `SIGTERM`, and waits until the node has ended.
+    pub async fn stop(&mut self) {
+        self.process.signal("TERM");
+        self.process.ended(Duration::from_secs(30)).await;
+    }
+
     /// Waits until a GET of a path on the forward-auth listener returns a 2xx status.
     pub(crate) async fn answering(&mut self, path: &str, deadline: Duration) -> Result<(), NotReady> {
         let url = self.url(path);
@@ -330,6 +336,11 @@ impl Authmesh {
     /// Calls the admin API with the correct credential.
     pub async fn admin(&self, method: Method, path: &str, body: Option<&Value>) -> Answer {
         self.admin_as(Some(ADMIN_TOKEN), method, path, body).await
+    }
+
+    /// Sends a GET to the admin API, asserts that it succeeds, and returns the body.
+    pub async fn admin_json(&self, path: &str) -> Value {
+        self.admin(Method::GET, path, None).await.expect(200, path).json()
     }
 
     /// Calls the admin API with any credential, or none.

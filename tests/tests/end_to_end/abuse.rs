@@ -53,51 +53,33 @@ async fn invalid_tokens_get_the_right_status() {
 
     let malformed: &[u16] = &[400, 401];
     let oversized: &[u16] = &[400, 401, 413, 431];
-    expect_refusal(ask(&[&bearer(b"")]).await, malformed, "a token of 0 bytes");
-    expect_refusal(ask(&[b"Authorization: Bearer"]).await, malformed, "only a scheme");
-    expect_refusal(ask(&[b"Authorization:"]).await, malformed, "an empty header");
-    expect_refusal(ask(&[&bearer(b" . . ")]).await, malformed, "spaces in a token");
-    expect_refusal(ask(&[&bearer(b"..")]).await, malformed, "three empty parts");
-    expect_refusal(
-        ask(&[&bearer("пароль.ключ.😀".as_bytes())]).await,
-        malformed,
-        "UTF-8 in a token",
-    );
-    expect_refusal(
-        ask(&[&bearer(&[0xff, 0xfe, b'.', 0x80])]).await,
-        malformed,
-        "invalid UTF-8",
-    );
-    expect_refusal(ask(&[&bearer(b"a\0b.c.d")]).await, malformed, "a zero byte");
-    expect_refusal(
-        ask(&[b"Authorization: Basic YWxpY2U6c2VjcmV0"]).await,
-        &[401],
-        "another scheme",
-    );
-    expect_refusal(
-        ask(&[b"Authorization: Bearerx y"]).await,
-        &[401],
-        "a scheme that only starts like Bearer",
-    );
+    let other_scheme: &[u16] = &[401];
+    let not_base64 = [b"eyJhbGciOiJSUzI1NiJ9.".as_slice(), &vec![b'['; 12 * 1024]].concat();
+    let basic = b"Authorization: Basic YWxpY2U6c2VjcmV0".to_vec();
+    let longer_scheme = b"Authorization: Bearerx y".to_vec();
+    for (line, allowed, why) in [
+        (bearer(b""), malformed, "a token of 0 bytes"),
+        (b"Authorization: Bearer".to_vec(), malformed, "only a scheme"),
+        (b"Authorization:".to_vec(), malformed, "an empty header"),
+        (bearer(b" . . "), malformed, "spaces in a token"),
+        (bearer(b".."), malformed, "three empty parts"),
+        (bearer("пароль.ключ.😀".as_bytes()), malformed, "UTF-8 in a token"),
+        (bearer(&[0xff, 0xfe, b'.', 0x80]), malformed, "invalid UTF-8"),
+        (bearer(b"a\0b.c.d"), malformed, "a zero byte"),
+        (bearer(&not_base64), malformed, "a payload that is not base64"),
+        (basic, other_scheme, "another scheme"),
+        (longer_scheme, other_scheme, "a scheme that only starts like Bearer"),
+        (bearer(&vec![b'.'; 200 * 1024]), oversized, "200 KiB of dots"),
+        (bearer(&vec![b'.'; MIB]), oversized, "a million dots"),
+        (bearer(&vec![b'A'; MIB]), oversized, "1 MiB of token"),
+    ] {
+        expect_refusal(ask(&[&line]).await, allowed, why);
+    }
     expect_refusal(ask(twice).await, malformed, "two tokens, one of them valid");
     expect_refusal(
         ask(twice_good).await,
         malformed,
         "the same token twice (RFC 9110 section 5.3)",
-    );
-    expect_refusal(
-        ask(&[&bearer(&vec![b'.'; 200 * 1024])]).await,
-        oversized,
-        "200 KiB of dots",
-    );
-    expect_refusal(ask(&[&bearer(&vec![b'.'; MIB])]).await, oversized, "a million dots");
-    expect_refusal(ask(&[&bearer(&vec![b'A'; MIB])]).await, oversized, "1 MiB of token");
-    let mut nested = vec![b'['; 12 * 1024];
-    nested.splice(0..0, *b"eyJhbGciOiJSUzI1NiJ9.");
-    expect_refusal(
-        ask(&[&bearer(&nested)]).await,
-        malformed,
-        "a payload that is not base64",
     );
     let lowercase = [b"authorization: bearer ".as_slice(), good.as_bytes()].concat();
     assert_eq!(

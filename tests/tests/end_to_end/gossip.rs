@@ -9,7 +9,6 @@ use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp::Idp;
 use authmesh_tests::ports::Port;
 use authmesh_tests::redis_server::RedisServer;
-use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -65,13 +64,9 @@ impl World {
     }
 }
 
-async fn ask(node: &Authmesh, path: &str) -> Value {
-    node.admin(Method::GET, path, None).await.expect(200, path).json()
-}
-
 /// Returns how a node lists a member, or `Null` if there is not exactly one with this name.
 async fn member(node: &Authmesh, name: &str) -> Value {
-    let list = ask(node, "/v1/members").await;
+    let list = node.admin_json("/v1/members").await;
     let mut rows = list["members"].as_array().unwrap().iter();
     let row = rows.find(|row| row["node"] == name).cloned();
     if rows.any(|row| row["node"] == name) {
@@ -91,7 +86,7 @@ async fn joined(nodes: &[&Authmesh], good: &str) {
     coherent(nodes, good).await;
     for node in nodes {
         eventually("the nodes have accepted each other", async || {
-            let health = ask(node, "/v1/health").await;
+            let health = node.admin_json("/v1/health").await;
             health["gossip"]["members"] == 2 && health["gossip"]["coherent_by_gossip"] == true
         })
         .await;
@@ -107,7 +102,7 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
     let (a, b) = tokio::join!(world.node(0), world.node(1));
     for node in [&a, &b] {
         eventually("the nodes find each other", async || {
-            ask(node, "/v1/stats").await["gossip"]["up"] == 1
+            node.admin_json("/v1/stats").await["gossip"]["up"] == 1
         })
         .await;
         is_not_ready(node, &carol, &alice).await;
@@ -228,7 +223,7 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
             node.verify_path("/refund", &carol)
                 .await
                 .expect(200, "coherent by gossip");
-            let gossip = &ask(node, "/v1/health").await["gossip"];
+            let gossip = &node.admin_json("/v1/health").await["gossip"];
             all &= gossip["redis_proof_age_seconds"].as_u64().unwrap() >= 10;
         }
         all
@@ -252,14 +247,14 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
         }
     }
     assert_eq!(
-        ask(a, "/v1/stats").await["outbox"],
+        a.admin_json("/v1/stats").await["outbox"],
         1,
         "the revocation waits for the log"
     );
 
     redis.thaw();
     eventually("the revocation is in the log", async || {
-        ask(a, "/v1/stats").await["outbox"] == 0
+        a.admin_json("/v1/stats").await["outbox"] == 0
     })
     .await;
     eventually("Redis contains both revocations", async || {
@@ -271,7 +266,7 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
     .await;
     recovered(&[a, b, c], &carol, &[&alice, &bob]).await;
     eventually("the lease by Redis is restored", async || {
-        ask(a, "/v1/health").await["gossip"]["coherent_by_redis"] == true
+        a.admin_json("/v1/health").await["gossip"]["coherent_by_redis"] == true
     })
     .await;
 }

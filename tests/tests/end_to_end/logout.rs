@@ -29,10 +29,7 @@ async fn post(logout: &Port, token: &str) -> Answer {
 }
 
 async fn revocations(node: &Authmesh) -> Value {
-    node.admin(reqwest::Method::GET, "/v1/marks", None)
-        .await
-        .expect(200, "the revocations")
-        .json()
+    node.admin_json("/v1/marks").await
 }
 
 async fn metric(node: &Authmesh, start: &str) -> u64 {

@@ -1,7 +1,5 @@
 //! Tests nodes of a running cluster that start with the address of another Redis, which knows no revocation.
 
-use std::time::Duration;
-
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::eventually;
 use authmesh_tests::redis_server::RedisServer;
@@ -22,11 +20,6 @@ async fn later_node(world: &World, name: &str, redis: &RedisServer, more: &str) 
         ..NodeSettings::default()
     };
     Authmesh::start_with_settings(&world.idp.issuer(), shared).await
-}
-
-async fn stop(node: &mut Authmesh) {
-    node.process().signal("TERM");
-    node.process().ended(Duration::from_secs(30)).await;
 }
 
 async fn reports_the_cause(node: &Authmesh) {
@@ -54,7 +47,7 @@ async fn a_node_waits_at_a_redis_without_its_cluster() {
     // What is revoked here starts no log either, and is not taken for the cluster's revocations after a restart.
     let receipt = new.revoke(&json!({ "subject": "bob", "why": "end to end" })).await;
     assert_eq!(receipt["state"], "unconfirmed", "{receipt}");
-    stop(&mut new).await;
+    new.stop().await;
     let new = later_node(&world, "new", &other, &disk).await;
     let second = later_node(&world, "second", &other, "").await;
     for node in [&new, &second] {
@@ -100,7 +93,7 @@ async fn a_node_with_revocations_on_disk_begins_at_a_new_redis() {
     let mut a = world.node_with("a", &format!("{REFUND}{disk}")).await;
     coherent(&[&a], &carol).await;
     revoke(&a, "alice").await;
-    stop(&mut a).await;
+    a.stop().await;
 
     let other = RedisServer::start(&[]).await;
     let again = later_node(&world, "a", &other, &disk).await;
@@ -141,7 +134,7 @@ async fn nodes_that_are_replaced_with_another_redis_wait() {
     .await;
 
     let other = RedisServer::start(&[]).await;
-    stop(&mut a).await;
+    a.stop().await;
     let a = start("a", &other, "", true).await;
     reports_the_cause(&a).await;
     is_not_ready(&a, &carol, &alice).await;

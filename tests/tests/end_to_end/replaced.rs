@@ -8,7 +8,6 @@ use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp::Idp;
 use authmesh_tests::ports::Port;
 use authmesh_tests::redis_server::RedisServer;
-use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -66,11 +65,7 @@ impl Cluster {
 }
 
 async fn members(node: &Authmesh) -> Vec<(String, bool)> {
-    let list = node
-        .admin(Method::GET, "/v1/members", None)
-        .await
-        .expect(200, "members")
-        .json();
+    let list = node.admin_json("/v1/members").await;
     let rows = list["members"].as_array().unwrap().iter();
     let row = |row: &Value| (row["node"].as_str().unwrap().to_owned(), row["in_view"] == true);
     rows.map(row).collect()

@@ -121,6 +121,14 @@ async fn call(shared: Arc<LoadState>, url: String) {
     }
 }
 
+async fn assert_few_fetches(stack: &Stack) {
+    let fetches = stack.idp.counters().await.jwks;
+    assert!(
+        (2..=4).contains(&fetches),
+        "expected one fetch at the start and one for the new key, but there were {fetches}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn rotations_with_overlap_cause_no_refusals() {
     let stack = Stack::start().await;
@@ -139,11 +147,7 @@ async fn rotations_with_overlap_cause_no_refusals() {
     stack.idp.retire().await;
     load.phase().await;
     load.stop().await;
-    let fetches = stack.idp.counters().await.jwks;
-    assert!(
-        (2..=4).contains(&fetches),
-        "expected one fetch at the start and one for the new key, but there were {fetches}"
-    );
+    assert_few_fetches(&stack).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,11 +167,7 @@ async fn rotations_without_overlap_cause_no_refusals() {
 
     load.phase().await;
     load.stop().await;
-    let fetches = stack.idp.counters().await.jwks;
-    assert!(
-        (2..=4).contains(&fetches),
-        "expected one fetch at the start and one for the new key, but there were {fetches}"
-    );
+    assert_few_fetches(&stack).await;
 }
 
 /// Removing a key must also invalidate cached verdicts of tokens that it signed.

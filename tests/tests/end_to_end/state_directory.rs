@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::client::http;
@@ -69,8 +68,7 @@ impl Machine {
 }
 
 async fn stop(mut node: Authmesh) {
-    node.process().signal("TERM");
-    node.process().ended(Duration::from_secs(30)).await;
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

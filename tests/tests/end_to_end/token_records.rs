@@ -9,13 +9,13 @@ use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::ports::Port;
 use authmesh_tests::postgres::Postgres;
-use authmesh_tests::process::command;
 use authmesh_tests::redis_server::RedisServer;
-use authmesh_tests::tools;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use super::redis::authmesh;
 
 const ISSUER: &str = "https://auth.example.com";
 
@@ -82,12 +82,6 @@ impl World {
         std::fs::write(&file, format!("[server]\nlisten = \"127.0.0.1:0\"\n{tokens}")).unwrap();
         file
     }
-}
-
-fn authmesh(arguments: &[&str]) -> (i32, String) {
-    let output = command(tools::authmesh_binary()).args(arguments).output().unwrap();
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.code().unwrap(), String::from_utf8(text).unwrap())
 }
 
 /// Verifies a token as any program does, by the published key set.
@@ -241,10 +235,7 @@ async fn the_cache_api_cannot_reach_token_records() {
     let order = json!({ "kind": "api-key", "owner": "carol", "data": { "email": "carol@example.com" } });
     let made = with.authmesh.admin(Method::POST, "/v1/tokens", Some(&order)).await;
     let id = made.expect(201, "a key").json()["id"].as_str().unwrap().to_owned();
-    let listed = async || {
-        let list = with.authmesh.admin(Method::GET, "/v1/tokens?owner=carol", None).await;
-        list.expect(200, "the records").json()
-    };
+    let listed = async || with.authmesh.admin_json("/v1/tokens?owner=carol").await;
     let before = listed().await;
     for (node, port) in [("with records", &cache), ("without records", &without.api)] {
         for (method, path) in [
