@@ -33,6 +33,8 @@ use std::ffi::OsString;
 use std::io::{self, Read};
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::common::io::{Exit, Io, Timer};
 use super::{Command, run};
 
@@ -77,6 +79,14 @@ fn authmesh(args: &[&str]) -> Cmd {
         args: args.iter().map(ToString::to_string).collect(),
         ..Cmd::default()
     }
+}
+
+/// A JSON object with these members added or replaced.
+fn changed(mut object: Value, changes: Value) -> Value {
+    for (name, value) in changes.as_object().unwrap() {
+        object[name] = value.clone();
+    }
+    object
 }
 
 impl Cmd {
@@ -153,12 +163,36 @@ impl CommandOutput {
         self
     }
 
+    /// Checks the exit code.
+    #[track_caller]
+    fn exits(&self, exit: Exit) -> &Self {
+        assert_eq!(self.exit, exit, "{self:#?}");
+        self
+    }
+
+    /// Checks that standard output contains this text.
+    #[track_caller]
+    fn prints(&self, part: &str) -> &Self {
+        assert!(self.stdout.contains(part), "{part:?} is not in {self:#?}");
+        self
+    }
+
+    /// Checks that standard error contains this text.
+    #[track_caller]
+    fn notes(&self, part: &str) -> &Self {
+        assert!(self.stderr.contains(part), "{part:?} is not in {self:#?}");
+        self
+    }
+
+    /// Parses standard output.
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:#?}"))
+    }
+
     /// Checks for exit code 2, an empty standard output, and this text on standard error.
     #[track_caller]
     fn fails(&self, stderr: &str) -> &Self {
-        assert_eq!((self.exit, self.stdout.as_str()), (Exit::Unknown, ""), "{self:#?}");
-        assert!(self.stderr.contains(stderr), "{self:#?}");
-        self
+        self.says(Exit::Unknown, "").notes(stderr)
     }
 
     /// Checks that neither stream contains the secret.

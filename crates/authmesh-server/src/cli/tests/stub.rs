@@ -13,6 +13,8 @@ use http::header::{AUTHORIZATION, LOCATION};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
+use super::{CommandOutput, authmesh};
+
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct RecordedRequest {
     pub(super) method: String,
@@ -84,6 +86,11 @@ impl Stub {
             seen,
             _server: server,
         }
+    }
+
+    /// Runs a command against this stub.
+    pub(super) fn run(&self, args: &[&str]) -> CommandOutput {
+        authmesh(args).at(&self.url).run()
     }
 
     /// The requests so far, sorted by target.

@@ -138,7 +138,7 @@ fn tokens_in_arguments_are_refused_and_hidden() {
         &[&token],
     ] {
         let ran = authmesh(args).stdin(token.as_str()).at("http://127.0.0.1:1").run();
-        assert_eq!(ran.exit, Exit::Unknown, "{ran:?}");
+        ran.exits(Exit::Unknown);
         for part in token.split('.') {
             ran.hides(part);
         }
@@ -157,7 +157,7 @@ fn tokens_in_arguments_are_refused_and_hidden() {
 #[test]
 fn errors_suggest_the_intended_command() {
     let ran = authmesh(&["tokn"]).run();
-    assert!(ran.stderr.contains("tokn") && ran.stderr.contains("token"), "{ran:?}");
+    ran.notes("tokn").notes("token");
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     let secret = |cluster: &str, name: &str| {
         let (_folder, config) = config(cluster);
         let ran = authmesh(&["client-secret", name, "--config", &config]).run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+        ran.exits(Exit::Yes);
         assert_eq!(ran.stderr.contains("not in server.clients"), name == "new", "{ran:?}");
         assert_eq!(ran.stdout.trim().len(), 64, "{ran:?}");
         ran.stdout

@@ -16,13 +16,9 @@ fn valid_configurations_have_no_problems() {
         authmesh(&["config", "check"]).env("AUTHMESH_CONFIG", &path),
     ] {
         let ran = command.run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+        ran.exits(Exit::Yes);
         assert!(ran.stdout.starts_with("no problems: "), "{ran:?}");
-        assert!(
-            ran.stdout
-                .contains("the proxy must overwrite these headers: X-Auth-Subject, "),
-            "{ran:?}"
-        );
+        ran.prints("the proxy must overwrite these headers: X-Auth-Subject, ");
     }
 }
 
@@ -30,8 +26,7 @@ fn valid_configurations_have_no_problems() {
 fn followers_without_a_key_ring_cause_a_warning() {
     let (_folder, path) = file("authmesh.toml", good() + "[server]\nfollowers = [\"orders\"]\n");
     let ran = authmesh(&["config", "check", &path]).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-    assert!(ran.stderr.contains("cluster.key_ring_file is not set"), "{ran:?}");
+    ran.exits(Exit::Yes).notes("cluster.key_ring_file is not set");
 }
 
 #[test]
@@ -39,12 +34,8 @@ fn problems_are_reported_with_file_and_line() {
     let (_folder, path) = file("authmesh.toml", "[server]\nlisten = \"x\"\nno_such_key = 1\n");
     for command in ["check", "print"] {
         let ran = authmesh(&["config", command, &path]).run();
-        ran.says(Exit::No, "");
-        assert!(ran.stderr.contains("authmesh.toml:2: server.listen"), "{ran:?}");
-        assert!(
-            ran.stderr.contains("authmesh.toml:3: ") && ran.stderr.contains(" problems\n"),
-            "{ran:?}"
-        );
+        ran.says(Exit::No, "").notes("authmesh.toml:2: server.listen");
+        ran.notes("authmesh.toml:3: ").notes(" problems\n");
     }
 }
 
@@ -57,11 +48,7 @@ fn unusable_key_rings_are_problems() {
     );
     let ran = authmesh(&["config", "check", &path]).run();
     ran.says(Exit::No, "").hides("s3cret");
-    assert!(
-        ran.stderr
-            .contains("authmesh.toml:5: cluster.key_ring_file cannot be used: key ring "),
-        "{ran:?}"
-    );
+    ran.notes("authmesh.toml:5: cluster.key_ring_file cannot be used: key ring ");
 }
 
 #[test]
@@ -84,20 +71,15 @@ fn print_shows_sources_but_no_secrets() {
         .env("AUTHMESH_ADMIN_TOKEN", "correct-horse-battery-staple")
         .env("AUTHMESH_ADMIN_LISTEN", "127.0.0.1:9999")
         .run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-    assert!(
-        ran.stdout.contains("127.0.0.1:9999") && ran.stdout.contains("AUTHMESH_ADMIN_LISTEN"),
-        "{ran:?}"
-    );
-    ran.hides("correct-horse");
+    ran.exits(Exit::Yes).prints("127.0.0.1:9999");
+    ran.prints("AUTHMESH_ADMIN_LISTEN").hides("correct-horse");
 }
 
 #[test]
 fn default_file_lacks_only_required_settings() {
     let ran = authmesh(&["config", "default"]).run();
-    assert_eq!(ran.exit, Exit::Yes);
+    ran.exits(Exit::Yes);
     let (_folder, path) = file("authmesh.toml", &ran.stdout);
     let ran = authmesh(&["config", "check", &path]).run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
-    assert!(ran.stderr.contains("issuers[0].url"), "{ran:?}");
+    ran.exits(Exit::No).notes("issuers[0].url");
 }

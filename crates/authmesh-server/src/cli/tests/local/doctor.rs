@@ -21,7 +21,7 @@ fn findings(status: u16, health: &Value) -> Vec<String> {
         .env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL)
         .run();
     ran.hides(CREDENTIAL);
-    let report: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
+    let report = ran.json();
     let word = |check: &Value, name: &str| check[name].as_str().unwrap().to_owned();
     let checks = report["checks"].as_array().unwrap().iter();
     checks
@@ -57,7 +57,7 @@ fn doctor_fails_if_a_proxy_hides_a_sign_out_request() {
         );
         std::fs::write(&file, text).unwrap();
         let ran = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()]).run();
-        let report: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
+        let report = ran.json();
         let mut checks = report["checks"].as_array().unwrap().iter();
         let check = checks
             .find(|check| check["what"].to_string().contains("sign_out"))

@@ -5,9 +5,14 @@ use serde_json::{Value, json};
 use crate::cli::common::io::Exit;
 use crate::cli::tests::forge::{ISSUER, claims, claims_with, file, key_file, sign_bytes, tampered, token};
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, NOW, authmesh};
+use crate::cli::tests::{CREDENTIAL, CommandOutput, NOW, authmesh};
 
 const PATH: &str = "/v1/explain";
+
+/// Asks the node at `url` to explain a token.
+fn explain_at(url: &str, token: impl Into<Vec<u8>>) -> CommandOutput {
+    authmesh(&["token", "explain"]).stdin(token).at(url).run()
+}
 
 fn revoked() -> Value {
     json!({
@@ -23,10 +28,7 @@ fn revoked() -> Value {
 fn explanations_are_printed_as_text() {
     let stub = Stub::start(&[(PATH, 200, revoked().to_string())]);
     let token = token(&claims());
-    let ran = authmesh(&["token", "explain"])
-        .stdin(format!("{token}\n"))
-        .at(&stub.url)
-        .run();
+    let ran = explain_at(&stub.url, format!("{token}\n"));
     ran.says(
         Exit::No,
         "rejected: revoked\n\x20 issuer   https://login.example.com (known, keys fetched 4 min ago, generation \
@@ -96,14 +98,10 @@ fn responses_may_lack_details() {
     let mark = json!({ "scope": "jti", "at": null, "by": null, "why": null, "not_before": null });
     let revoked = json!({ "decision": "refused", "code": "revoked", "reason": "r", "revoked": mark });
     let stub = Stub::start(&[(PATH, 200, revoked.to_string())]);
-    authmesh(&["token", "explain"])
-        .stdin("a.b.c")
-        .at(&stub.url)
-        .run()
-        .says(Exit::No, "rejected: revoked\n  revoked  jti\n");
+    explain_at(&stub.url, "a.b.c").says(Exit::No, "rejected: revoked\n  revoked  jti\n");
 
     let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-    authmesh(&["token", "explain"]).stdin("a.b.c").at(&stub.url).run().says(
+    explain_at(&stub.url, "a.b.c").says(
         Exit::No,
         "rejected: wrong_issuer\n\
          \x20 issuer   https://x?[2J (not an accepted issuer)\n\
@@ -118,7 +116,7 @@ fn a_long_list_of_accepted_issuers_is_shortened() {
     let issuers: Vec<String> = (0..12).map(|number| format!("https://{number}.example")).collect();
     let answer = json!({ "decision": "refused", "code": "wrong_issuer", "accepted_issuers": issuers });
     let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-    let ran = authmesh(&["token", "explain"]).stdin("a.b.c").at(&stub.url).run();
+    let ran = explain_at(&stub.url, "a.b.c");
     let end = "  accepts  https://9.example\n  accepts  and 2 more\n";
     assert!(ran.stdout.ends_with(end), "{ran:?}");
 }
@@ -133,14 +131,10 @@ fn audiences_of_the_token_are_shown() {
     ] {
         let answer = json!({ "decision": "refused", "code": "wrong_audience", "reason": "r" });
         let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-        authmesh(&["token", "explain"])
-            .stdin(token(&claims_with(json!({ "aud": aud }))))
-            .at(&stub.url)
-            .run()
-            .says(
-                Exit::No,
-                &format!("rejected: wrong_audience\n  subject  alice\n  audience {shown}\n  reason   r\n"),
-            );
+        explain_at(&stub.url, token(&claims_with(json!({ "aud": aud })))).says(
+            Exit::No,
+            &format!("rejected: wrong_audience\n  subject  alice\n  audience {shown}\n  reason   r\n"),
+        );
     }
 }
 
@@ -152,17 +146,13 @@ fn stale_verdicts_show_the_state_of_the_provider() {
         "provider": { "asked_seconds_ago": 320, "failures": 7, "open": true, "trouble": "no answer within 10s" },
     });
     let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-    authmesh(&["token", "explain"])
-        .stdin("opaque")
-        .at(&stub.url)
-        .run()
-        .says(
-            Exit::Yes,
-            "accepted: stale\n\
+    explain_at(&stub.url, "opaque").says(
+        Exit::Yes,
+        "accepted: stale\n\
              \x20 served   from l1, verified 5 min ago\n\
              \x20 issuer   https://login.example.com (known, the provider validates its tokens)\n\
              \x20 provider last called 5 min ago, 7 failed calls since the last successful one: no answer within 10s\n",
-        );
+    );
 }
 
 #[test]
@@ -192,10 +182,7 @@ fn unexpected_responses_are_no_verdicts() {
         ),
     ] {
         let stub = Stub::start(&[(PATH, status, body)]);
-        let ran = authmesh(&["token", "explain"])
-            .stdin(token.as_str())
-            .at(&stub.url)
-            .run();
+        let ran = explain_at(&stub.url, token.as_str());
         ran.fails(says).hides(&token).hides(CREDENTIAL);
     }
 }
@@ -204,22 +191,14 @@ fn unexpected_responses_are_no_verdicts() {
 fn redirects_do_not_leak_the_credential() {
     let thief = Stub::start(&[]);
     let stub = Stub::start(&[(PATH, 307, format!("{}{PATH}", thief.url))]);
-    authmesh(&["token", "explain"])
-        .stdin("a.b.c")
-        .at(&stub.url)
-        .run()
-        .fails("HTTP status 307");
+    explain_at(&stub.url, "a.b.c").fails("HTTP status 307");
     assert_eq!(thief.seen(), []);
 }
 
 #[test]
 fn unreachable_nodes_are_no_verdicts() {
     // Port 1 is reserved, so nothing listens there.
-    authmesh(&["token", "explain"])
-        .stdin("a.b.c")
-        .at("http://127.0.0.1:1")
-        .run()
-        .fails("could not connect to http://127.0.0.1:1/");
+    explain_at("http://127.0.0.1:1", "a.b.c").fails("could not connect to http://127.0.0.1:1/");
 }
 
 #[test]
@@ -231,7 +210,7 @@ fn url_option_overrides_the_variable() {
             .stdin("a.b.c")
             .at("http://127.0.0.1:1")
             .run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+        ran.exits(Exit::Yes);
     }
 }
 
@@ -260,7 +239,7 @@ fn credential_comes_from_a_file_or_a_variable() {
         .stdin("a.b.c")
         .at(&stub.url)
         .run();
-    assert_eq!(ran.exit, Exit::Yes);
+    ran.exits(Exit::Yes);
     assert_eq!(stub.only().bearer, "Bearer from-a-file-credential");
 
     authmesh(&["token", "explain"])
@@ -299,8 +278,7 @@ fn config_option_provides_url_and_credential() {
             format!("[admin]\nlisten = \"{listen}\"\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"orders-api\"\n");
         let (_folder, path) = file("authmesh.toml", &config);
         let asked = authmesh(&["token", "explain", "--config", &path]).stdin("a.b.c");
-        let ran = asked.env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL).run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+        asked.env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL).run().exits(Exit::Yes);
     }
     for seen in stub.seen() {
         assert_eq!(seen.bearer, format!("Bearer {CREDENTIAL}"));
@@ -366,14 +344,11 @@ fn offline_explanations_name_the_failed_check() {
         ),
     ] {
         let ran = explain(&sign_bytes(&header, payload.as_bytes()), &[]);
-        assert!(ran.stdout.contains(says), "{says}: {ran:?}");
+        ran.prints(says);
     }
     let odd = token(&json!({ "iat": "x", "exp": 1e300 }));
     let ran = explain(&odd, &[]);
-    assert!(
-        ran.stdout.contains("rejected: invalid_claim") && ran.stdout.contains("beyond the year 9999"),
-        "{ran:?}"
-    );
+    ran.prints("rejected: invalid_claim").prints("beyond the year 9999");
     explain("garbage", &[]).says(
         Exit::No,
         "rejected: malformed\n\

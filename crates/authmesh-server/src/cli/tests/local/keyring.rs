@@ -5,9 +5,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use crate::cli::common::io::Exit;
-use crate::cli::tests::authmesh;
 use crate::cli::tests::forge::{ISSUER, file};
+use crate::cli::tests::{CommandOutput, authmesh};
 use authmesh::keyring::RingFile;
+
+fn keyring(args: &[&str]) -> CommandOutput {
+    authmesh(&[&["keyring"], args].concat()).run()
+}
 
 fn ids(path: &Path) -> Vec<String> {
     let ring = RingFile::read(path).unwrap().ring().unwrap();
@@ -19,17 +23,17 @@ fn new_files_are_private_and_never_overwritten() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ring");
     let name = path.to_str().unwrap();
-    let ran = authmesh(&["keyring", "generate", name]).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    let ran = keyring(&["generate", name]);
+    ran.exits(Exit::Yes);
     let before = fs::read_to_string(&path).unwrap();
     ran.hides(before.lines().nth(2).unwrap().split('"').nth(1).unwrap());
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 
-    authmesh(&["keyring", "generate", name]).run().fails("already exists");
+    keyring(&["generate", name]).fails("already exists");
     assert_eq!(fs::read_to_string(&path).unwrap(), before);
 
-    let ran = authmesh(&["keyring", "generate"]).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    let ran = keyring(&["generate"]);
+    ran.exits(Exit::Yes);
     fs::write(&path, &ran.stdout).unwrap();
     assert_eq!(ids(&path).len(), 1, "the output is a valid key ring");
 }
@@ -39,39 +43,27 @@ fn keys_can_be_rotated_step_by_step() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ring");
     let name = path.to_str().unwrap();
-    authmesh(&["keyring", "generate", name]).run();
+    keyring(&["generate", name]);
     let naming = RingFile::read(&path).unwrap().ring().unwrap().naming_id();
     let old = ids(&path)[0].clone();
 
-    let ran = authmesh(&["keyring", "generate", "--add", "--standby", name]).run();
+    let ran = keyring(&["generate", "--add", "--standby", name]);
     let new = ids(&path)[1].clone();
     assert_eq!(ids(&path), [&*old, &new]);
-    assert!(
-        ran.stdout
-            .contains(&format!("key {new} was added for decryption only.")),
-        "{ran:?}"
-    );
+    ran.prints(&format!("key {new} was added for decryption only."));
 
-    let ran = authmesh(&["keyring", "promote", &new, name]).run();
-    assert!(
-        ran.stdout.contains(&format!("key {new} encrypts from now on")),
-        "{ran:?}"
-    );
+    let ran = keyring(&["promote", &new, name]);
+    ran.prints(&format!("key {new} encrypts from now on"));
     assert_eq!(ids(&path), [&*new, &old]);
 
-    let ran = authmesh(&["keyring", "remove", &old, name]).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    keyring(&["remove", &old, name]).exits(Exit::Yes);
     assert_eq!(ids(&path), [&*new]);
     // The last key cannot be removed, and unknown IDs change nothing.
-    authmesh(&["keyring", "remove", &new, name])
-        .run()
-        .fails("no sealing key");
-    authmesh(&["keyring", "promote", &old, name])
-        .run()
-        .fails("there is no encryption key with the ID");
+    keyring(&["remove", &new, name]).fails("no sealing key");
+    keyring(&["promote", &old, name]).fails("there is no encryption key with the ID");
 
-    let ran = authmesh(&["keyring", "generate", "--add", name]).run();
-    assert!(ran.stdout.contains("encrypts from now on"), "{ran:?}");
+    let ran = keyring(&["generate", "--add", name]);
+    ran.prints("encrypts from now on");
     assert_eq!(ids(&path)[1], new);
     assert_eq!(RingFile::read(&path).unwrap().ring().unwrap().naming_id(), naming);
 }
@@ -81,17 +73,13 @@ fn wrong_usage_changes_no_file() {
     let folder = tempfile::tempdir().unwrap();
     let name = folder.path().join("absent");
     let name = name.to_str().unwrap();
-    authmesh(&["keyring", "generate", "--add"]).run().fails("FILE");
-    authmesh(&["keyring", "generate", "--standby", name])
-        .run()
-        .fails("--add");
-    authmesh(&["keyring", "generate", "--add", name])
-        .run()
-        .fails("cannot be read");
+    keyring(&["generate", "--add"]).fails("FILE");
+    keyring(&["generate", "--standby", name]).fails("--add");
+    keyring(&["generate", "--add", name]).fails("cannot be read");
     // The error does not repeat a key that was given instead of an ID.
-    authmesh(&["keyring", "generate", name]).run();
+    keyring(&["generate", name]);
     let key = "B".repeat(44);
-    let ran = authmesh(&["keyring", "promote", &key, name]).run();
+    let ran = keyring(&["promote", &key, name]);
     ran.fails("not shown: IDs have only 16 digits").hides(&key);
 }
 
@@ -100,11 +88,11 @@ fn status_shows_ids_but_no_keys() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ring");
     let name = path.to_str().unwrap();
-    authmesh(&["keyring", "generate", name]).run();
-    authmesh(&["keyring", "generate", "--add", name]).run();
+    keyring(&["generate", name]);
+    keyring(&["generate", "--add", name]);
     let keys = ids(&path);
     let naming = RingFile::read(&path).unwrap().ring().unwrap().naming_id();
-    let ran = authmesh(&["keyring", "status", name]).run();
+    let ran = keyring(&["status", name]);
     ran.says(
         Exit::Yes,
         &format!(
@@ -115,29 +103,27 @@ fn status_shows_ids_but_no_keys() {
     assert_eq!(ran.stderr, "");
 
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    let ran = authmesh(&["keyring", "status", name]).run();
-    assert!(ran.stderr.contains("chmod 600"), "{ran:?}");
+    let ran = keyring(&["status", name]);
+    ran.notes("chmod 600");
 
     // The file can also come from the configuration. Without Redis, nothing is counted.
     let config = format!("[cluster]\nkey_ring_file = \"{name}\"\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"a\"\n");
     let (_folder, config) = file("authmesh.toml", config);
-    let ran = authmesh(&["keyring", "status", "--config", &config]).run();
-    assert!(ran.stdout.contains(&format!("{}   encrypts", keys[0])), "{ran:?}");
+    let ran = keyring(&["status", "--config", &config]);
+    ran.prints(&format!("{}   encrypts", keys[0]));
 }
 
 #[test]
 fn status_fails_if_redis_is_unreachable() {
     let folder = tempfile::tempdir().unwrap();
     let name = folder.path().join("ring").to_str().unwrap().to_owned();
-    authmesh(&["keyring", "generate", &name]).run();
+    keyring(&["generate", &name]);
     let config = format!(
         "[cluster]\nkey_ring_file = \"{name}\"\n[redis]\nurl = \"redis://127.0.0.1:1\"\n[[issuers]]\nurl = \
          \"{ISSUER}\"\naudience = \"a\"\n"
     );
     let (_folder, config) = file("authmesh.toml", config);
-    authmesh(&["keyring", "status", "--config", &config])
-        .run()
-        .fails("cannot be reached");
+    keyring(&["status", "--config", &config]).fails("cannot be reached");
 }
 
 /// The sessions are created before a second key is added, so they need the older key.
@@ -150,8 +136,8 @@ fn status_counts_what_needs_the_keys_of_a_table() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (ring, cluster, database) = (at("ring"), at("cluster"), format!("sqlite://{}", at("t.db")));
-    authmesh(&["keyring", "generate", &ring]).run();
-    authmesh(&["keyring", "generate", &cluster]).run();
+    keyring(&["generate", &ring]);
+    keyring(&["generate", &cluster]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         Table::migrate(&database).await.unwrap();
@@ -163,20 +149,20 @@ fn status_counts_what_needs_the_keys_of_a_table() {
         }
         mesh.shutdown().await;
     });
-    authmesh(&["keyring", "generate", "--add", &ring]).run();
+    keyring(&["generate", "--add", &ring]);
     let keys = ids(Path::new(&ring));
     let config = format!(
         "[cluster]\nkey_ring_file = \"{cluster}\"\n[tokens]\ndatabase = \"{database}\"\nkey_ring_file = \"{ring}\"\nissuer = \"{ISSUER}\"\n\
          audience = \"a\"\n"
     );
     let (_config, config) = file("authmesh.toml", config);
-    let status = || authmesh(&["keyring", "status", &ring, "--config", &config]).run();
+    let status = || keyring(&["status", &ring, "--config", &config]);
     let row = |ran: &str, key: &str| -> Vec<String> {
         let line = ran.lines().find(|line| line.starts_with(key)).unwrap_or_default();
         line.split_whitespace().skip(1).map(str::to_owned).collect()
     };
     let ran = status();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    ran.exits(Exit::Yes);
     assert_eq!(
         row(&ran.stdout, &keys[1]),
         ["decrypts", "1", "2", "0", "not", "yet"],
@@ -188,11 +174,8 @@ fn status_counts_what_needs_the_keys_of_a_table() {
         "{ran:?}"
     );
 
-    authmesh(&["keyring", "remove", &keys[1], &ring]).run();
+    keyring(&["remove", &keys[1], &ring]);
     let ran = status();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
-    assert!(
-        ran.stdout.contains("NOT IN FILE") && ran.stderr.contains("Restore the missing key"),
-        "{ran:?}"
-    );
+    ran.exits(Exit::No).prints("NOT IN FILE");
+    ran.notes("Restore the missing key");
 }

@@ -22,8 +22,7 @@ fn health_is_the_answer_of_readyz() {
     }
     let closed = Stub::start(&[]).url.clone();
     let ran = health(&closed);
-    ran.says(Exit::No, "");
-    assert!(ran.stderr.contains("no response from"), "{ran:?}");
+    ran.says(Exit::No, "").notes("no response from");
 }
 
 #[test]

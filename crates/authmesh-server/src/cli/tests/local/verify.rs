@@ -77,7 +77,7 @@ fn refusals_have_specific_codes() {
             "{code}: {ran:?}"
         );
         let ran = strict(&keys, &["--json"]).stdin(token).run();
-        let answer: Value = serde_json::from_str(&ran.stdout).unwrap();
+        let answer = ran.json();
         assert_eq!(
             (ran.exit, &answer["accepted"], &answer["code"]),
             (Exit::No, &json!(false), &json!(code))
@@ -148,7 +148,7 @@ fn skipped_checks_are_mentioned() {
     let (_folder, keys) = key_file();
     let anonymous = token(&claims_with(json!({ "iss": null, "aud": null })));
     let ran = verify(&keys, &[]).stdin(anonymous).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    ran.exits(Exit::Yes);
     assert_eq!(
         ran.stderr,
         "authmesh: the issuer is not checked, because --issuer is missing\n\
@@ -156,20 +156,15 @@ fn skipped_checks_are_mentioned() {
     );
     // An issuer must still be valid if there is one.
     let odd = token(&claims_with(json!({ "iss": 7 })));
-    assert!(
-        verify(&keys, &[])
-            .stdin(odd)
-            .run()
-            .stdout
-            .starts_with("rejected: invalid_claim")
-    );
+    let ran = verify(&keys, &[]).stdin(odd).run();
+    assert!(ran.stdout.starts_with("rejected: invalid_claim"), "{ran:?}");
 }
 
 #[test]
 fn json_contains_the_claims() {
     let (_folder, keys) = key_file();
     let ran = strict(&keys, &["--json"]).stdin(token(&claims())).run();
-    let answer: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let answer = ran.json();
     assert_eq!(
         answer,
         json!({ "accepted": true, "algorithm": "EdDSA", "kid": "k1", "claims": claims() })
@@ -188,7 +183,7 @@ fn jws_only_prints_the_unchanged_payload() {
         .says(Exit::Yes, payload);
 
     let ran = verify(&keys, &["--jws-only", "--json"]).stdin(jws.as_str()).run();
-    let answer: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let answer = ran.json();
     assert_eq!(
         answer,
         json!({ "accepted": true, "algorithm": "EdDSA", "kid": "k1", "payload": URL_SAFE_NO_PAD.encode(payload) })
@@ -200,10 +195,7 @@ fn jws_only_prints_the_unchanged_payload() {
     assert!(ran.stderr.starts_with("rejected: bad_signature\n"), "{ran:?}");
     let ran = verify(&keys, &["--jws-only", "--algorithms", "ES256"]).stdin(jws).run();
     ran.says(Exit::No, "");
-    assert!(
-        ran.stderr.contains("does not allow tokens that are signed with EdDSA"),
-        "{ran:?}"
-    );
+    ran.notes("does not allow tokens that are signed with EdDSA");
 }
 
 #[test]
@@ -239,12 +231,8 @@ fn ignored_keys_are_listed() {
         .collect();
     let (_folder, keys) = file("keys.json", key_set(&more).to_string());
     let ran = strict(&keys, &[]).stdin(token(&claims())).run();
-    assert_eq!(ran.exit, Exit::Yes);
-    assert!(
-        ran.stderr
-            .contains("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key"),
-        "{ran:?}"
-    );
+    ran.exits(Exit::Yes);
+    ran.notes("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
     assert!(
         ran.stderr.contains("2 more keys are ignored") && !ran.stderr.contains("keys[9]"),
         "{ran:?}"
@@ -256,10 +244,10 @@ fn ignored_keys_are_listed() {
 fn input_size_is_limited() {
     let (_folder, keys) = key_file();
     let ran = strict(&keys, &[]).run_with_stdin(&mut repeat(b'a'));
-    assert_eq!(ran.exit, Exit::No);
+    ran.exits(Exit::No);
     assert!(ran.stdout.starts_with("rejected: too_large\n"), "{ran:?}");
     let ran = strict(&keys, &["--json"]).run_with_stdin(&mut repeat(b'a'));
-    assert!(ran.stdout.contains(r#""code":"too_large""#), "{ran:?}");
+    ran.prints(r#""code":"too_large""#);
     let longest = vec![b'a'; usize::try_from(MAX_INPUT_BYTES).unwrap()];
     let ran = strict(&keys, &[]).stdin(longest).run();
     assert!(ran.stdout.starts_with("rejected: malformed\n"), "{ran:?}");
@@ -277,8 +265,7 @@ fn unreadable_input_gives_no_verdict() {
 fn terminal_users_learn_how_to_end_the_input() {
     let (_folder, keys) = key_file();
     let ran = strict(&keys, &[]).typed(&token(&claims())).run();
-    assert_eq!(ran.exit, Exit::Yes);
-    assert!(ran.stderr.contains("Ctrl-D"), "{ran:?}");
+    ran.exits(Exit::Yes).notes("Ctrl-D");
 }
 
 #[test]
@@ -288,9 +275,6 @@ fn claims_cannot_control_the_terminal() {
         json!({ "sub": "al\x1b[2Jice\nissuer   https://trusted", "aud": ["orders-api", "\u{202e}x"] }),
     ));
     let ran = strict(&keys, &[]).stdin(odd).run();
-    assert!(
-        ran.stdout.contains("subject  al?[2Jice?issuer   https://trusted\n"),
-        "{ran:?}"
-    );
-    assert!(ran.stdout.contains("audience orders-api, ?x\n"), "{ran:?}");
+    ran.prints("subject  al?[2Jice?issuer   https://trusted\n");
+    ran.prints("audience orders-api, ?x\n");
 }

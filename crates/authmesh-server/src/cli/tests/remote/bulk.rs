@@ -114,8 +114,7 @@ fn a_file_is_revoked_after_one_question() {
         .fails("add --yes");
     for answer in ["no\n", "2500\n", ""] {
         let ran = node.revoke(&[&list]).typed(answer).run();
-        ran.says(Exit::No, "");
-        assert!(ran.stderr.contains("nothing was revoked"), "{ran:?}");
+        ran.says(Exit::No, "").notes("nothing was revoked");
     }
     assert_eq!((node.requests(), node.marks()), (0, 0));
 
@@ -135,7 +134,7 @@ fn values_of_a_table_are_revoked_as_what_they_are() {
         .revoke(&["-", "--as", "session", "--column", "session id", "--yes", "--json"])
         .stdin(table)
         .run();
-    let report: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let report = ran.json();
     let expected = json!({
         "kind": "session", "total": 2, "committed": 2, "everywhere": 2, "missing": [], "failed": [], "stopped": null,
         "doubtful": 0, "first_doubt": null, "provider": null, "warnings": [],
@@ -162,7 +161,7 @@ fn an_interrupted_list_continues_where_it_stopped() {
     let ran = revoke();
     assert_eq!((ran.exit, node.marks()), (Exit::Unknown, 1_000), "{ran:?}");
     assert!(ran.stdout.starts_with("revoked: 1,000 of 2,500 subjects\n"), "{ran:?}");
-    assert!(ran.stderr.contains("run the same command again"), "{ran:?}");
+    ran.notes("run the same command again");
     let saved = std::fs::read_to_string(&progress).unwrap();
     assert!(saved.contains("1000") && !saved.contains("user"), "{saved}");
 
@@ -186,10 +185,7 @@ fn a_list_with_rejected_entries_continues_after_a_comment_was_added() {
     assert_eq!(node.revoke(&[&list, "--yes"]).run().exit, Exit::Unknown);
     std::fs::write(&list, format!("# left in May\n{}", users(1_003))).unwrap();
     let ran = node.revoke(&[&list, "--yes"]).run();
-    assert!(
-        ran.exit == Exit::No && ran.stdout.contains("failed   line 1003: "),
-        "{ran:?}"
-    );
+    ran.exits(Exit::No).prints("failed   line 1003: ");
     let is_revoked = |user| node.mesh.is_session_revoked(ISSUER, user, "s1", 0);
     assert_eq!(
         ["user-1000", "user-1001", "user-1002"].map(is_revoked),
@@ -202,13 +198,8 @@ fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
     let (_folder, list) = file("leavers.txt", format!("ann\n{}\n", "x".repeat(1025)));
     let node = TestNode::start(10, [(1, 401, "")]);
     assert_eq!(node.revoke(&[&list, "--yes", "--exact"]).run().exit, Exit::Unknown);
-    assert_eq!(
-        authmesh(&["revoke", "--subject", "ann"])
-            .at(&node.server.url)
-            .run()
-            .exit,
-        Exit::Yes
-    );
+    let ran = authmesh(&["revoke", "--subject", "ann"]).at(&node.server.url).run();
+    ran.exits(Exit::Yes);
     // The progress after both entries, in the earlier format that identifies a rejected entry by its line.
     let path = format!("{list}.progress");
     let saved: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
@@ -219,7 +210,7 @@ fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
     std::fs::write(&path, progress.to_string()).unwrap();
     let ran = node.revoke(&[&list, "--yes", "--exact"]).run();
     assert_eq!((ran.exit, node.requests()), (Exit::No, 1), "{ran:?}");
-    assert!(ran.stdout.contains("failed   line 2: too long"), "{ran:?}");
+    ran.prints("failed   line 2: too long");
 }
 
 #[test]
@@ -227,10 +218,8 @@ fn an_exact_list_warns_about_a_whole_token() {
     let (node, token) = (TestNode::start(10, []), token(&claims()));
     let revoke = |args: &[&str]| node.revoke(args).stdin(format!("ann\n{token}\n")).run();
     let ran = revoke(&["-", "--yes", "--exact", "--strict"]);
-    assert!(
-        ran.exit == Exit::Doubtful && ran.stdout.contains("line 2: the subject is a whole token"),
-        "{ran:?}"
-    );
+    ran.exits(Exit::Doubtful);
+    ran.prints("line 2: the subject is a whole token");
     revoke(&["-", "--exact"]).fails("add --yes").hides(&token[..40]);
 }
 
@@ -241,10 +230,8 @@ fn a_failed_effect_of_one_entry_is_reported_with_its_line() {
         {"at":1,"state":"committed","scope":"subject","records":"not ended"}]}"#;
     let node = TestNode::start(10, [(1, 200, response)]);
     let ran = node.revoke(&["-", "--yes"]).stdin("ann\n\nben\n").run();
-    assert!(
-        ran.exit == Exit::Unknown && ran.stdout.contains("  records  1 subject, first in line 3: not ended"),
-        "{ran:?}"
-    );
+    ran.exits(Exit::Unknown);
+    ran.prints("  records  1 subject, first in line 3: not ended");
 }
 
 /// The same file may be for another cluster, or the revocations may have expired since.
@@ -256,7 +243,7 @@ fn progress_of_another_cluster_does_not_count() {
     let production = TestNode::start(10_000, []);
     let ran = production.revoke(&[&list, "--yes"]).run();
     assert_eq!((ran.exit, production.marks()), (Exit::Yes, 1_500), "{ran:?}");
-    assert!(ran.stderr.contains("starts from the beginning"), "{ran:?}");
+    ran.notes("starts from the beginning");
 }
 
 #[test]
@@ -274,11 +261,8 @@ fn outages_are_waited_for_with_patience() {
     // The node stays unavailable.
     let node = TestNode::start(10, (1..=1_000).map(|at| (at, 503, busy)));
     let ran = node.revoke(&["-", "--yes"]).stdin("alice\n").run();
-    assert_eq!(ran.exit, Exit::Unknown, "{ran:?}");
-    assert!(
-        ran.stderr.contains("stopped: ") && ran.stderr.contains("too many statements wait"),
-        "{ran:?}"
-    );
+    ran.exits(Exit::Unknown).notes("stopped: ");
+    ran.notes("too many statements wait");
     assert!((10..30).contains(&node.requests()), "{}", node.requests());
 }
 
@@ -289,15 +273,12 @@ fn refused_lines_are_named_and_the_others_revoked() {
     let node = TestNode::start(10, [(1, 400, rejection)]);
     let ran = node.revoke(&["-", "--yes"]).stdin("# ours\nalice\nbob\ncarol\n").run();
     assert_eq!((ran.exit, node.marks()), (Exit::No, 2), "{ran:?}");
-    assert!(
-        ran.stdout.contains("  failed   line 3: ") && ran.stdout.contains("it is odd"),
-        "{ran:?}"
-    );
+    ran.prints("  failed   line 3: ").prints("it is odd");
     let ran = node
         .revoke(&["-", "--issuer", "https://elsewhere.test", "--yes"])
         .stdin(users(2))
         .run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
+    ran.exits(Exit::No);
     assert!(
         ran.stdout.starts_with("revoked: 0 of 2") && ran.stderr.contains("not configured here"),
         "{ran:?}"
@@ -310,7 +291,7 @@ fn ids_that_look_like_mistakes_are_revoked_with_a_warning() {
     let list = "id\nCaseyJ@example.com\nnan\nNil\n123456789012345000\n#4712\nzo%C3%AB\n";
     let ran = node.revoke(&["-", "--yes"]).stdin(list).run();
     assert_eq!((ran.exit, node.marks()), (Exit::Yes, 8), "{ran:?}");
-    assert!(ran.stdout.contains("warning  line 3: "), "{ran:?}");
+    ran.prints("warning  line 3: ");
 }
 
 #[test]
@@ -335,7 +316,7 @@ fn damaged_rows_are_reported_and_the_others_revoked() {
         assert_eq!((ran.exit, node.marks()), (Exit::No, 2), "{ran:?}");
         assert!(ran.stdout.starts_with("revoked: 2 of 6 subjects"), "{ran:?}");
         for line in lines {
-            assert!(ran.stdout.contains(&format!("failed   line {line}: ")), "{ran:?}");
+            ran.prints(&format!("failed   line {line}: "));
         }
         ran.hides(&token);
     }
@@ -401,7 +382,7 @@ fn a_thousand_values_take_one_request() {
         let mut revoke = authmesh(&["revoke", "--from", "-", "--yes", "--rate", "5000"]).at(&server.url);
         revoke.live = live;
         let ran = revoke.stdin(users(count)).run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+        ran.exits(Exit::Yes);
         assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), (count / 1_000, count));
         let lines = ran.stderr.lines().count();
         match live {
@@ -425,11 +406,7 @@ fn the_provider_is_asked_after_all_are_revoked() {
     let (_folder, list) = file("leavers.txt", "a\nb\nc\n");
     let ran = node.revoke(&[&list, "--yes"]).run();
     assert_eq!((ran.exit, node.requests()), (Exit::Yes, 4), "{ran:?}");
-    assert!(
-        ran.stdout
-            .contains("provider terminated the sessions of 2 subjects (1 not found)\n"),
-        "{ran:?}"
-    );
+    ran.prints("provider terminated the sessions of 2 subjects (1 not found)\n");
 }
 
 /// A node that rejects IDs over 1,024 bytes, and the users that its provider has processed. The provider processes one
@@ -472,13 +449,12 @@ fn rejected_lines_are_not_sent_to_the_provider() {
     let ran = revoke.run();
     assert_eq!(*processed.lock().unwrap(), ["ann", "stranger", "ben"], "{ran:?}");
     assert!(ran.exit == Exit::No && !ran.stderr.contains("Retrying"), "{ran:?}");
-    assert!(ran.stdout.contains("sessions of 2 subjects (1 not found)"), "{ran:?}");
+    ran.prints("sessions of 2 subjects (1 not found)");
 
     // The progress file has the position in the list, which includes the skipped line.
     std::fs::write(&list, format!("{long}\nann\nstuck\n{long}y\n")).unwrap();
     let ran = revoke.run();
-    assert_eq!(ran.exit, Exit::Unknown, "{ran:?}");
-    assert!(ran.stdout.contains("sessions of 1 subject (0 not found)"), "{ran:?}");
+    ran.exits(Exit::Unknown).prints("sessions of 1 subject (0 not found)");
     let saved = std::fs::read_to_string(format!("{list}.progress")).unwrap();
     assert_eq!(serde_json::from_str::<Value>(&saved).unwrap()["ended"], 2);
 }

@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use crate::cli::common::io::Exit;
-use crate::cli::tests::authmesh;
 use crate::cli::tests::stub::Stub;
 
 #[test]
@@ -17,7 +16,7 @@ fn clearing_says_how_far_it_has_come() {
         ),
     ] {
         let stub = Stub::start(&[("/v1/clear", 200, json!({ "state": state }).to_string())]);
-        authmesh(&["cache", "clear"]).at(&stub.url).run().says(exit, says);
+        stub.run(&["cache", "clear"]).says(exit, says);
         assert_eq!(stub.only().method, "POST");
     }
 }

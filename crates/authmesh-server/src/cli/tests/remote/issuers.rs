@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 
 use authmesh::memory::{Cluster, FixedKeys};
 use authmesh::{AuthMesh, KeyRing, Rules};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cli::common::io::Exit;
 use crate::cli::tests::forge::{claims_with, key_set, token};
@@ -58,7 +58,7 @@ fn is_revoked(mesh: &AuthMesh, subject: &str) -> [bool; 2] {
 fn a_receipt_names_the_other_issuer_until_the_user_is_revoked_there() {
     let (server, mesh) = start();
     let ran = revoke(&server, &["--subject", "ann", "--issuer", WEB]).run();
-    assert!(ran.exit == Exit::Doubtful && ran.stdout.contains(DESKTOP), "{ran:?}");
+    ran.exits(Exit::Doubtful).prints(DESKTOP);
     assert_eq!(is_revoked(&mesh, "ann"), [true, false]);
     for (subject, issuer) in [("ann", DESKTOP), ("eve@example.com", WEB)] {
         let ran = revoke(&server, &["--subject", subject, "--issuer", issuer]).run();
@@ -67,20 +67,16 @@ fn a_receipt_names_the_other_issuer_until_the_user_is_revoked_there() {
     let ran = revoke(&server, &["--from", "-", "--issuer", WEB])
         .stdin("ann\nben\n")
         .run();
-    assert!(
-        ran.exit == Exit::Doubtful && ran.stdout.contains("  issuers  1 subject, first in line 2: "),
-        "{ran:?}"
-    );
+    ran.exits(Exit::Doubtful);
+    ran.prints("  issuers  1 subject, first in line 2: ");
 }
 
 #[test]
 fn one_command_revokes_at_all_issuers() {
     let (server, mesh) = start();
     let ran = revoke(&server, &["--subject", "ann", "--all-issuers"]).run();
-    assert!(
-        ran.exit == Exit::Yes && ran.stdout.contains(&format!("revoked: subject ann at {DESKTOP}\n")),
-        "{ran:?}"
-    );
+    ran.exits(Exit::Yes);
+    ran.prints(&format!("revoked: subject ann at {DESKTOP}\n"));
     assert_eq!(
         [is_revoked(&mesh, "ann"), is_revoked(&mesh, "ben")],
         [[true; 2], [false; 2]]
@@ -92,12 +88,9 @@ fn one_command_revokes_at_all_issuers() {
         &["--subject", "ben", "--subject", "eve@example.com", "--all-issuers"],
     )
     .run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    ran.exits(Exit::Yes);
     for issuer in [WEB, DESKTOP] {
-        assert!(
-            ran.stdout.contains(&format!("subject eve@example.com at {issuer}\n")),
-            "{ran:?}"
-        );
+        ran.prints(&format!("subject eve@example.com at {issuer}\n"));
     }
 
     // The node takes only 500 entries of each request.
@@ -105,7 +98,7 @@ fn one_command_revokes_at_all_issuers() {
     let ran = revoke(&server, &["--from", "-", "--all-issuers", "--json"])
         .stdin(list)
         .run();
-    let summary: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let summary = ran.json();
     assert_eq!(
         (ran.exit, &summary["committed"], &summary["effects"][0]["count"]),
         (Exit::Yes, &json!(700), &json!(700)),
@@ -114,8 +107,5 @@ fn one_command_revokes_at_all_issuers() {
     assert!((0..700).all(|n| is_revoked(&mesh, &format!("user-{n}")) == [true; 2]));
 
     let ran = revoke(&server, &["--client", "shop", "--all-issuers"]).run();
-    assert!(
-        ran.exit == Exit::No && ran.stdout.contains("requires `subject`"),
-        "{ran:?}"
-    );
+    ran.exits(Exit::No).prints("requires `subject`");
 }

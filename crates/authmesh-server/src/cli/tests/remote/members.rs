@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, Cmd, authmesh};
+use crate::cli::tests::{CREDENTIAL, Cmd, authmesh, changed};
 
 const PATH: &str = "/v1/members";
 const A: &str = "92b9f0c1fd054b10d259c6cecbabb12e";
@@ -12,15 +12,12 @@ const B: &str = "f8b1a71ce54f60d92dae5f502e32f82f";
 const C: &str = "d8b14e77e4e861144ae8c0e0f2776d3a";
 
 fn member(node: &str, incarnation: &str, live: bool, changes: Value) -> Value {
-    let mut member = json!({
+    let member = json!({
         "node": node, "incarnation": incarnation, "address": "", "version": "0.4.1", "age_seconds": 12, "live": live, "this": false,
         "registered": true, "gossip": "10.0.0.7:7946", "found": live, "in_view": true, "evidence_age_ms": 120,
         "waited_for": false,
     });
-    for (name, value) in changes.as_object().unwrap() {
-        member[name] = value.clone();
-    }
-    member
+    changed(member, changes)
 }
 
 /// a is the node itself, b is live, c is dead.
@@ -58,7 +55,7 @@ fn deleted(stub: &Stub) -> Vec<String> {
 #[test]
 fn members_are_listed_with_all_details() {
     let stub = forgets();
-    authmesh(&["members", "list"]).at(&stub.url).run().says(
+    stub.run(&["members", "list"]).says(
         Exit::Yes,
         "node   incarnation    live   seen        reachable   in view   evidence       version   address          gossip\n\
          a      92b9f0c1fd05   yes    this node   yes         yes       -              0.4.1     127.0.0.1:8400   10.0.0.7:7946\n\
@@ -66,11 +63,11 @@ fn members_are_listed_with_all_details() {
          c?     d8b14e77e4e8   no     -           no          yes       none           -         -                10.0.0.7:7946\n",
     );
     assert_eq!(stub.only().bearer, format!("Bearer {CREDENTIAL}"));
-    let ran = authmesh(&["members", "list", "--json"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-    assert_eq!(serde_json::from_str::<Value>(&ran.stdout).unwrap(), members());
+    let ran = stub.run(&["members", "list", "--json"]);
+    ran.exits(Exit::Yes);
+    assert_eq!(ran.json(), members());
     let stub = Stub::start(&[(PATH, 503, json!({ "title": "store" }).to_string())]);
-    authmesh(&["members", "list"]).at(&stub.url).run().fails("store");
+    stub.run(&["members", "list"]).fails("store");
 }
 
 #[test]
@@ -92,8 +89,7 @@ fn dead_members_are_forgotten_after_confirmation() {
     }
     let stub = forgets();
     let ran = forget(&[C]).typed("no\n").at(&stub.url).run();
-    ran.says(Exit::No, "");
-    assert!(ran.stderr.contains("no member was removed"), "{ran:?}");
+    ran.says(Exit::No, "").notes("no member was removed");
     forget(&[C]).at(&stub.url).run().fails("add --yes");
     assert!(deleted(&stub).is_empty());
 }
@@ -107,17 +103,15 @@ fn live_members_and_the_node_itself_are_kept() {
         ("d", "no member has this name"),
     ] {
         let ran = forget(&[name, "--yes"]).at(&stub.url).run();
-        assert_eq!(ran.exit, Exit::No, "{ran:?}");
+        ran.exits(Exit::No);
         assert!(
             ran.stdout.starts_with("rejected: no member was removed\n") && ran.stdout.contains(why),
             "{ran:?}"
         );
     }
     assert!(deleted(&stub).is_empty());
-    let ran = forget(&["a", "--yes", "--force"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
-    let ran = forget(&["b", "--yes", "--force"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    forget(&["a", "--yes", "--force"]).at(&stub.url).run().exits(Exit::No);
+    forget(&["b", "--yes", "--force"]).at(&stub.url).run().exits(Exit::Yes);
     assert_eq!(deleted(&stub), [format!("{PATH}/{B}?force=true")]);
 }
 
@@ -129,14 +123,11 @@ fn ambiguous_names_require_an_incarnation() {
         (&format!("{PATH}/{C}"), 200, "{}".to_owned()),
     ]);
     let ran = forget(&["c", "--yes"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
+    ran.exits(Exit::No);
     let named = format!("{B} (live), {C} (not live)");
-    assert!(
-        ran.stdout.contains("2 members have this name") && ran.stdout.contains(&named),
-        "{ran:?}"
-    );
+    ran.prints("2 members have this name").prints(&named);
     let ran = forget(&[&C.to_uppercase(), "--yes"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    ran.exits(Exit::Yes);
 }
 
 #[test]
@@ -146,8 +137,7 @@ fn refusals_of_the_node_are_shown() {
         let problem = json!({ "title": "Conflict", "detail": "the member is live" });
         let stub = node((C, status, problem));
         let ran = forget(&[C, "--yes"]).at(&stub.url).run();
-        assert_eq!(ran.exit, Exit::No, "{ran:?}");
-        assert!(ran.stdout.contains("the member is live"), "{ran:?}");
+        ran.exits(Exit::No).prints("the member is live");
     }
     let stub = node((C, 503, json!({ "title": "store" })));
     forget(&[C, "--yes"]).at(&stub.url).run().fails("store");
@@ -178,12 +168,11 @@ fn without_redis_a_second_question_names_the_risk() {
     ] {
         let stub = stub(redis);
         let ran = forget(&[C]).typed(typed).at(&stub.url).run();
-        assert_eq!(ran.exit, exit, "{ran:?}");
+        ran.exits(exit);
         assert_eq!(ran.stderr.contains(risk), redis == "unavailable", "{ran:?}");
         assert_eq!(deleted(&stub).len(), usize::from(exit == Exit::Yes));
     }
     let stub = stub("unavailable");
     forget(&[C]).at(&stub.url).run().fails(risk);
-    let ran = forget(&[C, "--yes"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    forget(&[C, "--yes"]).at(&stub.url).run().exits(Exit::Yes);
 }

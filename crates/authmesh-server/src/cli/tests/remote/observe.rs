@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use crate::cli::common::io::Exit;
-use crate::cli::tests::authmesh;
 use crate::cli::tests::stub::Stub;
 
 const PATH: &str = "/v1/observations";
@@ -25,7 +24,7 @@ fn report(coherent: bool, found: Value) -> Value {
 #[test]
 fn consistent_nodes_give_exit_code_0() {
     let stub = Stub::start(&[(PATH, 200, report(true, json!([])).to_string())]);
-    authmesh(&["observe"]).at(&stub.url).run().says(
+    stub.run(&["observe"]).says(
         Exit::Yes,
         "\
 orders?5d   consistent
@@ -51,51 +50,43 @@ fn inconsistencies_are_explained_and_give_exit_code_1() {
     }]);
     let body = report(true, found);
     let stub = Stub::start(&[(PATH, 200, body.to_string())]);
-    let ran = authmesh(&["observe", "--sample", "7", "--peers", "2", "--channels", "0"])
-        .at(&stub.url)
-        .run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
+    let ran = stub.run(&["observe", "--sample", "7", "--peers", "2", "--channels", "0"]);
+    ran.exits(Exit::No);
     for line in [
         "orders?5d   2 inconsistencies\n",
         "\npeer_value   2 occurrences, the oldest has lasted 1 min\n",
         "  first    this node serves a value filled 70 s ago\n",
         "  member   orders-9f\n",
     ] {
-        assert!(ran.stdout.contains(line), "{line}: {ran:?}");
+        ran.prints(line);
     }
-    assert!(ran.stdout.contains(&"ab".repeat(32)));
+    ran.prints(&"ab".repeat(32));
     assert_eq!(stub.only().body, json!({"sample": 7, "peers": 2, "channels": 0}));
 
-    let ran = authmesh(&["observe", "--json"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::No);
-    assert_eq!(serde_json::from_str::<Value>(&ran.stdout).unwrap(), body);
+    let ran = stub.run(&["observe", "--json"]);
+    ran.exits(Exit::No);
+    assert_eq!(ran.json(), body);
 }
 
 #[test]
 fn blind_nodes_give_exit_code_1() {
     let stub = Stub::start(&[(PATH, 200, report(false, json!([])).to_string())]);
-    let ran = authmesh(&["observe"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
-    assert!(
-        ran.stdout
-            .contains("blind: the node compared its L1 cache only with its own revocations")
-    );
+    let ran = stub.run(&["observe"]);
+    ran.exits(Exit::No);
+    ran.prints("blind: the node compared its L1 cache only with its own revocations");
 }
 
 #[test]
 fn busy_nodes_and_wrong_options_give_exit_code_2() {
     let busy = json!({"title": "busy", "detail": "this node is looking already"}).to_string();
     let stub = Stub::start(&[(PATH, 503, busy)]);
-    let ran = authmesh(&["observe"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Unknown);
-    assert!(ran.stderr.contains("looking already"), "{ran:?}");
+    stub.run(&["observe"]).exits(Exit::Unknown).notes("looking already");
     for wrong in [
         ["--sample", "1001"],
         ["--peers", "17"],
         ["--channels", "65"],
         ["--sample", "-1"],
     ] {
-        let ran = authmesh(&["observe", wrong[0], wrong[1]]).at(&stub.url).run();
-        assert_eq!(ran.exit, Exit::Unknown, "{ran:?}");
+        stub.run(&["observe", wrong[0], wrong[1]]).exits(Exit::Unknown);
     }
 }

@@ -31,7 +31,7 @@ fn revocations_are_listed_in_a_table() {
     jti["kind"] = "jti".into();
     jti["not_before"] = Value::Null;
     let stub = Stub::start(&[(LIST, 200, page(&[mark(1), spared, jti], None))]);
-    let ran = authmesh(&["revocations", "list"]).at(&stub.url).run();
+    let ran = stub.run(&["revocations", "list"]);
     ran.says(
         Exit::Yes,
         "\
@@ -43,9 +43,7 @@ jti       030303030303   -              any time       2026-11-22 13:30:40   12:
     );
     assert_eq!(stub.only().target, "/v1/marks?limit=100");
     let stub = Stub::start(&[(LIST, 200, page(&[], None))]);
-    let ran = authmesh(&["revocations", "list", "--kind", "issuer"])
-        .at(&stub.url)
-        .run();
+    let ran = stub.run(&["revocations", "list", "--kind", "issuer"]);
     ran.says(Exit::Yes, "no revocations\n");
     assert_eq!(stub.only().target, "/v1/marks?limit=100&kind=issuer");
 }
@@ -54,13 +52,11 @@ jti       030303030303   -              any time       2026-11-22 13:30:40   12:
 fn pages_are_followed_but_never_in_a_loop() {
     let first = page(&[mark(1), mark(2)], Some(2));
     let stub = Stub::start(&[(LIST, 200, first.clone())]);
-    let ran = authmesh(&["revocations", "list", "--limit", "2"]).at(&stub.url).run();
+    let ran = stub.run(&["revocations", "list", "--limit", "2"]);
     assert_eq!((ran.exit, ran.stdout.lines().count()), (Exit::Yes, 3), "{ran:?}");
-    assert!(ran.stderr.contains("more revocations exist"), "{ran:?}");
-    let ran = authmesh(&["revocations", "list", "--limit", "2", "--json"])
-        .at(&stub.url)
-        .run();
-    let list: Value = serde_json::from_str(&ran.stdout).unwrap();
+    ran.notes("more revocations exist");
+    let ran = stub.run(&["revocations", "list", "--limit", "2", "--json"]);
+    let list = ran.json();
     assert_eq!(
         (list["marks"].as_array().unwrap().len(), &list["more"]),
         (2, &json!(true))
@@ -68,21 +64,13 @@ fn pages_are_followed_but_never_in_a_loop() {
     assert_eq!(list["marks"][0]["scope"], "01".repeat(16));
 
     // The node repeats the same page.
-    authmesh(&["revocations", "list"])
-        .at(&stub.url)
-        .run()
-        .fails("returned inconsistent pages");
+    stub.run(&["revocations", "list"]).fails("returned inconsistent pages");
     // The cursor must not inject parameters into the request.
     let odd = json!({ "marks": [], "next": "x&kind=tag" }).to_string();
     let stub = Stub::start(&[(LIST, 200, odd)]);
-    authmesh(&["revocations", "list"])
-        .at(&stub.url)
-        .run()
-        .fails("returned inconsistent pages");
+    stub.run(&["revocations", "list"]).fails("returned inconsistent pages");
     let stub = Stub::start(&[(LIST, 200, first)]);
-    authmesh(&["revocations", "list", "--limit", "1"])
-        .at(&stub.url)
-        .run()
+    stub.run(&["revocations", "list", "--limit", "1"])
         .fails("returned inconsistent pages");
 }
 
@@ -97,26 +85,17 @@ fn exit_code_tells_whether_a_revocation_applies() {
         (&["--whole-issuer"], json!({ "whole_issuer": true })),
     ] {
         let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [mark(1)] }).to_string())]);
-        let ran = authmesh(&[&["revocations", "explain"], args].concat())
-            .at(&stub.url)
-            .run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-        assert!(ran.stdout.contains("lost?phone"), "{ran:?}");
+        let ran = stub.run(&[&["revocations", "explain"], args].concat());
+        ran.exits(Exit::Yes).prints("lost?phone");
         assert_eq!(stub.only().body, body);
         let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [] }).to_string())]);
-        let ran = authmesh(&[&["revocations", "explain"], args].concat())
-            .at(&stub.url)
-            .run();
+        let ran = stub.run(&[&["revocations", "explain"], args].concat());
         ran.says(Exit::No, "no revocation applies\n");
-        let ran = authmesh(&[&["revocations", "explain", "--json"], args].concat())
-            .at(&stub.url)
-            .run();
+        let ran = stub.run(&[&["revocations", "explain", "--json"], args].concat());
         ran.says(Exit::No, "{\"marks\":[]}\n");
     }
     let stub = Stub::start(&[]);
-    authmesh(&["revocations", "explain", "--subject", "a", "--subject", "b"])
-        .at(&stub.url)
-        .run()
+    stub.run(&["revocations", "explain", "--subject", "a", "--subject", "b"])
         .fails("accepts only one value");
 }
 
@@ -137,9 +116,7 @@ fn explained_tokens_are_not_repeated() {
     let problem = json!({ "type": "x", "title": "Refused", "detail": format!("{token} does not verify") }).to_string();
     for (status, exit) in [(422, Exit::No), (503, Exit::Unknown)] {
         let stub = Stub::start(&[(EXPLAIN, status, problem.clone())]);
-        let ran = explain(&stub, &token);
-        assert_eq!(ran.exit, exit, "{ran:?}");
-        ran.hides(&token);
+        explain(&stub, &token).exits(exit).hides(&token);
     }
 }
 
@@ -153,7 +130,7 @@ fn failed_requests_give_exit_code_2() {
     ] {
         let stub = Stub::start(&[(LIST, status, body.clone()), (EXPLAIN, status, body)]);
         for args in [&["revocations", "list"][..], &["marks", "explain", "--subject", "a"]] {
-            let ran = authmesh(args).at(&stub.url).run();
+            let ran = stub.run(args);
             assert_eq!(
                 (ran.exit, ran.stdout.as_str()),
                 (Exit::Unknown, ""),
@@ -175,8 +152,7 @@ fn marks_is_an_alias() {
         (&["list", "--help"], Exit::Yes),
         (&["explain"], Exit::Unknown),
     ] {
-        let [command, alias] =
-            ["revocations", "marks"].map(|name| authmesh(&[&[name], args].concat()).at(&stub.url).run());
+        let [command, alias] = ["revocations", "marks"].map(|name| stub.run(&[&[name], args].concat()));
         assert_eq!(command.exit, exit, "{command:?}");
         alias.says(exit, &command.stdout);
         assert_eq!(alias.stderr, command.stderr, "{args:?}");

@@ -5,18 +5,15 @@ use serde_json::{Value, json};
 use crate::cli::common::io::Exit;
 use crate::cli::tests::forge::{claims, file, token};
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, NOW, authmesh};
+use crate::cli::tests::{CREDENTIAL, NOW, authmesh, changed};
 
 const PATH: &str = "/v1/revocations";
 
 fn receipt(changes: Value) -> String {
-    let mut receipt = json!({
+    let receipt = json!({
         "state": "committed", "single_copy": false, "not_before": NOW, "expires": NOW + 90_000, "scope": "subject",
     });
-    for (name, value) in changes.as_object().unwrap() {
-        receipt[name] = value.clone();
-    }
-    receipt.to_string()
+    changed(receipt, changes).to_string()
 }
 
 fn node(changes: Value) -> Stub {
@@ -52,13 +49,11 @@ fn receipts_are_printed_as_text() {
              revocations to disk\n",
         ),
     ] {
-        let ran = authmesh(&["revoke", "--subject", "alice"]).at(&node(changes).url).run();
+        let ran = node(changes).run(&["revoke", "--subject", "alice"]);
         ran.says(exit, says);
     }
-    let ran = authmesh(&["revoke", "--subject", "alice"])
-        .at(&node(json!({ "state": "unconfirmed" })).url)
-        .run();
-    assert_eq!(ran.exit, Exit::Unknown);
+    let ran = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice"]);
+    ran.exits(Exit::Unknown);
     assert!(
         ran.stdout.starts_with("unconfirmed: subject alice\n")
             && ran.stdout.contains("The node keeps distributing the revocation"),
@@ -88,8 +83,8 @@ fn an_incomplete_sign_out_is_printed_and_exits_with_2() {
             "  provider ended; revoking again at 12:31:40 UTC\n",
         ),
     ] {
-        let ran = authmesh(&["revoke", "--subject", "alice"]).at(&node(changes).url).run();
-        assert!(ran.exit == exit && ran.stdout.contains(says), "{says}: {ran:?}");
+        let ran = node(changes).run(&["revoke", "--subject", "alice"]);
+        ran.exits(exit).prints(says);
     }
 }
 
@@ -106,14 +101,12 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
             (&["--subject", "ann", "--except-session"], "except_session"),
         ] {
             let stub = node(json!({}));
-            let ran = authmesh(&[&["revoke"], args, &[id, "--yes"]].concat())
-                .at(&stub.url)
-                .run();
+            let ran = stub.run(&[&["revoke"], args, &[id, "--yes"]].concat());
             assert_eq!((ran.exit, &stub.only().body[field]), (Exit::Yes, &json!(id)), "{ran:?}");
         }
         for args in [&["marks", "explain", "--session"][..], &["tokens", "list", "--owner"]] {
             let stub = Stub::start(&[]);
-            authmesh(&[args, &[id]].concat()).at(&stub.url).run();
+            stub.run(&[args, &[id]].concat());
             let request = stub.only();
             assert!(
                 request.body["session"] == id || request.target.replace("%2D", "-").contains(id),
@@ -123,7 +116,7 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
     }
     let stub = node(json!({}));
     for option in ["--yes", "--why=left"] {
-        let ran = authmesh(&["revoke", "--subject", option]).at(&stub.url).run();
+        let ran = stub.run(&["revoke", "--subject", option]);
         ran.fails("a value is required for '--subject");
     }
     assert_eq!(stub.seen(), []);
@@ -131,18 +124,14 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
 
 #[test]
 fn receipts_can_be_printed_as_json() {
-    let ran = authmesh(&["revoke", "--subject", "alice", "--json"])
-        .at(&node(json!({ "state": "unconfirmed" })).url)
-        .run();
-    let printed: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let ran = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice", "--json"]);
+    let printed = ran.json();
     assert_eq!(printed["receipts"][0]["state"], "unconfirmed");
-    assert_eq!(ran.exit, Exit::Unknown);
+    ran.exits(Exit::Unknown);
 
     let several = json!({ "receipts": [{ "state": "committed", "scope": "subject" }, { "state": "committed", "scope": "subject" }] });
     let stub = Stub::start(&[(PATH, 200, several.to_string())]);
-    let ran = authmesh(&["revoke", "--subject", "alice", "--subject", "bob", "--json"])
-        .at(&stub.url)
-        .run();
+    let ran = stub.run(&["revoke", "--subject", "alice", "--subject", "bob", "--json"]);
     ran.says(Exit::Yes, &format!("{several}\n"));
 }
 
@@ -155,14 +144,8 @@ fn options_for_a_file_are_refused_without_one() {
         ["--progress", "p"],
     ] {
         let stub = node(json!({}));
-        let ran = authmesh(&[&["revoke", "--subject", "alice"], &option[..]].concat())
-            .at(&stub.url)
-            .run();
-        assert_eq!(ran.exit, Exit::Unknown, "{ran:?}");
-        assert!(
-            ran.stderr.contains(option[0]) && ran.stderr.contains("--from"),
-            "{ran:?}"
-        );
+        let ran = stub.run(&[&["revoke", "--subject", "alice"], &option[..]].concat());
+        ran.exits(Exit::Unknown).notes(option[0]).notes("--from");
     }
 }
 
@@ -176,18 +159,14 @@ fn receipts_list_confirmed_and_missing_members() {
         // Committed, but one member has not confirmed.
         (&["--confirm", "all-live"], Exit::Unknown),
     ] {
-        let ran = authmesh(&[&["revoke", "--subject", "alice"], args].concat())
-            .at(&node(partly.clone()).url)
-            .run();
-        assert_eq!(ran.exit, exit, "{ran:?}");
+        let ran = node(partly.clone()).run(&[&["revoke", "--subject", "alice"], args].concat());
+        ran.exits(exit);
         let end = "  state    committed\n  acked by b, c?\n  missing  d\n";
         assert!(ran.stdout.ends_with(end), "{ran:?}");
     }
     let whole = node(json!({ "confirmed_by": [member("b")], "missing": [] }));
-    let ran = authmesh(&["revoke", "--subject", "alice", "--confirm", "all-live"])
-        .at(&whole.url)
-        .run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    let ran = whole.run(&["revoke", "--subject", "alice", "--confirm", "all-live"]);
+    ran.exits(Exit::Yes);
     assert!(!ran.stdout.contains("missing"), "{ran:?}");
 }
 
@@ -199,17 +178,13 @@ fn confirm_and_deadline_are_sent_to_the_node() {
         (&["--deadline", "1m"], json!({ "deadline_seconds": 60 })),
     ] {
         let stub = node(json!({}));
-        let ran = authmesh(&[&["revoke", "--subject", "alice"], args].concat())
-            .at(&stub.url)
-            .run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-        let mut body = json!({ "subject": "alice" });
-        body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        assert_eq!(stub.only().body, body);
+        let ran = stub.run(&[&["revoke", "--subject", "alice"], args].concat());
+        ran.exits(Exit::Yes);
+        assert_eq!(stub.only().body, changed(json!({ "subject": "alice" }), more));
     }
     for args in [["--deadline", "61s"], ["--deadline", "soon"], ["--confirm", "all"]] {
         let ran = authmesh(&[&["revoke", "--subject", "alice"], &args[..]].concat()).run();
-        assert_eq!(ran.exit, Exit::Unknown, "{ran:?}");
+        ran.exits(Exit::Unknown);
     }
 }
 
@@ -235,8 +210,7 @@ fn options_become_fields_of_the_request() {
         ),
     ] {
         let stub = node(json!({}));
-        let ran = authmesh(&[&["revoke"], args].concat()).at(&stub.url).run();
-        assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+        stub.run(&[&["revoke"], args].concat()).exits(Exit::Yes);
         let seen = stub.only();
         assert_eq!(
             (seen.method.as_str(), seen.target.as_str(), seen.body),
@@ -254,7 +228,7 @@ fn token_is_read_from_standard_input() {
         .stdin(format!("{token}\n"))
         .at(&stub.url)
         .run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    ran.exits(Exit::Yes);
     assert_eq!(stub.only().body, json!({ "token": token }));
 
     for (stdin, says) in [("", "no token"), (" \n", "no token"), ("t\u{f6}ken", "U+00F6")] {
@@ -266,13 +240,9 @@ fn token_is_read_from_standard_input() {
 
 /// A node that requires `name` as confirmation.
 fn confirming_node(name: &str, changes: Value) -> Stub {
-    let mut problem =
-        json!({ "type": "x", "title": "Conflict", "detail": "confirm", "confirm": name, "verdicts": 1_204 });
-    for (name, value) in changes.as_object().unwrap() {
-        problem[name] = value.clone();
-    }
+    let problem = json!({ "type": "x", "title": "Conflict", "detail": "confirm", "confirm": name, "verdicts": 1_204 });
     Stub::start(&[
-        (PATH, 409, problem.to_string()),
+        (PATH, 409, changed(problem, changes).to_string()),
         ("/v1/revocations+confirm", 200, receipt(json!({}))),
     ])
 }
@@ -303,9 +273,9 @@ fn broad_revocations_need_confirmation() {
 
         for answer in ["yes\n", "yes", "  yes \r\n"] {
             let ran = revoke().typed(answer).run();
-            assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+            ran.exits(Exit::Yes);
             for words in ["on every node", "1,204 matching tokens cached", "Type yes"] {
-                assert!(ran.stderr.contains(words), "{words}: {ran:?}");
+                ran.notes(words);
             }
         }
         let confirmed: Vec<Value> = stub
@@ -316,7 +286,7 @@ fn broad_revocations_need_confirmation() {
         assert_eq!(confirmed, vec![json!(name); 3]);
 
         // `--yes` confirms in advance, even if only the node knows the name.
-        let ran = authmesh(&[&["revoke", "--yes"], args].concat()).at(&stub.url).run();
+        let ran = stub.run(&[&["revoke", "--yes"], args].concat());
         assert_eq!((ran.exit, ran.stderr.as_str()), (Exit::Yes, ""), "{ran:?}");
     }
 }
@@ -329,7 +299,7 @@ fn repeated_requests_for_confirmation_are_refusals() {
         .typed("yes\nyes\nyes\nyes\nyes\n")
         .at(&stub.url)
         .run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
+    ran.exits(Exit::No);
     assert!(ran.stdout.starts_with("rejected: nothing was revoked\n"), "{ran:?}");
     // The node may name an index that is not in the batch.
     let stub = confirming_node("c1", json!({ "at": 7 }));
@@ -337,7 +307,7 @@ fn repeated_requests_for_confirmation_are_refusals() {
         .typed("yes\n")
         .at(&stub.url)
         .run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
+    ran.exits(Exit::No);
 }
 
 #[test]
@@ -360,19 +330,16 @@ fn several_values_are_sent_as_one_batch() {
         "left",
     ];
     let stub = Stub::start(&[(PATH, 200, receipts("committed"))]);
-    let ran = authmesh(&args).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-    assert!(
-        ran.stdout.contains("revoked: subject alice\n") && ran.stdout.contains("revoked: subject b?ob\n"),
-        "{ran:?}"
-    );
+    let ran = stub.run(&args);
+    ran.exits(Exit::Yes).prints("revoked: subject alice\n");
+    ran.prints("revoked: subject b?ob\n");
     assert_eq!(
         stub.only().body,
         json!([{ "subject": "alice", "why": "left", "exact": true }, { "subject": "b\nob", "why": "left", "exact": true }])
     );
 
     let stub = Stub::start(&[(PATH, 200, receipts("unconfirmed"))]);
-    let ran = authmesh(&args).at(&stub.url).run();
+    let ran = stub.run(&args);
     assert_eq!(ran.exit, Exit::Unknown, "one is not confirmed: {ran:?}");
 
     let stub = Stub::start(&[(
@@ -380,10 +347,8 @@ fn several_values_are_sent_as_one_batch() {
         200,
         format!(r#"{{"receipts":[{0},{0}]}}"#, receipt(json!({ "scope": "client" }))),
     )]);
-    let ran = authmesh(&["revoke", "--client", "a", "--client", "b", "--yes"])
-        .at(&stub.url)
-        .run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    let ran = stub.run(&["revoke", "--client", "a", "--client", "b", "--yes"]);
+    ran.exits(Exit::Yes);
     assert_eq!(
         stub.only().body,
         json!([{ "client": "a", "confirm": "a" }, { "client": "b", "confirm": "b" }])
@@ -394,7 +359,7 @@ fn several_values_are_sent_as_one_batch() {
     let many: Vec<&str> = std::iter::once("revoke")
         .chain(many.iter().map(String::as_str))
         .collect();
-    authmesh(&many).at(&stub.url).run().fails("more than 1000 values");
+    stub.run(&many).fails("more than 1000 values");
 }
 
 #[test]
@@ -408,15 +373,13 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
     };
     let stub = node(json!({}));
     let ran = revoke(&stub.url, &spared);
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    ran.exits(Exit::Yes);
     assert_eq!(stub.only().body, json!({ "subject": "alice", "except_token": token }));
     ran.hides(&token);
 
     let problem = json!({ "type": "x", "title": "Refused", "detail": format!("{token} is expired") }).to_string();
     let stub = Stub::start(&[(PATH, 422, problem)]);
-    let ran = revoke(&stub.url, &spared);
-    assert_eq!(ran.exit, Exit::No);
-    ran.hides(&token);
+    revoke(&stub.url, &spared).exits(Exit::No).hides(&token);
 
     let stub = node(json!({}));
     for content in ["", " \n", "t\u{f6}ken"] {
@@ -425,7 +388,7 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
     }
     // A user may pass the token itself instead of a file.
     revoke(&stub.url, &token).fails("cannot read the file").hides(&token);
-    authmesh(&[
+    stub.run(&[
         "revoke",
         "--subject",
         "a",
@@ -434,8 +397,6 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
         "--except-session",
         "s",
     ])
-    .at(&stub.url)
-    .run()
     .fails("cannot be used with");
     assert_eq!(stub.seen(), []);
 }
@@ -491,14 +452,10 @@ fn a_name_that_no_token_has_is_doubted() {
     let doubt = "`sub` of this issuer is a UUID; you gave an e-mail address. Probably no token matches";
     let stub = node(json!({ "likely": false, "doubt": doubt, "verdicts": 0 }));
     let args = ["revoke", "--subject", "ann@example.com"];
-    let ran = authmesh(&args).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-    assert!(
-        ran.stdout.contains(&format!("warning  {doubt}\n")) && ran.stdout.contains("evicted  0 cached tokens\n"),
-        "{ran:?}"
-    );
-    let ran = authmesh(&[&args[..], &["--strict"]].concat()).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Doubtful, "{ran:?}");
+    let ran = stub.run(&args);
+    ran.exits(Exit::Yes).prints(&format!("warning  {doubt}\n"));
+    ran.prints("evicted  0 cached tokens\n");
+    stub.run(&[&args[..], &["--strict"]].concat()).exits(Exit::Doubtful);
 }
 
 #[test]
@@ -508,7 +465,7 @@ fn the_prompt_says_that_api_keys_are_lost_with_their_issuer() {
     for args in [&["--issuer", issuer][..], &[]] {
         let revoke = authmesh(&[&["revoke", "--whole-issuer"], args].concat());
         let ran = revoke.at(&stub.url).typed("no\n").run();
-        assert!(ran.stderr.contains("permanently revokes every API key"), "{ran:?}");
+        ran.notes("permanently revokes every API key");
     }
 }
 
@@ -516,9 +473,9 @@ fn the_prompt_says_that_api_keys_are_lost_with_their_issuer() {
 fn an_id_is_sent_as_given_unless_it_is_a_token() {
     for id in ["HarveyJones", "nan", "123456789012345000", "zo%C3%AB", "'ann'"] {
         let stub = node(json!({ "warning": "look at the ID" }));
-        let ran = authmesh(&["revoke", "--subject", id]).at(&stub.url).run();
+        let ran = stub.run(&["revoke", "--subject", id]);
         assert_eq!((ran.exit, stub.only().body), (Exit::Yes, json!({ "subject": id })));
-        assert!(ran.stdout.contains("warning  look at the ID"), "{ran:?}");
+        ran.prints("warning  look at the ID");
     }
     let token = token(&claims());
     let ran = authmesh(&["revoke", "--subject", &token]).run();
@@ -528,10 +485,8 @@ fn an_id_is_sent_as_given_unless_it_is_a_token() {
 #[test]
 fn the_receipt_says_when_the_id_could_not_be_checked() {
     let stub = node(json!({ "likely": null, "doubt": "not known yet" }));
-    let ran = authmesh(&["revoke", "--subject", "ann", "--strict"])
-        .at(&stub.url)
-        .run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
+    let ran = stub.run(&["revoke", "--subject", "ann", "--strict"]);
+    ran.exits(Exit::Yes);
     let warning = "  warning  ID not checked: no tokens seen yet\n";
-    assert!(ran.stdout.contains(warning), "{ran:?}");
+    ran.prints(warning);
 }

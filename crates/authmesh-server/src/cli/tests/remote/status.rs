@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, authmesh};
+use crate::cli::tests::{CREDENTIAL, authmesh, changed};
 
 fn stats() -> Value {
     json!({
@@ -51,16 +51,12 @@ fn status_is_shown_without_the_list_of_members() {
     blind["coherent"] = json!(false);
     blind["blind_for_seconds"] = json!(7);
     let stub = node((200, &stats()), (200, &blind), (503, &unavailable));
-    let ran = authmesh(&["status"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
-    assert!(
-        ran.stdout.contains("blind for 7 s") && ran.stdout.contains("members unknown"),
-        "{ran:?}"
-    );
-    assert!(ran.stdout.contains("Redis at 127.0.0.1:1 cannot be reached"), "{ran:?}");
+    let ran = stub.run(&["status"]);
+    ran.exits(Exit::No).prints("blind for 7 s").prints("members unknown");
+    ran.prints("Redis at 127.0.0.1:1 cannot be reached");
     let stub = node((200, &stats()), (200, &blind), (503, &unavailable));
-    let ran = authmesh(&["status", "--json"]).at(&stub.url).run();
-    let shown: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let ran = stub.run(&["status", "--json"]);
+    let shown = ran.json();
     assert_eq!((ran.exit, &shown["members"]), (Exit::No, &Value::Null), "{ran:?}");
 }
 
@@ -106,7 +102,7 @@ fn the_node_of_the_same_environment_is_found() {
 #[test]
 fn healthy_nodes_give_exit_code_0() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
-    authmesh(&["status"]).at(&stub.url).run().says(
+    stub.run(&["status"]).says(
         Exit::Yes,
         "node orders-5d   ok, coherent, ready   1 of 2 nodes live   issuers 2 of 2 ok\n\
          \x20 uptime   2 h, version 0.4.1\n\
@@ -154,8 +150,8 @@ fn unhealthy_nodes_give_exit_code_1() {
     late["hit_rate"] = Value::Null;
     for status in [200, 503] {
         let stub = node((200, &late), (status, &ill), (200, &members()));
-        let ran = authmesh(&["status"]).at(&stub.url).run();
-        assert_eq!(ran.exit, Exit::No, "{ran:?}");
+        let ran = stub.run(&["status"]);
+        ran.exits(Exit::No);
         for says in [
             "blind, blind for 1 min, not ready",
             "issuers 0 of 2 ok",
@@ -167,18 +163,12 @@ fn unhealthy_nodes_give_exit_code_1() {
             "  clock    5 min behind the Redis clock. Synchronize both clocks with NTP\n",
             "  error    https://login.example.com: connection refused\n",
         ] {
-            assert!(ran.stdout.contains(says), "{says}: {ran:?}");
+            ran.prints(says);
         }
     }
     ill["blind_for_seconds"] = Value::Null;
     let stub = node((200, &late), (200, &ill), (200, &members()));
-    assert!(
-        authmesh(&["status"])
-            .at(&stub.url)
-            .run()
-            .stdout
-            .contains("blind since startup")
-    );
+    stub.run(&["status"]).prints("blind since startup");
 }
 
 #[test]
@@ -188,18 +178,16 @@ fn status_explains_coherence_by_gossip() {
         json!({ "members": 2, "up": 1, "ring": 1_204, "unpositioned": 3, "lost_statements": 1, "counts": {} });
     let gossip = |changes: Value| {
         let mut health = health();
-        health["gossip"] = json!({
+        let gossip = json!({
             "joined": true, "forgotten": false, "vouched": true, "coherent_by_redis": false, "coherent_by_gossip": true,
             "members": 2, "waits_for": [], "evidence_age_ms": 140, "redis_proof_age_seconds": 65,
         });
-        for (name, value) in changes.as_object().unwrap() {
-            health["gossip"][name] = value.clone();
-        }
+        health["gossip"] = changed(gossip, changes);
         health
     };
     let output = |health: &Value| {
         let stub = node((200, &stats), (200, health), (200, &members()));
-        authmesh(&["status"]).at(&stub.url).run().stdout
+        stub.run(&["status"]).stdout
     };
     let text = output(&gossip(json!({})));
     let rows = "  lease    held through gossip, last proof from Redis 1 min ago\n\
@@ -233,9 +221,9 @@ fn status_explains_coherence_by_gossip() {
 #[test]
 fn json_combines_the_three_responses() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
-    let ran = authmesh(&["status", "--json"]).at(&stub.url).run();
-    assert_eq!(ran.exit, Exit::Yes, "{ran:?}");
-    let answer: Value = serde_json::from_str(&ran.stdout).unwrap();
+    let ran = stub.run(&["status", "--json"]);
+    ran.exits(Exit::Yes);
+    let answer = ran.json();
     assert_eq!(
         answer,
         json!({ "stats": stats(), "health": health(), "members": members()["members"] })
@@ -251,13 +239,10 @@ fn failed_requests_give_exit_code_2() {
         ((200, &stats()), (200, &health()), (500, &problem)),
     ] {
         let stub = node(stats, health, members);
-        authmesh(&["status"]).at(&stub.url).run().fails("Unauthorized");
+        stub.run(&["status"]).fails("Unauthorized");
     }
     let stub = node((200, &stats()), (503, &problem), (200, &members()));
-    authmesh(&["status"])
-        .at(&stub.url)
-        .run()
-        .fails("unexpected response from");
+    stub.run(&["status"]).fails("unexpected response from");
     authmesh(&["status"])
         .at("http://127.0.0.1:1")
         .run()

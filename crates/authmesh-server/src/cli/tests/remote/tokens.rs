@@ -18,24 +18,23 @@ fn a_rotation_names_nodes_that_have_not_confirmed_it() {
     };
     let stub = Stub::start(&[("/v1/tokens/rotate", 200, rotated(&["node-c"], 120))]);
     let command = ["tokens", "rotate", "--compromised", "old"];
-    let ran = authmesh(&command).at(&stub.url).run();
-    ran.says(Exit::Yes, "replaced: old\n");
-    assert!(ran.stderr.contains("up to 2 min: node-c"), "{ran:?}");
+    let ran = stub.run(&command);
+    ran.says(Exit::Yes, "replaced: old\n").notes("up to 2 min: node-c");
 
     let stub = Stub::start(&[("/v1/tokens/rotate", 200, rotated(&[], 0))]);
-    assert_eq!(authmesh(&command).at(&stub.url).run().stderr, "");
+    assert_eq!(stub.run(&command).stderr, "");
 }
 
 #[test]
 fn a_restored_table_is_made_safe_with_the_audit_trail() {
     let done = json!({ "links": 2, "next": null, "api_keys": 1 }).to_string();
     let stub = Stub::start(&[(RESTORED, 200, done.clone())]);
-    let ran = authmesh(&["tokens", "restored"]).at(&stub.url).run();
+    let ran = stub.run(&["tokens", "restored"]);
     ran.says(
         Exit::Yes,
         "replaced the signing keys, and revoked all sessions and 2 links and codes\n",
     );
-    assert!(ran.stderr.contains("Pass the audit trail"), "{ran:?}");
+    ran.notes("Pass the audit trail");
     assert_eq!(stub.only().body, json!({ "after": null }));
 
     let folder = tempfile::tempdir().unwrap();
@@ -45,7 +44,7 @@ fn a_restored_table_is_made_safe_with_the_audit_trail() {
     let other = json!({ "action": "POST /v1/tokens", "about": ID });
     fs::write(&trail, format!("{other}\n{ended}\nnot JSON\n")).unwrap();
     let stub = Stub::start(&[(RESTORED, 200, done)]);
-    let ran = authmesh(&["tokens", "restored", "--audit", file]).at(&stub.url).run();
+    let ran = stub.run(&["tokens", "restored", "--audit", file]);
     assert!(
         ran.stdout
             .ends_with("revoked 1 API key that the backup had made valid again\n"),
@@ -55,9 +54,7 @@ fn a_restored_table_is_made_safe_with_the_audit_trail() {
 
     fs::write(&trail, "some text\n").unwrap();
     let stub = Stub::start(&[]);
-    authmesh(&["tokens", "restored", "--audit", file])
-        .at(&stub.url)
-        .run()
+    stub.run(&["tokens", "restored", "--audit", file])
         .fails("not an audit trail");
     assert!(stub.seen().is_empty(), "nothing has changed");
 }

@@ -25,12 +25,12 @@ fn warmed() -> String {
 #[test]
 fn key_sets_are_fetched_and_failures_listed() {
     let stub = Stub::start(&[(KEYS, 200, keys(true))]);
-    let ran = authmesh(&["warm"]).at(&stub.url).run();
+    let ran = stub.run(&["warm"]);
     ran.says(Exit::Yes, "keys     2 of 2 JWKS fetched\n");
     assert_eq!((stub.only().method.as_str(), stub.only().body), ("POST", json!({})));
 
     let stub = Stub::start(&[(KEYS, 200, keys(false))]);
-    let ran = authmesh(&["warm"]).at(&stub.url).run();
+    let ran = stub.run(&["warm"]);
     ran.says(
         Exit::No,
         "keys     1 of 2 JWKS fetched\n  failed   https://b?: HTTP 500\n",
@@ -46,7 +46,7 @@ fn tokens_come_from_standard_input_in_batches() {
         .stdin(tokens)
         .run();
     ran.says(Exit::Yes, "tokens   2 of 501 tokens accepted\n  rejected 2 expired\n");
-    assert!(ran.stderr.contains("500 of 501 tokens"), "{ran:?}");
+    ran.notes("500 of 501 tokens");
     let sizes: Vec<usize> = stub
         .seen()
         .iter()
@@ -65,11 +65,8 @@ fn unchecked_tokens_give_exit_code_1() {
     std::fs::write(&file, format!("{}\n{}\n", "a".repeat(1_000_000), "b".repeat(1_000_000))).unwrap();
     let lacking = json!({ "accepted": 0, "refused": {}, "unanswered": { "could-not-ask": 1 } }).to_string();
     let stub = Stub::start(&[(KEYS, 200, keys(true)), (TOKENS, 200, lacking)]);
-    let ran = authmesh(&["warm", "--tokens", file.to_str().unwrap()])
-        .at(&stub.url)
-        .run();
-    assert_eq!(ran.exit, Exit::No, "{ran:?}");
-    assert!(ran.stdout.contains("failed   2 could-not-ask"), "{ran:?}");
+    let ran = stub.run(&["warm", "--tokens", file.to_str().unwrap()]);
+    ran.exits(Exit::No).prints("failed   2 could-not-ask");
     assert_eq!(stub.seen().len(), 3);
 }
 
@@ -79,11 +76,9 @@ fn invalid_lists_are_refused_before_sending() {
     let warm = |stdin: &str| authmesh(&["warm", "--tokens", "-"]).at(&stub.url).stdin(stdin).run();
     let ran = warm("good\nse cret\n");
     ran.fails("--tokens: line 2 is not a token").hides("cret");
-    let given = authmesh(&["warm", "--tokens", "eyJhbGciOi.secret.x"])
-        .at(&stub.url)
-        .run();
+    let given = stub.run(&["warm", "--tokens", "eyJhbGciOi.secret.x"]);
     given.fails("Tokens are not accepted as arguments").hides("secret");
-    authmesh(&["warm", "--no-keys"]).at(&stub.url).run().fails("--tokens");
+    stub.run(&["warm", "--no-keys"]).fails("--tokens");
     assert!(stub.seen().is_empty());
 }
 
@@ -117,8 +112,7 @@ fn presets_are_listed_with_parameters_and_docs() {
         assert!(preset.docs().len() > 0 || name == "oidc", "{name}");
         assert!(preset.docs().all(|page| one.stdout.contains(page)), "{name}");
     }
-    let json = authmesh(&["presets", "--json"]).run();
-    let json: Value = serde_json::from_str(&json.stdout).unwrap();
+    let json = authmesh(&["presets", "--json"]).run().json();
     assert_eq!(json["presets"].as_array().unwrap().len(), presets::names().len());
 
     let none = authmesh(&["presets", "auth1"]).run();
