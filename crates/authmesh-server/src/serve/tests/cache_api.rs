@@ -8,15 +8,10 @@ struct CacheApiClient(Router);
 
 impl CacheApiClient {
     async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
-        let mut request = Request::builder().method(method).uri(format!("/v1/cache/{path}"));
-        for (name, value) in [&[("Authorization", &*format!("Bearer {CREDENTIAL}"))], headers].concat() {
-            request = request.header(name, value);
-        }
-        let request = request.body(Body::from(body.to_owned())).unwrap();
-        let response = self.0.clone().oneshot(request).await.unwrap();
-        let status = response.status().as_u16();
-        let bytes = response.into_body().collect().await.unwrap().to_bytes();
-        (status, String::from_utf8(bytes.to_vec()).unwrap())
+        let bearer = format!("Bearer {CREDENTIAL}");
+        let headers = [&[("Authorization", bearer.as_str())], headers].concat();
+        let response = call(&self.0, method, &format!("/v1/cache/{path}"), &headers, body).await;
+        (response.status().as_u16(), text_body(response).await)
     }
 }
 
@@ -93,9 +88,7 @@ async fn invalid_requests_change_nothing() {
         let (status, text) = client.send(method, path, &[], body).await;
         assert_eq!(status, expected, "{method} {path}: {text}");
     }
-    let other = CacheApiClient(client.0.clone());
-    let request = Request::get("/v1/cache/p/k").body(Body::empty()).unwrap();
-    assert_eq!(other.0.clone().oneshot(request).await.unwrap().status(), 401);
+    assert_eq!(call(&client.0, "GET", "/v1/cache/p/k", &[], "").await.status(), 401);
     assert_eq!(client.send("GET", "p/k", &[], "").await, (200, "1".to_owned()));
 
     world.cluster.set_up(false);

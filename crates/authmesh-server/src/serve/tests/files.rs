@@ -13,7 +13,6 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::*;
-use crate::serve::api::admin;
 use crate::serve::api::admin::auth::access::load_access;
 use crate::serve::base::credential::Credential;
 use crate::serve::node::issuer::IssuerClients;
@@ -78,24 +77,8 @@ async fn sign_in(router: &Router, credential: &str) -> Option<[(&'static str, St
     Some([("cookie", cookie.split(';').next().unwrap().to_owned()), page])
 }
 
-fn operators_api(world: &World, access: Arc<AdminAccess>, files: WatchedFiles) -> Router {
-    let (history, sign_outs) = (History::default(), Providers::default());
-    admin::router(
-        SignOutService::new(world.mesh.clone(), None, sign_outs),
-        access,
-        history,
-        files,
-        Limits::default(),
-    )
-}
-
 async fn status(router: &Router, headers: &[(&str, &str)]) -> u16 {
-    let mut request = Request::get("/v1/health");
-    for (name, value) in headers {
-        request = request.header(*name, *value);
-    }
-    let answer = router.clone().oneshot(request.body(Body::empty()).unwrap()).await;
-    answer.unwrap().status().as_u16()
+    call(router, "GET", "/v1/health", headers, "").await.status().as_u16()
 }
 
 #[tokio::test]
@@ -104,7 +87,7 @@ async fn a_removed_operator_loses_all_rights() {
     let mut operators = MountedFile::new(&format!("{ANN}\n{BEN}\n"));
     let config = with_file("ADMIN_OPERATORS_FILE", &operators.path(), &[]);
     let access = load_access(&config, &files).unwrap();
-    let router = operators_api(&world, access, files);
+    let router = admin_router(service_for(&world.mesh), access, files);
     let page = sign_in(&router, "the-credential-of-ben").await.unwrap();
     let page = page.each_ref().map(|(name, value)| (*name, value.as_str()));
     let [ann, ben, carl] = ["ann", "ben", "carl"].map(|name| format!("Bearer the-credential-of-{name}"));
@@ -119,9 +102,8 @@ async fn a_removed_operator_loses_all_rights() {
     assert_eq!(all().await, [200, 401, 401, 401]);
 
     let trouble = async || {
-        let request = Request::get("/v1/health").header("authorization", ann[0].1);
-        let answer = router.clone().oneshot(request.body(Body::empty()).unwrap()).await;
-        json_body(answer.unwrap()).await["files"][0]["trouble"].clone()
+        let answer = call(&router, "GET", "/v1/health", &ann, "").await;
+        json_body(answer).await["files"][0]["trouble"].clone()
     };
     assert_eq!(trouble().await, Value::Null);
     operators
@@ -150,7 +132,7 @@ async fn credentials_of_the_listeners_can_be_replaced() {
     let cache = [("CACHE_API_LISTEN", "127.0.0.1:1")];
     let config = with_file("CACHE_API_TOKEN_FILE", &file.path(), &cache);
     let cache = Credential::for_cache_api(&config, config.cache_api.token.as_ref().unwrap(), &files);
-    let router = operators_api(&world, access, files.clone());
+    let router = admin_router(service_for(&world.mesh), access, files.clone());
     let accepts = async |credential| (sign_in(&router, credential).await.is_some(), cache.matches(credential));
     assert_eq!(accepts("the-former-credential").await, (true, true));
     file.replace("the-present-credential\n").await;
@@ -199,9 +181,7 @@ async fn the_bearer_token_for_introspection_can_be_replaced() {
         sender.send(headers["authorization"].clone()).unwrap();
         async { axum::Json(json!({ "active": false })) }
     });
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = format!("http://{}/introspect", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, app).await });
+    let endpoint = format!("{}/introspect", serve(app).await);
     let (mut token, files) = (MountedFile::new("first\n"), WatchedFiles::default());
     let more = [
         ("ISSUERS_0_VALIDATE", "introspection"),

@@ -208,7 +208,7 @@ async fn refused_tokens_are_logged_by_reason_but_not_shown() {
         aud: "another-api".into(),
         ..DevClaims::default()
     };
-    let token = world.issuer.issue(&claims, DevAlg::Es256).unwrap();
+    let token = world.issue(&claims);
     let original = [
         ("X-Forwarded-Method", "POST"),
         ("X-Forwarded-Host", "shop.example"),

@@ -88,7 +88,11 @@ impl World {
             scope: scope.into(),
             ..DevClaims::default()
         };
-        self.issuer.issue(&claims, DevAlg::Es256).unwrap()
+        self.issue(&claims)
+    }
+
+    fn issue(&self, claims: &DevClaims) -> String {
+        self.issuer.issue(claims, DevAlg::Es256).unwrap()
     }
 
     async fn verify(&self, token: Option<&str>, headers: &[(&str, &str)]) -> Response<Body> {
@@ -98,6 +102,19 @@ impl World {
     /// The status of the response to [`verify`](Self::verify).
     async fn code(&self, token: Option<&str>, headers: &[(&str, &str)]) -> u16 {
         self.verify(token, headers).await.status().as_u16()
+    }
+
+    /// The status for a request that a proxy describes with all its parts.
+    async fn code_for(&self, token: Option<&str>, method: &str, host: &str, uri: &str) -> u16 {
+        self.code(token, &complete(method, host, uri)).await
+    }
+
+    async fn metrics(&self) -> String {
+        text_body(call(&self.forward, "GET", "/metrics", &[], "").await).await
+    }
+
+    async fn revoke(&self, body: Value) -> (u16, Value) {
+        self.post("/v1/revocations", body).await
     }
 
     async fn admin(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
@@ -124,14 +141,16 @@ pub(super) fn service_for(mesh: &AuthMesh) -> SignOutService {
 
 /// The admin API of a node, for tests of its clients.
 pub(crate) fn admin_api(mesh: AuthMesh, credential: &str) -> Router {
-    let access = AdminAccess::new(Some(Secret::new(credential).unwrap()), &[]).unwrap();
-    super::api::admin::router(
-        service_for(&mesh),
-        Arc::new(access),
-        History::default(),
-        WatchedFiles::default(),
-        Limits::default(),
-    )
+    admin_router(service_for(&mesh), admin_access(credential), WatchedFiles::default())
+}
+
+/// Access with the admin token only.
+fn admin_access(credential: &str) -> Arc<AdminAccess> {
+    Arc::new(AdminAccess::new(Some(Secret::new(credential).unwrap()), &[]).unwrap())
+}
+
+fn admin_router(service: SignOutService, access: Arc<AdminAccess>, files: WatchedFiles) -> Router {
+    super::api::admin::router(service, access, History::default(), files, Limits::default())
 }
 
 /// Loads a configuration from only these settings, given as variables without their prefix.
@@ -144,17 +163,22 @@ fn config(settings: &[(&str, &str)]) -> Config {
         .config
 }
 
-/// Sends what a proxy sends for a request with this bearer token.
-async fn verify(forward: &Router, token: Option<&str>, headers: &[(&str, &str)]) -> Response<Body> {
-    let mut request = Request::get("/verify");
-    if let Some(token) = token {
-        request = request.header("Authorization", format!("Bearer {token}"));
-    }
+/// Sends a request with only these headers.
+async fn call(router: &Router, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Response<Body> {
+    let mut request = Request::builder().method(method).uri(path);
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
-    let request = request.body(Body::empty()).unwrap();
-    forward.clone().oneshot(request).await.unwrap()
+    let request = request.body(Body::from(body.to_owned())).unwrap();
+    router.clone().oneshot(request).await.unwrap()
+}
+
+/// Sends what a proxy sends for a request with this bearer token.
+async fn verify(forward: &Router, token: Option<&str>, headers: &[(&str, &str)]) -> Response<Body> {
+    let bearer = token.map(|token| format!("Bearer {token}"));
+    let authorization = bearer.as_deref().map(|bearer| ("Authorization", bearer));
+    let headers = [authorization.as_slice(), headers].concat();
+    call(forward, "GET", "/verify", &headers, "").await
 }
 
 /// The headers of a proxy that sends all parts of the request.
@@ -167,25 +191,32 @@ fn complete<'a>(method: &'a str, host: &'a str, uri: &'a str) -> [(&'static str,
 }
 
 async fn send(admin: &Router, method: &str, path: &str, body: String) -> (u16, Value) {
-    let request = Request::builder()
-        .method(method)
-        .uri(path)
-        .header("Authorization", format!("Bearer {CREDENTIAL}"))
-        .body(Body::from(body))
-        .unwrap();
-    let response = admin.clone().oneshot(request).await.unwrap();
+    let bearer = format!("Bearer {CREDENTIAL}");
+    let response = call(admin, method, path, &[("Authorization", bearer.as_str())], &body).await;
     (response.status().as_u16(), json_body(response).await)
 }
 
+/// Serves a mock on the loopback interface, and returns its URL.
+async fn serve(app: Router) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
+    url
+}
+
 async fn fetch_jwks(issuer: &DevIssuer) -> axum::body::Bytes {
-    let request = Request::get("/jwks").body(Body::empty()).unwrap();
-    let jwks = issuer.router().oneshot(request).await.unwrap();
+    let jwks = call(&issuer.router(), "GET", "/jwks", &[], "").await;
     jwks.into_body().collect().await.unwrap().to_bytes()
 }
 
 async fn json_body(response: Response<Body>) -> Value {
     let bytes = response.into_body().collect().await.unwrap().to_bytes();
     serde_json::from_slice(&bytes).unwrap_or(Value::Null)
+}
+
+async fn text_body(response: Response<Body>) -> String {
+    let bytes = response.into_body().collect().await.unwrap().to_bytes();
+    String::from_utf8(bytes.to_vec()).unwrap()
 }
 
 fn names(object: &Value) -> BTreeSet<&str> {
@@ -236,7 +267,7 @@ async fn the_first_matching_route_decides() {
         (&unscoped, "GET", "x", "/elsewhere", 200),
     ];
     for (token, method, host, uri, expected) in cases {
-        let code = world.code(Some(token), &complete(method, host, uri)).await;
+        let code = world.code_for(Some(token), method, host, uri).await;
         assert_eq!(code, expected, "{method} {host} {uri}");
     }
     let public = world.verify(None, &[("X-Forwarded-Uri", "/public/page")]).await;
@@ -345,11 +376,7 @@ async fn admin_api_explains_invalid_requests() {
         assert!(!problem["detail"].as_str().unwrap().contains("garbage"));
     }
     for credential in ["", "Bearer wrong", "Basic x", &format!("Bearer {CREDENTIAL}x")] {
-        let request = Request::get("/v1/stats")
-            .header("Authorization", credential)
-            .body(Body::empty())
-            .unwrap();
-        let response = world.admin.clone().oneshot(request).await.unwrap();
+        let response = call(&world.admin, "GET", "/v1/stats", &[("Authorization", credential)], "").await;
         assert_eq!(response.status(), 401, "{credential}");
     }
 }
@@ -369,7 +396,7 @@ async fn operators_act_on_a_token() {
     let refreshed = world.admin("POST", "/v1/keys/refresh", "").await.1;
     assert_eq!(refreshed["issuers"][0]["refreshed"], true);
     let order = json!({ "token": token, "why": "test" });
-    let receipt = world.post("/v1/revocations", order).await.1;
+    let receipt = world.revoke(order).await.1;
     assert_eq!(
         (&receipt["state"], &receipt["scope"]),
         (&json!("committed"), &json!("token"))
@@ -390,14 +417,7 @@ async fn metrics_count_events() {
     }
     world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     assert_eq!(world.code(Some(&token), &[]).await, 401);
-    let response = world
-        .forward
-        .clone()
-        .oneshot(Request::get("/metrics").body(Body::empty()).unwrap())
-        .await
-        .unwrap();
-    let text = response.into_body().collect().await.unwrap().to_bytes();
-    let text = String::from_utf8(text.to_vec()).unwrap();
+    let text = world.metrics().await;
     for line in [
         "authmesh_verify_answers_total{level=\"source\",node=\"n1\",outcome=\"verified\"} 1",
         "authmesh_verify_answers_total{level=\"l1\",node=\"n1\",outcome=\"hit\"} 2",

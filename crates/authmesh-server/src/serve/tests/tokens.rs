@@ -4,7 +4,6 @@ use authmesh::Builder;
 use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
 use super::*;
-use crate::serve::api::admin;
 use crate::serve::api::tokens::{for_services, public_router};
 
 const ISSUER: &str = "https://auth.example.com";
@@ -28,17 +27,10 @@ impl Fixture {
         let mesh = AuthMesh::builder().tokens(&table, ISSUER, "orders-api");
         let mesh = more(mesh).start().await.unwrap();
         let tokens = table.on(&mesh).await.unwrap();
-        let access = AdminAccess::new(Some(Secret::new(CREDENTIAL).unwrap()), &[]).unwrap();
-        let (history, limits) = (History::default(), Limits::default());
+        let service = SignOutService::new(mesh.clone(), Some(tokens.clone()), Providers::default());
         Self {
-            services: for_services(mesh.clone(), tokens.clone(), limits),
-            operators: admin::router(
-                SignOutService::new(mesh.clone(), Some(tokens.clone()), Providers::default()),
-                Arc::new(access),
-                history,
-                WatchedFiles::default(),
-                limits,
-            ),
+            services: for_services(mesh.clone(), tokens.clone(), Limits::default()),
+            operators: admin_router(service, admin_access(CREDENTIAL), WatchedFiles::default()),
             public: public_router(tokens.clone()),
             tokens,
             mesh,
@@ -53,10 +45,9 @@ impl Fixture {
     }
 
     async fn call(&self, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
-        let request = Request::builder().method(method).uri(path);
-        let request = request.header("Authorization", format!("Bearer {key}"));
-        let request = request.body(Body::from(body.to_string())).unwrap();
-        let response = self.services.clone().oneshot(request).await.unwrap();
+        let bearer = format!("Bearer {key}");
+        let headers = [("Authorization", bearer.as_str())];
+        let response = call(&self.services, method, path, &headers, &body.to_string()).await;
         assert_eq!(header(&response, "Cache-Control"), "no-store");
         let status = response.status().as_u16();
         assert_eq!(!header(&response, "WWW-Authenticate").is_empty(), status == 401);
@@ -278,136 +269,48 @@ async fn invalid_requests_change_nothing_and_say_why() {
     let (long, id) = ("x".repeat(1 << 20), "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8");
     let access = json!({ "audience": "a", "claims": { "sub": "root" } });
     let reset = |token: &str| json!({ "purpose": "reset", "token": token });
-    for (method, path, body, status, kind, part) in [
-        (
-            "POST",
-            "tokens",
-            json!({ "kind": "key", "owner": "a" }),
-            400,
-            "bad-value",
-            "`kind`",
-        ),
-        (
-            "POST",
-            "tokens",
-            json!({ "kind": "api-key", "owner": "a", "ends": "x" }),
-            400,
-            "bad-value",
-            "`ends`",
-        ),
-        (
-            "POST",
-            "tokens",
-            json!({ "kind": "link", "owner": "a" }),
-            400,
-            "bad-value",
-            "purpose",
-        ),
-        (
-            "POST",
-            "tokens",
-            json!({ "kind": "link", "ownr": "a" }),
-            400,
-            "body",
-            "ownr",
-        ),
-        (
-            "POST",
-            "tokens",
-            json!({ "kind": "session", "owner": "a", "access": access }),
-            400,
-            "bad-value",
-            "sub",
-        ),
-        (
-            "POST",
-            "tokens",
-            json!({ "kind": "api-key", "owner": long }),
-            400,
-            "bad-value",
-            "owner",
-        ),
-        (
-            "POST",
-            "tokens",
-            json!({ "data": [&long, &long] }),
-            413,
-            "body-too-large",
-            "2 MiB",
-        ),
-        (
-            "POST",
-            "tokens/consume",
-            reset("ghp_16C7e42F292c69"),
-            422,
-            "token-refused",
-            "unknown",
-        ),
-        ("POST", "tokens/consume", reset(&long), 422, "token-refused", "unknown"),
-        (
-            "POST",
-            "tokens/consume",
-            json!({ "purpose": "reset" }),
-            400,
-            "bad-value",
-            "`code`",
-        ),
-        (
-            "POST",
-            "tokens/refresh",
-            json!({ "token": "é" }),
-            422,
-            "token-refused",
-            "unknown",
-        ),
-        (
-            "POST",
-            "sign",
-            json!({ "subject": "", "audience": "a" }),
-            400,
-            "bad-value",
-            "1 to 256",
-        ),
-        ("GET", "tokens", json!(null), 400, "query", "owner"),
-        (
-            "GET",
-            "tokens/authmesh_key_1",
-            json!(null),
-            400,
-            "bad-value",
-            "not a token ID",
-        ),
-        (
-            "GET",
-            &format!("tokens/{id}"),
-            json!(null),
-            404,
-            "token-not-found",
-            "ID",
-        ),
-        (
-            "DELETE",
-            &format!("tokens/{id}"),
-            json!(null),
-            404,
-            "token-not-found",
-            "ID",
-        ),
-        ("PUT", "tokens", json!(null), 405, "method-not-allowed", ""),
-        ("GET", "token", json!(null), 404, "not-found", ""),
-    ] {
+    let rejects = async |method: &str, path: &str, body: Value, (status, kind): (u16, &str), part: &str| {
         let (got, problem) = apis.call(&key, method, &format!("/v1/{path}"), &body).await;
         let name = format!("{}{kind}", authmesh_tower::rejection::PREFIX);
-        assert_eq!(
-            (got, &problem["type"]),
-            (status, &json!(name)),
-            "{method} {path}: {problem}"
-        );
-        assert!(
-            problem["detail"].as_str().unwrap().contains(part),
-            "{method} {path}: {problem}"
-        );
+        let context = format!("{method} {path}: {problem}");
+        assert_eq!((got, &problem["type"]), (status, &json!(name)), "{context}");
+        assert!(problem["detail"].as_str().unwrap().contains(part), "{context}");
         assert!(problem.to_string().len() < 1000, "{method} {path}");
+    };
+    let (bad_value, refused) = ((400, "bad-value"), (422, "token-refused"));
+    for (body, part) in [
+        (json!({ "kind": "key", "owner": "a" }), "`kind`"),
+        (json!({ "kind": "api-key", "owner": "a", "ends": "x" }), "`ends`"),
+        (json!({ "kind": "link", "owner": "a" }), "purpose"),
+        (json!({ "kind": "session", "owner": "a", "access": access }), "sub"),
+        (json!({ "kind": "api-key", "owner": long }), "owner"),
+    ] {
+        rejects("POST", "tokens", body, bad_value, part).await;
+    }
+    let misspelled = json!({ "kind": "link", "ownr": "a" });
+    let large = json!({ "data": [&long, &long] });
+    let without_subject = json!({ "subject": "", "audience": "a" });
+    for (path, body, problem, part) in [
+        ("tokens", misspelled, (400, "body"), "ownr"),
+        ("tokens", large, (413, "body-too-large"), "2 MiB"),
+        ("tokens/consume", reset("ghp_16C7e42F292c69"), refused, "unknown"),
+        ("tokens/consume", reset(&long), refused, "unknown"),
+        ("tokens/consume", json!({ "purpose": "reset" }), bad_value, "`code`"),
+        ("tokens/refresh", json!({ "token": "é" }), refused, "unknown"),
+        ("sign", without_subject, bad_value, "1 to 256"),
+    ] {
+        rejects("POST", path, body, problem, part).await;
+    }
+    let absent = format!("tokens/{id}");
+    for (method, path, problem, part) in [
+        ("GET", "tokens", (400, "query"), "owner"),
+        ("GET", "tokens/authmesh_key_1", bad_value, "not a token ID"),
+        ("GET", absent.as_str(), (404, "token-not-found"), "ID"),
+        ("DELETE", absent.as_str(), (404, "token-not-found"), "ID"),
+        ("PUT", "tokens", (405, "method-not-allowed"), ""),
+        ("GET", "token", (404, "not-found"), ""),
+    ] {
+        rejects(method, path, Value::Null, problem, part).await;
     }
     let (_, listed) = apis.call(&key, "GET", "/v1/tokens?owner=a", &json!(null)).await;
     assert_eq!(listed, json!({ "tokens": [] }));
@@ -454,10 +357,7 @@ async fn the_document_describes_the_api() {
 #[tokio::test]
 async fn everyone_may_read_the_public_keys() {
     let apis = Fixture::open().await;
-    let get = async |path: &str| {
-        let request = Request::get(path).body(Body::empty()).unwrap();
-        json_body(apis.public.clone().oneshot(request).await.unwrap()).await
-    };
+    let get = async |path: &str| json_body(call(&apis.public, "GET", path, &[], "").await).await;
     let found = get("/.well-known/openid-configuration").await;
     assert_eq!(found["issuer"], ISSUER);
     assert_eq!(found["jwks_uri"], format!("{ISSUER}/.well-known/jwks.json"));
@@ -577,14 +477,7 @@ async fn a_node_without_the_table_names_the_command_that_ends_records() {
     let keys = Arc::new(authmesh::memory::FixedKeys::new(r#"{"keys":[]}"#));
     let rules = authmesh::Rules::for_audiences(["orders-api"]);
     let mesh = AuthMesh::builder().issuer(ISSUER, keys, rules).start().await.unwrap();
-    let access = AdminAccess::new(Some(Secret::new(CREDENTIAL).unwrap()), &[]).unwrap();
-    let operators = admin::router(
-        service_for(&mesh),
-        Arc::new(access),
-        History::default(),
-        WatchedFiles::default(),
-        Limits::default(),
-    );
+    let operators = admin_api(mesh.clone(), CREDENTIAL);
     let apis = Fixture::open().await;
     let order = json!({ "kind": "session", "owner": "alice" });
     let (_, session) = send(&apis.operators, "POST", "/v1/tokens", order.to_string()).await;

@@ -1,6 +1,5 @@
 //! Tests operators, their roles, and browser sessions.
 
-use crate::serve::api::admin;
 use crate::serve::tests::*;
 
 const READER: &str = "the-credential-of-a-dashboard";
@@ -16,23 +15,8 @@ async fn with_operators() -> (World, Router) {
         ("ADMIN_OPERATORS", &operators),
     ]);
     let access = AdminAccess::new(Some(Secret::new(CREDENTIAL).unwrap()), &config.operators).unwrap();
-    let router = admin::router(
-        service_for(&world.mesh),
-        Arc::new(access),
-        History::default(),
-        WatchedFiles::default(),
-        Limits::default(),
-    );
+    let router = admin_router(service_for(&world.mesh), Arc::new(access), WatchedFiles::default());
     (world, router)
-}
-
-async fn call(router: &Router, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Response<Body> {
-    let mut request = Request::builder().method(method).uri(path);
-    for (name, value) in headers {
-        request = request.header(*name, *value);
-    }
-    let request = request.body(Body::from(body.to_owned())).unwrap();
-    router.clone().oneshot(request).await.unwrap()
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ async fn a_bulk_request_has_the_same_receipts_as_a_batch() {
         json!({ "jti": "j1" }),
     ];
     list.iter_mut().for_each(|entry| entry["not_before"] = cutoff.into());
-    let batch = world.post("/v1/revocations", json!(list)).await.1;
+    let batch = world.revoke(json!(list)).await.1;
     let bulk = world.post(BULK, json!(list)).await.1;
     // These fields depend on when the request is made.
     let comparable = |response: &Value| {

@@ -7,8 +7,6 @@ use serde_json::json;
 
 use crate::serve::tests::{ISSUER, World, header};
 
-const REVOCATIONS: &str = "/v1/revocations";
-
 impl World {
     async fn accepts(&self, token: &str) -> bool {
         self.verify(Some(token), &[]).await.status().is_success()
@@ -20,10 +18,7 @@ async fn batches_succeed_or_fail_as_a_whole() {
     let world = World::new(&[]).await;
     let (alice, bob) = (world.token("alice", "read"), world.token("bob", "read"));
     let refused = world
-        .post(
-            REVOCATIONS,
-            json!([{ "subject": "alice" }, { "subject": "bob", "issuer": "https://other.example" }]),
-        )
+        .revoke(json!([{ "subject": "alice" }, { "subject": "bob", "issuer": "https://other.example" }]))
         .await;
     assert_eq!((refused.0, &refused.1["at"]), (422, &json!(1)), "{}", refused.1);
     assert!(
@@ -42,7 +37,7 @@ async fn batches_succeed_or_fail_as_a_whole() {
             "confirmation",
         ),
     ] {
-        let (status, problem) = world.post(REVOCATIONS, body).await;
+        let (status, problem) = world.revoke(body).await;
         assert!((400..500).contains(&status), "{problem}");
         assert_eq!(
             problem["type"],
@@ -57,10 +52,7 @@ async fn batches_succeed_or_fail_as_a_whole() {
     assert_eq!(world.get("/v1/stats").await.1["marks"], 0);
 
     let (status, done) = world
-        .post(
-            REVOCATIONS,
-            json!([{ "subject": "alice", "why": "left" }, { "subject": "bob", "by": "jo" }]),
-        )
+        .revoke(json!([{ "subject": "alice", "why": "left" }, { "subject": "bob", "by": "jo" }]))
         .await;
     assert_eq!(status, 200, "{done}");
     let receipts = done["receipts"].as_array().unwrap();
@@ -72,10 +64,7 @@ async fn batches_succeed_or_fail_as_a_whole() {
         );
     }
     assert!(!world.accepts(&alice).await && !world.accepts(&bob).await);
-    assert_eq!(
-        world.post(REVOCATIONS, json!([])).await,
-        (200, json!({ "receipts": [] }))
-    );
+    assert_eq!(world.revoke(json!([])).await, (200, json!({ "receipts": [] })));
 }
 
 /// A typo in a script must not revoke the tokens of a whole client, key or issuer.
@@ -100,7 +89,7 @@ async fn broad_revocations_need_confirmation() {
             if let Some(confirm) = confirm {
                 body["confirm"] = confirm.into();
             }
-            let (status, problem) = world.post(REVOCATIONS, body).await;
+            let (status, problem) = world.revoke(body).await;
             assert_eq!(status, 409, "{problem}");
             assert_eq!(problem["type"], "https://authmesh.dev/problems/confirmation");
             assert_eq!(
@@ -114,7 +103,7 @@ async fn broad_revocations_need_confirmation() {
         let mut past = body.clone();
         past["confirm"] = name.into();
         past["not_before"] = json!(1);
-        let (status, receipt) = world.post(REVOCATIONS, past).await;
+        let (status, receipt) = world.revoke(past).await;
         assert_eq!(
             (status, &receipt["scope"], &receipt["not_before"]),
             (200, &json!(scope), &json!(1))
@@ -124,16 +113,12 @@ async fn broad_revocations_need_confirmation() {
             "the revocation only covers tokens from before 1970"
         );
     }
-    let (status, problem) = world
-        .post(REVOCATIONS, json!({ "kid": "none", "confirm": "none" }))
-        .await;
+    let (status, problem) = world.revoke(json!({ "kid": "none", "confirm": "none" })).await;
     assert_eq!(
         (status, &problem["type"]),
         (422, &json!("https://authmesh.dev/problems/key-not-found"))
     );
-    let (status, _) = world
-        .post(REVOCATIONS, json!({ "whole_issuer": true, "confirm": ISSUER }))
-        .await;
+    let (status, _) = world.revoke(json!({ "whole_issuer": true, "confirm": ISSUER })).await;
     assert_eq!(status, 200);
     for token in &tokens {
         assert!(!world.accepts(token).await);
@@ -148,23 +133,14 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let (alice, bob) = (world.token("alice", "read"), world.token("bob", "read"));
-    let client = world
-        .mesh
-        .verifier()
-        .verify(&alice)
-        .await
-        .unwrap()
-        .client()
-        .unwrap()
-        .to_owned();
+    let verdict = world.mesh.verifier().verify(&alice).await.unwrap();
+    let client = verdict.client().unwrap();
     let (status, receipt) = world
-        .post(REVOCATIONS, json!({ "subject": "alice", "claims": ["/azp=other"] }))
+        .revoke(json!({ "subject": "alice", "claims": ["/azp=other"] }))
         .await;
     assert_eq!((status, &receipt["scope"]), (200, &json!("subject")), "{receipt}");
     assert!(world.accepts(&alice).await, "it has no such claim");
-    let (status, _) = world
-        .post(REVOCATIONS, json!({ "subject": "alice", "client": client }))
-        .await;
+    let (status, _) = world.revoke(json!({ "subject": "alice", "client": client })).await;
     assert_eq!(
         (status, world.accepts(&alice).await, world.accepts(&bob).await),
         (200, false, true)
@@ -174,7 +150,7 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
         json!({ "claims": ["user=bob"] }),
         json!({ "client": client, "claims": ["user=bob"] }),
     ] {
-        let (status, problem) = world.post(REVOCATIONS, body.clone()).await;
+        let (status, problem) = world.revoke(body.clone()).await;
         assert_eq!(
             (status, &problem["confirm"], &problem["verdicts"]),
             (409, &json!("user=bob"), &json!(1)),
@@ -192,12 +168,12 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
         (json!({ "claims": ["user"], "confirm": "user" }), "revocation"),
         (json!({ "claims": ["sub/a=bob"], "confirm": "sub/a=bob" }), "bad-value"),
     ] {
-        let (status, problem) = world.post(REVOCATIONS, body).await;
+        let (status, problem) = world.revoke(body).await;
         let expected = format!("https://authmesh.dev/problems/{code}");
         assert_eq!((status, &problem["type"]), (400, &json!(expected)), "{problem}");
     }
     let confirmed = json!({ "claims": ["user=bob"], "confirm": "user=bob" });
-    assert_eq!(world.post(REVOCATIONS, confirmed).await.1["scope"], "claim");
+    assert_eq!(world.revoke(confirmed).await.1["scope"], "claim");
     assert!(!world.accepts(&bob).await);
 }
 
@@ -205,16 +181,14 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
 async fn revocations_can_exclude_a_token() {
     let world = World::new(&[]).await;
     let (kept, lost) = (world.token("alice", "read"), world.token("alice", "read write"));
-    let (status, receipt) = world
-        .post(REVOCATIONS, json!({ "subject": "alice", "except_token": kept }))
-        .await;
+    let (status, receipt) = world.revoke(json!({ "subject": "alice", "except_token": kept })).await;
     assert_eq!((status, &receipt["scope"]), (200, &json!("subject")), "{receipt}");
     assert!(world.accepts(&kept).await && !world.accepts(&lost).await);
     for body in [
         json!({ "subject": "alice", "except_token": "garbage" }),
         json!({ "subject": "alice", "except_token": kept, "except_session": "s1" }),
     ] {
-        let (status, problem) = world.post(REVOCATIONS, body).await;
+        let (status, problem) = world.revoke(body).await;
         assert!(matches!(status, 400 | 422), "{problem}");
         let text = problem.to_string();
         assert!(!text.contains("garbage") && !text.contains(&kept), "{text}");
@@ -226,9 +200,9 @@ async fn revocations_are_listed_and_explained() {
     let world = World::new(&[]).await;
     for n in 0..5 {
         let order = json!({ "subject": format!("user-{n}"), "why": "spring cleaning", "by": "jo" });
-        assert_eq!(world.post(REVOCATIONS, order).await.0, 200);
+        assert_eq!(world.revoke(order).await.0, 200);
     }
-    assert_eq!(world.post(REVOCATIONS, json!({ "session": "s1" })).await.0, 200);
+    assert_eq!(world.revoke(json!({ "session": "s1" })).await.0, 200);
     assert_eq!(world.post("/v1/clear", json!({})).await.0, 200);
 
     let (mut seen, mut after) = (BTreeSet::new(), String::new());
@@ -253,7 +227,7 @@ async fn revocations_are_listed_and_explained() {
         page["marks"].as_array().unwrap().len()
     };
     assert_eq!((newest(100).await, newest(100).await, newest(3).await), (6, 6, 3));
-    assert_eq!(world.post(REVOCATIONS, json!({ "jti": "t1" })).await.0, 200);
+    assert_eq!(world.revoke(json!({ "jti": "t1" })).await.0, 200);
     assert_eq!(newest(100).await, 7, "it is read again after a revocation");
     for query in [
         "kind=nothing",
@@ -313,7 +287,7 @@ async fn names_are_read_as_people_paste_them() {
     ] {
         let token = world.token(who, "read");
         assert!(world.accepts(&token).await);
-        let (status, receipt) = world.post(REVOCATIONS, body).await;
+        let (status, receipt) = world.revoke(body).await;
         assert_eq!(status, 200, "{receipt}");
         assert!(!world.accepts(&token).await, "{who}");
     }
@@ -348,7 +322,7 @@ async fn the_subject_header_signs_the_user_out() {
 async fn only_an_empty_id_or_a_whole_token_is_rejected() {
     let world = World::new(&[]).await;
     for id in [" ", &world.token("ann", "read")] {
-        let (status, problem) = world.post(REVOCATIONS, json!({ "subject": id })).await;
+        let (status, problem) = world.revoke(json!({ "subject": id })).await;
         assert_eq!(
             (status, &problem["type"]),
             (400, &json!("https://authmesh.dev/problems/bad-value")),
@@ -357,7 +331,7 @@ async fn only_an_empty_id_or_a_whole_token_is_rejected() {
     }
     assert_eq!(world.get("/v1/stats").await.1["marks"], 0);
     for id in ["null", "1.08e+20"] {
-        let (status, receipt) = world.post(REVOCATIONS, json!({ "subject": id })).await;
+        let (status, receipt) = world.revoke(json!({ "subject": id })).await;
         assert_eq!((status, &receipt["likely"]), (200, &json!(false)), "{receipt}");
     }
 }
@@ -365,9 +339,7 @@ async fn only_an_empty_id_or_a_whole_token_is_rejected() {
 #[tokio::test]
 async fn an_exact_id_is_revoked_in_no_other_form() {
     let world = World::new(&[]).await;
-    let (_, receipt) = world
-        .post(REVOCATIONS, json!({ "subject": "%61nn", "exact": true }))
-        .await;
+    let (_, receipt) = world.revoke(json!({ "subject": "%61nn", "exact": true })).await;
     assert!(receipt.get("warning").is_none(), "{receipt}");
     assert!(!world.accepts(&world.token("%61nn", "read")).await);
     assert!(world.accepts(&world.token("ann", "read")).await);
@@ -377,7 +349,7 @@ async fn an_exact_id_is_revoked_in_no_other_form() {
 async fn a_receipt_doubts_a_name_that_no_token_has() {
     let world = World::new(&[]).await;
     let order = |name: &str| json!({ "subject": name });
-    let (_, early) = world.post(REVOCATIONS, order("ann@example.com")).await;
+    let (_, early) = world.revoke(order("ann@example.com")).await;
     assert!(early["likely"].is_null(), "{early}");
     assert!(
         early["doubt"].as_str().unwrap().starts_with("ID not checked"),
@@ -387,7 +359,7 @@ async fn a_receipt_doubts_a_name_that_no_token_has() {
     const ANN: &str = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
     let token = world.token(ANN, "read");
     assert!(world.accepts(&token).await);
-    let (status, unlike) = world.post(REVOCATIONS, order("ann@example.com")).await;
+    let (status, unlike) = world.revoke(order("ann@example.com")).await;
     assert_eq!(
         (status, &unlike["state"], &unlike["likely"]),
         (200, &json!("committed"), &json!(false))

@@ -200,14 +200,8 @@ async fn a_page_of_members_begins_with_the_worst() {
     assert_eq!((names(&found["members"]), &found["found"]), (vec!["b"], &json!(1)));
     assert_eq!(found["members"][0]["state"], "live");
     for wrong in ["?limit=0", "?limit=1001", "?limit=x", "?name=b"] {
-        assert_eq!(
-            nodes
-                .send(0, "GET", &format!("/v1/members{wrong}"), Value::Null)
-                .await
-                .0,
-            400,
-            "{wrong}"
-        );
+        let (status, _) = nodes.send(0, "GET", &format!("/v1/members{wrong}"), Value::Null).await;
+        assert_eq!(status, 400, "{wrong}");
     }
 }
 

@@ -17,14 +17,11 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
             scope,
             ..claims("batch".into(), "batch")
         };
-        let token = world.issuer.issue(&claims, DevAlg::Es256).unwrap();
+        let token = world.issue(&claims);
         assert_eq!(world.code(Some(&token), &agent("python-requests/2")).await, 200);
     }
     for user in 0..30 {
-        let token = world
-            .issuer
-            .issue(&claims(format!("user-{user}"), "shop"), DevAlg::Es256)
-            .unwrap();
+        let token = world.issue(&claims(format!("user-{user}"), "shop"));
         for _ in 0..3 {
             assert_eq!(world.code(Some(&token), &agent("a browser")).await, 200);
         }
@@ -67,10 +64,7 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
     );
 
     // An operator who asks about a token is no client.
-    let token = world
-        .issuer
-        .issue(&claims("curious".into(), "shop"), DevAlg::Es256)
-        .unwrap();
+    let token = world.issue(&claims("curious".into(), "shop"));
     let explained = world.post("/v1/explain", json!({ "token": token })).await.1;
     assert_eq!(explained["decision"], "accepted");
     assert_eq!(world.get("/v1/misses").await.1["misses"], 90);

@@ -7,9 +7,7 @@ use authmesh::clock::ManualClock;
 use authmesh::proto::time::{Moment, Now};
 use axum::extract::{Path, State};
 use axum::routing::{delete, get, post};
-use tokio::net::TcpListener;
 
-use crate::serve::api::admin;
 use crate::serve::node::issuer::IssuerClients;
 use crate::serve::node::sign_out::ProviderId;
 use crate::serve::tests::logs::{CapturedLog, LEAKED};
@@ -61,14 +59,6 @@ async fn with_provider() -> (World, Router, MockSignOutProvider) {
     (world, router, provider)
 }
 
-/// Serves a provider's API, and returns its URL.
-async fn serve(app: Router) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(async move { axum::serve(listener, app).await });
-    url
-}
-
 /// The admin API of a node whose issuer has these settings.
 fn admin_with(world: &World, settings: &[(&str, &str)]) -> Router {
     let base = [
@@ -77,18 +67,9 @@ fn admin_with(world: &World, settings: &[(&str, &str)]) -> Router {
         ("DANGER_ALLOW_HTTP", "true"),
     ];
     let config = config(&[&base[..], settings].concat());
-    let access = AdminAccess::new(Some(Secret::new(CREDENTIAL).unwrap()), &[]).unwrap();
-    admin::router(
-        SignOutService::new(
-            world.mesh.clone(),
-            None,
-            Providers::new(&IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap()).unwrap(),
-        ),
-        Arc::new(access),
-        History::default(),
-        WatchedFiles::default(),
-        Limits::default(),
-    )
+    let providers = Providers::new(&IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap()).unwrap();
+    let service = SignOutService::new(world.mesh.clone(), None, providers);
+    admin_router(service, admin_access(CREDENTIAL), WatchedFiles::default())
 }
 
 /// Revokes, and returns what the receipt says about the provider, as `STATE: REASON`.
@@ -132,7 +113,7 @@ async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
         sid: Some("phone".into()),
         ..DevClaims::default()
     };
-    let of_phone = world.issuer.issue(&claims, DevAlg::Es256).unwrap();
+    let of_phone = world.issue(&claims);
     for (body, outcome, remaining) in [
         (json!({ "subject": "ann", "except_token": of_phone }), "ended", "phone"),
         (

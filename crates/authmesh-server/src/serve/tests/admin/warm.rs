@@ -81,7 +81,7 @@ async fn pasted_tokens_are_cleaned_up() {
         assert!(detail.starts_with("`token` contains 2 tokens"), "{problem}");
         assert!(!problem.to_string().contains(&alice), "{problem}");
     }
-    let (status, receipt) = world.post("/v1/revocations", json!({ "token": pasted[0] })).await;
+    let (status, receipt) = world.revoke(json!({ "token": pasted[0] })).await;
     assert_eq!(status, 200, "{receipt}");
     assert_eq!(world.code(Some(&alice), &[]).await, 401);
 }

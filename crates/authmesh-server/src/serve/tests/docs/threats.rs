@@ -6,11 +6,8 @@ use crate::serve::api::admin;
 use crate::serve::tests::*;
 
 async fn text(router: &Router, path: &str) -> (u16, String) {
-    let request = Request::get(path).body(Body::empty()).unwrap();
-    let response = router.clone().oneshot(request).await.unwrap();
-    let status = response.status().as_u16();
-    let bytes = response.into_body().collect().await.unwrap().to_bytes();
-    (status, String::from_utf8_lossy(&bytes).into_owned())
+    let response = call(router, "GET", path, &[], "").await;
+    (response.status().as_u16(), text_body(response).await)
 }
 
 #[tokio::test]
@@ -19,7 +16,7 @@ async fn the_port_for_proxies_tells_nothing_without_a_token() {
     let token = world.token("alice", "read");
     let own = world.verify(Some(&token), &[]).await;
     assert_eq!((own.status().as_u16(), header(&own, "X-Auth-Subject")), (200, "alice"));
-    world.post("/v1/revocations", json!({ "subject": "bob" })).await;
+    world.revoke(json!({ "subject": "bob" })).await;
 
     let (status, refused) = text(&world.forward, "/verify").await;
     assert_eq!(status, 401, "{refused}");
@@ -41,7 +38,7 @@ async fn the_admin_api_names_no_revoked_user() {
     let token = world.token("alice-of-acme", "read");
     assert_eq!(world.code(Some(&token), &[]).await, 200);
     let order = json!({ "subject": "alice-of-acme", "why": "laptop stolen" });
-    assert_eq!(world.post("/v1/revocations", order).await.0, 200);
+    assert_eq!(world.revoke(order).await.0, 200);
     let (_, marks) = world.get("/v1/marks").await;
     assert!(marks.to_string().contains("laptop stolen"), "{marks}");
     for path in ["marks", "misses", "stats", "history", "health", "members"] {

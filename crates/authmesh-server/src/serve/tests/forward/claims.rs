@@ -10,7 +10,7 @@ impl World {
             more: claims.as_object().unwrap().clone(),
             ..DevClaims::default()
         };
-        self.issuer.issue(&claims, DevAlg::Es256).unwrap()
+        self.issue(&claims)
     }
 
     async fn at(&self, path: &str, claims: Value) -> Response<Body> {
@@ -101,9 +101,7 @@ async fn routes_require_roles_and_claims() {
     }
     let reader_and_writer = world.token("rw", "read write");
     assert_eq!(
-        world
-            .code(Some(&reader_and_writer), &complete("GET", "x", "/scopes"))
-            .await,
+        world.code_for(Some(&reader_and_writer), "GET", "x", "/scopes").await,
         200
     );
     let refused = world.at("/claims", json!({})).await;
@@ -186,7 +184,7 @@ async fn any_text_in_a_claim_stays_text() {
     for (at, text) in texts.iter().enumerate() {
         let claim = format!("tenant={text}");
         let order = json!({ "claims": [claim], "confirm": claim });
-        let (code, answer) = world.post("/v1/revocations", order).await;
+        let (code, answer) = world.revoke(order).await;
         assert_eq!(code, if *text == long { 400 } else { 200 }, "{answer}");
         for (other, token) in tokens.iter().enumerate().filter(|(other, _)| texts[*other] != long) {
             let active = service.introspect(token).await["active"] == true;

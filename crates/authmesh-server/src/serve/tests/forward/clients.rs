@@ -8,12 +8,11 @@ use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Request, Response};
-use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-use crate::dev::issuer::{DevAlg, DevClaims};
-use crate::serve::tests::{ISSUER, World, header, json_body};
+use crate::dev::issuer::DevClaims;
+use crate::serve::tests::{ISSUER, World, call, header, json_body};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -42,15 +41,11 @@ impl Service {
     }
 
     async fn send(&self, path: &str, headers: &[(&str, &str)], body: &str) -> Response<Body> {
-        let mut request = Request::post(path);
+        let mut headers = headers.to_vec();
         if !headers.iter().any(|(name, _)| *name == "Content-Type") {
-            request = request.header("Content-Type", FORM);
+            headers.push(("Content-Type", FORM));
         }
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let request = request.body(Body::from(body.to_owned())).unwrap();
-        self.world.forward.clone().oneshot(request).await.unwrap()
+        call(&self.world.forward, "POST", path, &headers, body).await
     }
 
     /// Sends a form with the right credentials.
@@ -63,13 +58,6 @@ impl Service {
         let response = self.ask("/introspect", &format!("token={token}")).await;
         assert_eq!(response.status(), 200);
         json_body(response).await
-    }
-
-    async fn metrics(&self) -> String {
-        let request = Request::get("/metrics").body(Body::empty()).unwrap();
-        let response = self.world.forward.clone().oneshot(request).await.unwrap();
-        let text = response.into_body().collect().await.unwrap().to_bytes();
-        String::from_utf8(text.to_vec()).unwrap()
     }
 }
 
@@ -128,11 +116,10 @@ async fn only_clients_with_their_secret_get_answers() {
     assert_eq!(service.send("/introspect", &json, &body).await.status(), 400);
     let in_url = service.send(&format!("/introspect?{body}"), &json[..1], &body).await;
     assert_eq!(in_url.status(), 400);
-    let request = Request::get("/introspect").body(Body::empty()).unwrap();
-    let get = service.world.forward.clone().oneshot(request).await.unwrap();
+    let get = call(&service.world.forward, "GET", "/introspect", &[], "").await;
     assert_eq!((get.status().as_u16(), header(&get, "Allow")), (405, "POST"));
 
-    let text = service.metrics().await;
+    let text = service.world.metrics().await;
     for line in [
         "authmesh_requests_total{endpoint=\"introspect\",node=\"n1\",status=\"401\"} 6",
         "authmesh_requests_total{endpoint=\"revoke\",node=\"n1\",status=\"401\"} 6",
@@ -141,8 +128,7 @@ async fn only_clients_with_their_secret_get_answers() {
     }
     let without = World::new(&[]).await;
     for path in ["/introspect", "/revoke"] {
-        let request = Request::post(path).body(Body::empty()).unwrap();
-        assert_eq!(without.forward.clone().oneshot(request).await.unwrap().status(), 404);
+        assert_eq!(call(&without.forward, "POST", path, &[], "").await.status(), 404);
     }
 }
 
@@ -155,7 +141,7 @@ async fn active_tokens_have_their_claims_for_a_minute() {
         more: json!({ "org": { "id": "acme" } }).as_object().unwrap().clone(),
         ..DevClaims::default()
     };
-    let token = service.world.issuer.issue(&claims, DevAlg::Es256).unwrap();
+    let token = service.world.issue(&claims);
     let answer = service.introspect(&token).await;
     let now = crate::serve::tests::now();
     assert_eq!(
@@ -191,7 +177,7 @@ async fn a_response_has_client_id_if_the_token_names_a_client() {
             more: more.as_object().unwrap().clone(),
             ..DevClaims::default()
         };
-        let token = service.world.issuer.issue(&claims, DevAlg::Es256).unwrap();
+        let token = service.world.issue(&claims);
         let answer = service.introspect(&token).await;
         assert_eq!(
             (&answer["active"], &answer["client_id"]),
@@ -236,7 +222,7 @@ async fn clients_revoke_no_tokens_for_other_services() {
         aud: "mail-api".into(),
         ..DevClaims::default()
     };
-    let token = service.world.issuer.issue(&claims, DevAlg::Es256).unwrap();
+    let token = service.world.issue(&claims);
     let refused = service.ask("/revoke", &format!("token={token}")).await;
     assert_eq!(refused.status(), 400);
     assert_eq!(json_body(refused).await["error"], "unauthorized_client");
@@ -261,7 +247,8 @@ async fn waiting_ends_with_the_token() {
         tokio::spawn(async move { forward.oneshot(request.unwrap()).await.unwrap() })
     };
     let all: Vec<_> = (0..4096).map(|_| waiting(&service)).collect();
-    while !service.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") {
+    let world = &service.world;
+    while !world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let full = service.ask("/introspect", &wait).await;
@@ -272,7 +259,7 @@ async fn waiting_ends_with_the_token() {
     for answer in all {
         assert_eq!(json_body(answer.await.unwrap()).await, json!({ "active": false }));
     }
-    assert!(service.metrics().await.contains("authmesh_waiting{node=\"n1\"} 0\n"));
+    assert!(world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 0\n"));
     // Requests about tokens that have ended do not wait.
     assert_eq!(
         json_body(service.ask("/introspect", &wait).await).await,

@@ -6,12 +6,11 @@ use aws_lc_rs::hmac;
 use axum::body::{Body, BodyDataStream};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use http::{Request, Response};
+use http::Response;
 use serde_json::{Value, json};
 use tokio_stream::StreamExt as _;
-use tower::ServiceExt as _;
 
-use crate::serve::tests::{ISSUER, World, header};
+use crate::serve::tests::{ISSUER, World, call, header, text_body};
 
 struct FollowFixture {
     world: World,
@@ -35,10 +34,9 @@ impl FollowFixture {
     }
 
     async fn get(&self, path: &str, name: &str, secret: &str) -> Response<Body> {
-        let credentials = STANDARD.encode(format!("{name}:{secret}"));
-        let request = Request::get(path).header("Authorization", format!("Basic {credentials}"));
-        let request = request.body(Body::empty()).unwrap();
-        self.world.forward.clone().oneshot(request).await.unwrap()
+        let basic = format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")));
+        let headers = [("Authorization", basic.as_str())];
+        call(&self.world.forward, "GET", path, &headers, "").await
     }
 
     async fn follow(&self) -> EventStream {
@@ -95,23 +93,15 @@ async fn only_followers_with_their_secret_get_the_stream() {
         assert_eq!(header(&response, "WWW-Authenticate").is_empty(), status != 401);
     }
     // A follower may not ask about tokens.
-    let request = Request::post("/introspect").body(Body::from(format!(
-        "token=x&client_id=stock-api&client_secret={}",
-        followed.world.mesh.follower_secret("stock-api")
-    )));
-    let mut request = request.unwrap();
-    let form = "application/x-www-form-urlencoded".parse().unwrap();
-    request.headers_mut().insert("Content-Type", form);
-    assert_eq!(
-        followed.world.forward.clone().oneshot(request).await.unwrap().status(),
-        401
-    );
+    let secret = followed.world.mesh.follower_secret("stock-api");
+    let body = format!("token=x&client_id=stock-api&client_secret={secret}");
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    let response = call(&followed.world.forward, "POST", "/introspect", &form, &body).await;
+    assert_eq!(response.status(), 401);
     let without = World::new(&[]).await;
-    let request = Request::get("/follow?v=1").body(Body::empty()).unwrap();
-    let response = without.forward.clone().oneshot(request).await.unwrap();
+    let response = call(&without.forward, "GET", "/follow?v=1", &[], "").await;
     assert_eq!(response.status(), 404);
-    let body = axum::body::to_bytes(response.into_body(), 1024).await.unwrap();
-    assert!(String::from_utf8_lossy(&body).contains("server.followers"));
+    assert!(text_body(response).await.contains("server.followers"));
 }
 
 /// Anyone with the follower secret can compute hashed names, as SECURITY.md says.
@@ -181,11 +171,6 @@ async fn a_lease_comes_after_all_revocations_and_news_at_once() {
 
     mesh.begin_shutdown();
     while stream.next().await.is_some() {}
-    assert_eq!(
-        followed
-            .get("/follow?v=1", "orders-api", &followed.secret)
-            .await
-            .status(),
-        503
-    );
+    let response = followed.get("/follow?v=1", "orders-api", &followed.secret).await;
+    assert_eq!(response.status(), 503);
 }

@@ -29,11 +29,8 @@ async fn refusals_name_the_metadata_of_the_resource() {
     assert!(!header(&elsewhere, "WWW-Authenticate").contains("resource_metadata"));
 
     let get = async |method: &str, path: &str| {
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("/.well-known/oauth-protected-resource{path}"));
-        let request = request.header("Host", "authmesh:8400").body(Body::empty()).unwrap();
-        world.forward.clone().oneshot(request).await.unwrap()
+        let path = format!("/.well-known/oauth-protected-resource{path}");
+        call(&world.forward, method, &path, &[("Host", "authmesh:8400")], "").await
     };
     let found = get("GET", "/mcp").await;
     assert_eq!(

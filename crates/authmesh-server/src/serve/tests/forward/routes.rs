@@ -21,13 +21,9 @@ async fn missing_methods_do_not_relax_rules() {
         world.token("b", "read write"),
     );
     let only = |uri| [("X-Forwarded-Uri", uri)];
-    assert_eq!(world.code(None, &complete("OPTIONS", "x", "/orders")).await, 200);
+    assert_eq!(world.code_for(None, "OPTIONS", "x", "/orders").await, 200);
     for method in ["options", "GET"] {
-        assert_eq!(
-            world.code(None, &complete(method, "x", "/orders")).await,
-            401,
-            "{method}"
-        );
+        assert_eq!(world.code_for(None, method, "x", "/orders").await, 401, "{method}");
     }
     assert_eq!(world.code(None, &only("/orders")).await, 401);
     assert_eq!(world.code(Some(&reader), &only("/elsewhere")).await, 200);
@@ -85,9 +81,7 @@ async fn head_is_judged_as_get_unless_a_route_names_it() {
         // Frameworks differ about this spelling.
         ("head", "/orders/7", Some(&read), 403),
     ] {
-        let found = world
-            .code(token.map(|token| &**token), &complete(method, "x", path))
-            .await;
+        let found = world.code_for(token.map(String::as_str), method, "x", path).await;
         assert_eq!(found, expected, "{method} {path}");
     }
 }
@@ -110,9 +104,7 @@ async fn parameters_in_a_path_need_the_tokens_of_both_readings() {
         ("/public;jsessionid=1A2B", None, 401),
         ("/public;/../orders", Some(&reader), 400),
     ] {
-        let found = world
-            .code(token.map(|token| &**token), &complete("GET", "x", path))
-            .await;
+        let found = world.code_for(token.map(String::as_str), "GET", "x", path).await;
         assert_eq!(found, expected, "{path}");
     }
 }
@@ -141,15 +133,13 @@ async fn spelling_of_a_host_cannot_bypass_its_rule() {
         "",
     ] {
         assert_eq!(
-            world.code(Some(&reader), &complete("GET", host, "/users")).await,
+            world.code_for(Some(&reader), "GET", host, "/users").await,
             403,
             "{host:?}"
         );
     }
     assert_eq!(
-        world
-            .code(Some(&reader), &complete("GET", "shop.example", "/users"))
-            .await,
+        world.code_for(Some(&reader), "GET", "shop.example", "/users").await,
         200
     );
 
@@ -161,30 +151,14 @@ async fn spelling_of_a_host_cannot_bypass_its_rule() {
             ("X-Forwarded-Host", forged),
         ]
     };
-    assert_eq!(
-        world
-            .code(Some(&reader), &ingress("https://admin.example/users", "shop.example"))
-            .await,
-        403
-    );
-    assert_eq!(
-        world
-            .code(None, &ingress("https://shop.example/users", "status.example"))
-            .await,
-        401
-    );
-    assert_eq!(
-        world
-            .code(None, &ingress("https://status.example/", "status.example"))
-            .await,
-        200
-    );
-    assert_eq!(
-        world
-            .code(Some(&reader), &ingress("https://shop.example/", "cdn.example"))
-            .await,
-        200
-    );
+    for (token, url, forged, expected) in [
+        (Some(&*reader), "https://admin.example/users", "shop.example", 403),
+        (None, "https://shop.example/users", "status.example", 401),
+        (None, "https://status.example/", "status.example", 200),
+        (Some(&*reader), "https://shop.example/", "cdn.example", 200),
+    ] {
+        assert_eq!(world.code(token, &ingress(url, forged)).await, expected, "{url}");
+    }
 }
 
 #[tokio::test]
@@ -216,11 +190,7 @@ async fn ambiguous_paths_are_refused_if_rules_differ() {
         ("*", 400),
         ("/ADMIN", 403),
     ] {
-        assert_eq!(
-            world.code(Some(&reader), &complete("GET", "x", uri)).await,
-            expected,
-            "{uri}"
-        );
+        assert_eq!(world.code_for(Some(&reader), "GET", "x", uri).await, expected, "{uri}");
     }
 
     let undecided = World::new(&[("ROUTES_0_PATH", "/"), ("ROUTES_0_SCOPES", "read")]).await;
@@ -235,9 +205,9 @@ async fn ambiguous_paths_are_refused_if_rules_differ() {
     }
 
     let iis = World::new(&[&routes[..], &[("SERVER_IGNORE_PATH_CASE", "true")]].concat()).await;
-    assert_eq!(iis.code(None, &complete("GET", "x", "/Public/Logo.png")).await, 200);
+    assert_eq!(iis.code_for(None, "GET", "x", "/Public/Logo.png").await, 200);
     assert_eq!(
-        iis.code(Some(&iis.token("r", "read")), &complete("GET", "x", "/ADMIN/users"))
+        iis.code_for(Some(&iis.token("r", "read")), "GET", "x", "/ADMIN/users")
             .await,
         403
     );
@@ -297,7 +267,7 @@ async fn other_addresses_of_an_action_need_the_same_token() {
         ("/docs", 200),
         ("/index.html", 401),
     ] {
-        assert_eq!(world.code(None, &complete("GET", "x", uri)).await, expected, "{uri}");
+        assert_eq!(world.code_for(None, "GET", "x", uri).await, expected, "{uri}");
     }
     for (method, uri, expected) in [
         ("GET", "/orders.json", 200),
@@ -314,11 +284,7 @@ async fn other_addresses_of_an_action_need_the_same_token() {
     let exact = World::new(&[&routes[..], &[("SERVER_IGNORE_PATH_CASE", "false")]].concat()).await;
     let reader = exact.token("r", "read");
     for (uri, expected) in [("/ADMIN", 200), ("/ADMIN.json", 200), ("/admin.json", 403)] {
-        assert_eq!(
-            exact.code(Some(&reader), &complete("GET", "x", uri)).await,
-            expected,
-            "{uri}"
-        );
+        assert_eq!(exact.code_for(Some(&reader), "GET", "x", uri).await, expected, "{uri}");
     }
 }
 
@@ -340,7 +306,7 @@ async fn public_routes_do_not_open_other_addresses_of_protected_ones() {
         ("/Index.html", 200),
         ("/administration.css", 200),
     ] {
-        assert_eq!(world.code(None, &complete("GET", "x", uri)).await, expected, "{uri}");
+        assert_eq!(world.code_for(None, "GET", "x", uri).await, expected, "{uri}");
     }
 }
 
@@ -410,7 +376,7 @@ async fn routes_for_every_method_apply() {
         let reader = world.token("r", "read");
         for method in ["GET", "POST", "PURGE"] {
             assert_eq!(
-                world.code(Some(&reader), &complete(method, "x", "/admin")).await,
+                world.code_for(Some(&reader), method, "x", "/admin").await,
                 403,
                 "{methods}"
             );
@@ -454,7 +420,7 @@ async fn the_valid_one_of_several_tokens_counts() {
             ttl: Duration::ZERO,
             ..DevClaims::default()
         };
-        world.issuer.issue(&claims, DevAlg::Es256).unwrap()
+        world.issue(&claims)
     };
     let (old, stranger, again) = (expired("alice"), expired("bob"), world.token("alice", "write"));
     let bob = world.token("bob", "");
@@ -508,12 +474,9 @@ async fn gateways_may_append_the_path_of_the_request() {
     .await;
     let bearer = format!("Bearer {}", world.token("r", "read"));
     let ask = async |method: &str, host: &str, target: &str, headers: &[(&str, &str)]| {
-        let mut request = Request::builder().method(method).uri(format!("/verify{target}"));
-        for (name, value) in [&[("Host", host)], headers].concat() {
-            request = request.header(name, value);
-        }
-        let request = request.body(Body::empty()).unwrap();
-        world.forward.clone().oneshot(request).await.unwrap().status().as_u16()
+        let headers = [&[("Host", host)], headers].concat();
+        let response = call(&world.forward, method, &format!("/verify{target}"), &headers, "").await;
+        response.status().as_u16()
     };
     let token = [("Authorization", &*bearer)];
     for (method, host, target, headers, expected) in [
@@ -576,10 +539,7 @@ async fn the_cache_can_be_introduced_gradually() {
         }
         assert_eq!(world.mesh.stats().counts.verified - before, verified, "{path}");
     }
-    let request = Request::get("/metrics").body(Body::empty()).unwrap();
-    let metrics = world.forward.clone().oneshot(request).await.unwrap();
-    let text = metrics.into_body().collect().await.unwrap().to_bytes();
-    let text = str::from_utf8(&text).unwrap();
+    let text = world.metrics().await;
     for (result, route, count) in [
         ("direct", "/half", 5),
         ("compared", "/shadow", 10),

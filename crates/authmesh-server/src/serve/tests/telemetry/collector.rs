@@ -12,8 +12,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::super::files::issuer_with_private_authority;
 use super::super::logs::CapturedLog;
-use super::super::{World, subscribe};
-use super::double::{MockCollector, serve};
+use super::super::{World, serve, subscribe};
+use super::double::MockCollector;
 use crate::config::Config;
 use crate::serve::Metrics;
 use crate::serve::observe::telemetry::Exporters;
@@ -30,6 +30,11 @@ fn config(collector: &str, more: &[(&str, &str)]) -> Config {
         ("TELEMETRY_ATTRIBUTES", "deployment.environment.name=test"),
     ];
     super::super::config(&[&settings[..], more].concat())
+}
+
+fn variable(variables: &[(&str, &str)], name: &str) -> Option<String> {
+    let found = variables.iter().find(|(key, _)| *key == name);
+    found.map(|(_, value)| (*value).to_owned())
 }
 
 fn no_env(_: &str) -> Option<String> {
@@ -120,15 +125,9 @@ async fn slow_collectors_delay_neither_requests_nor_the_stop() {
 async fn settings_override_opentelemetry_s_variables() {
     let mut plain = config("http://127.0.0.1:9", &[]);
     let traces = |config: &Config, env: &[(&str, &str)]| {
-        let env: Vec<(String, String)> = env
-            .iter()
-            .map(|(name, value)| ((*name).into(), (*value).into()))
-            .collect();
-        Exporters::new(config, move |name| {
-            env.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone())
-        })
-        .map(|exporters| exporters.exported_signals())
-        .map_err(|error| error.to_string())
+        Exporters::new(config, |name: &str| variable(env, name))
+            .map(|exporters| exporters.exported_signals())
+            .map_err(|error| error.to_string())
     };
     assert_eq!(traces(&plain, &[]), Ok((true, true)));
     assert_eq!(traces(&plain, &[("OTEL_SDK_DISABLED", "true")]), Ok((false, false)));
@@ -155,11 +154,7 @@ async fn settings_override_opentelemetry_s_variables() {
 fn from_variables(variables: &[(&str, &str)]) -> Exporters {
     let mut config = config("http://127.0.0.1:9", &[]);
     config.telemetry.endpoint = None;
-    let env = |name: &str| {
-        let variable = variables.iter().find(|(key, _)| *key == name);
-        variable.map(|(_, value)| (*value).to_owned())
-    };
-    Exporters::new(&config, env).unwrap()
+    Exporters::new(&config, |name: &str| variable(variables, name)).unwrap()
 }
 
 /// Exports one span, and waits until the export has ended.
@@ -216,7 +211,7 @@ async fn rejected_exports_are_logged_once_and_without_the_api_key() {
             false => (StatusCode::UNAUTHORIZED, "unknown API key s3cret\n"),
         }
     };
-    let url = format!("http://{}", serve(axum::Router::new().fallback(respond)).await);
+    let url = serve(axum::Router::new().fallback(respond)).await;
     let exporters = Arc::new(from_variables(&[
         ("OTEL_EXPORTER_OTLP_ENDPOINT", &url),
         ("OTEL_EXPORTER_OTLP_HEADERS", "api-key=s3cret"),

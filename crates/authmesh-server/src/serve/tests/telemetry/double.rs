@@ -1,6 +1,5 @@
 //! Mocks of a provider and a collector over HTTP, and an exporter that stores spans.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::super::subscribe;
 use crate::serve::observe::telemetry::span_layer;
-use crate::serve::tests::now;
+use crate::serve::tests::{now, serve};
 
 pub(super) const SUBJECT: &str = "alice-of-the-secret-garden";
 pub(super) const CLIENT_SECRET: &str = "the-client-secret-of-orders";
@@ -26,13 +25,6 @@ pub(super) const OPAQUE: &str = "opaque-token-that-must-not-be-in-a-trace";
 
 /// Timeout for telemetry that must arrive, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(super) async fn serve(app: Router) -> SocketAddr {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
-    address
-}
 
 /// Reports every token as active, and stores the request headers.
 pub(super) struct MockIntrospection {
@@ -46,11 +38,8 @@ impl MockIntrospection {
         let app = Router::new()
             .route("/introspect", post(introspect))
             .with_state(Arc::clone(&received));
-        let address = serve(app).await;
-        Self {
-            url: format!("http://{address}"),
-            received,
-        }
+        let url = serve(app).await;
+        Self { url, received }
     }
 
     pub(super) fn received(&self) -> Vec<HeaderMap> {
@@ -100,12 +89,8 @@ impl MockCollector {
             .route("/v1/metrics", take("metrics"))
             .route("/v1/logs", take("logs"))
             .with_state(intake);
-        let address = serve(app).await;
-        Self {
-            url: format!("http://{address}"),
-            bodies,
-            respond,
-        }
+        let url = serve(app).await;
+        Self { url, bodies, respond }
     }
 
     pub(super) fn release(&self) {
