@@ -8,7 +8,7 @@ use authmesh::memory::{Cluster, HubGossip};
 use authmesh::proto::follower::FollowerConfig;
 use authmesh::{Outcome, Subject, VerifyError};
 
-use crate::support::{Place, Site, builder, eventually, is_revoked, pass, wired};
+use crate::support::{Place, Site, builder, eventually, is_revoked, pass, until, wired};
 
 /// A node with the default periods, since time passes in seconds here.
 async fn start(place: &Place, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {
@@ -65,7 +65,7 @@ async fn start_cut_off(group: &[&str]) {
     }
 
     place.split(&sites, &again, false);
-    eventually("those that were cut off are members again", || async {
+    until("those that were cut off are members again", || {
         again.iter().all(Site::is_coherent)
     })
     .await;
@@ -78,8 +78,7 @@ async fn start_cut_off(group: &[&str]) {
 /// Members at the former Redis tell a new node what it may write into another one.
 #[tokio::test(start_paused = true)]
 async fn a_node_at_an_empty_redis_waits_for_a_member() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (place, [a, b]) = Place::with_sites().await;
     let token = place.issuer.token("alice");
     let revoked = a.mesh.revoke(Subject::new(place.issuer.url(), "alice"));
     revoked.await.unwrap();

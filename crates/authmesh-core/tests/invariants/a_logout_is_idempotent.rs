@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     START, TestIssuer, Wire, accepted, builder, builder_with, clocked, eventually, is_revoked, join, policy, poll_once,
-    soon, wired,
+    soon, until, wired,
 };
 
 const CLIENT: &str = "web";
@@ -95,7 +95,7 @@ async fn a_replay_changes_nothing() {
     // It can be replayed hours later, when a revocation in the node's time would be another one.
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
     let first = a.back_channel_logout(&token).await.unwrap();
-    eventually("b has the revocation", || async { b.stats().marks == 1 }).await;
+    until("b has the revocation", || b.stats().marks == 1).await;
     let (before, digests, statements) = (marks(&a), roots(&cluster).await, made(&a));
     assert_eq!((first.not_before, statements), (Some(START), 1));
     assert_eq!(before[0]["at"], START);
@@ -128,7 +128,7 @@ async fn two_nodes_derive_one_revocation_from_a_logout_token() {
     a.back_channel_logout(&token).await.unwrap();
     let digests = roots(&cluster).await;
     other.faults().clear();
-    eventually("b has committed it", || async { b.stats().outbox == 0 }).await;
+    until("b has committed it", || b.stats().outbox == 0).await;
     assert_eq!((made(&a), made(&b)), (1, 1));
     assert_eq!(roots(&cluster).await, digests);
 }
@@ -152,7 +152,7 @@ async fn a_replay_before_the_commit_waits_for_it() {
     let receipt = soon("the commit", waiting).await.unwrap();
     // The commit may come just after the 2 s that this caller waits. Then the next one sees it.
     if receipt.state == CommitState::Unconfirmed {
-        eventually("it is committed", || async { a.stats().outbox == 0 }).await;
+        until("it is committed", || a.stats().outbox == 0).await;
     }
     let receipt = a.back_channel_logout(&token).await.unwrap();
     assert_eq!((receipt.state, made(&a)), (CommitState::Committed, 1));
@@ -169,7 +169,7 @@ async fn a_logout_waits_for_the_revocation_that_covers_it() {
     let receipt = a.back_channel_logout(&token).await.unwrap();
     assert_eq!((receipt.state, made(&a)), (CommitState::Unconfirmed, 1));
     wire.faults().clear();
-    eventually("it is committed", || async { a.stats().outbox == 0 }).await;
+    until("it is committed", || a.stats().outbox == 0).await;
     let receipt = a.back_channel_logout(&token).await.unwrap();
     assert_eq!((receipt.state, made(&a)), (CommitState::Committed, 1));
 }

@@ -14,7 +14,7 @@ use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until_dropped, wired,
+    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until, until_dropped, wired,
 };
 
 const KEY: &str = "user:1";
@@ -103,7 +103,7 @@ impl Death {
     }
 
     async fn comes(&self) {
-        eventually("the writer dies", || async { self.has_come() }).await;
+        until("the writer dies", || self.has_come()).await;
     }
 }
 
@@ -251,7 +251,7 @@ async fn a_failed_or_abandoned_write_invalidates_its_keys() {
     assert!(caller.await.unwrap_err().is_cancelled());
     assert_eq!(scene.source.read(&scene.reader).await, "second");
     go.notify_one();
-    eventually("the write went on", || async { scene.source.now() == "third" }).await;
+    until("the write went on", || scene.source.now() == "third").await;
     scene.nothing_old_is_left("after the caller left").await;
 }
 

@@ -7,7 +7,9 @@ use authmesh::{AuthMesh, Fault, KeyPolicy, Outcome, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
-use crate::support::{TestIssuer, accepted, builder_with, clocked, eventually, join, node, refused};
+use crate::support::{
+    TestIssuer, accepted, accepted_token, builder_with, clocked, clocked_node, eventually, join, node, refused, until,
+};
 
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> bool {
     match result {
@@ -61,10 +63,8 @@ async fn missing_keys_at_startup_are_no_verdict() {
 /// While the issuer is down, a `kid` that the node cannot look up must not be remembered as absent.
 #[tokio::test]
 async fn an_unknown_kid_during_an_outage_is_no_verdict() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
-    let known = issuer.token_with(json!({}));
-    accepted(&mesh, &known).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
+    let known = accepted_token(&mesh, &issuer).await;
     issuer.fail();
     issuer.new_key();
     let unknown = issuer.token_with(json!({}));
@@ -74,7 +74,7 @@ async fn an_unknown_kid_during_an_outage_is_no_verdict() {
         assert_eq!(mesh.verifier().answer(&known).await.unwrap().outcome, Outcome::Hit);
         mesh.verifier().max_age(Duration::ZERO).verify(&known).await.unwrap();
         clock.advance(Duration::from_millis(300));
-        eventually("coherent again", || async { mesh.health().coherent }).await;
+        until("coherent again", || mesh.health().coherent).await;
     }
 
     issuer.publish();
@@ -93,8 +93,7 @@ async fn an_empty_fetch_budget_is_no_verdict() {
         ..TestIssuer::eager_keys()
     };
     let mesh = join(builder_with(&issuer, policy, issuer.rules()), &cluster).await;
-    let known = issuer.token_with(json!({}));
-    accepted(&mesh, &known).await;
+    let known = accepted_token(&mesh, &issuer).await;
     let with_kid = |n: u32| issuer.sign(json!({"kid": format!("made-up-{n}")}), issuer.claims(json!({})));
     for n in 0..3 {
         assert_eq!(refused(&mesh, with_kid(n)).await, VerifyError::UnknownKey);
@@ -113,6 +112,6 @@ async fn an_empty_fetch_budget_is_no_verdict() {
     accepted(&mesh, &known).await;
 
     clock.advance(policy.unknown_kid_period);
-    eventually("coherent again", || async { mesh.health().coherent }).await;
+    until("coherent again", || mesh.health().coherent).await;
     accepted(&mesh, &rotated).await;
 }

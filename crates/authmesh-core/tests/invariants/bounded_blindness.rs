@@ -7,7 +7,10 @@ use authmesh::memory::Cluster;
 use authmesh::{CommitState, Outcome, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{TestIssuer, all_accepted, builder, clocked, eventually, manual_clock, node, node_through, wired};
+use crate::support::{
+    TestIssuer, accepted_token, all_accepted, builder, clocked, clocked_node, eventually, manual_clock, node,
+    node_through, until, user_tokens, wired,
+};
 
 const LEASE: Duration = Duration::from_secs(3);
 const AT_MOST: Duration = Duration::from_secs(60);
@@ -15,8 +18,7 @@ const AT_MOST: Duration = Duration::from_secs(60);
 /// The rule also covers fresh signature checks, since they say nothing about revocations.
 #[tokio::test]
 async fn after_its_lease_a_cut_off_node_obeys_its_route() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, cluster, issuer, mesh) = clocked_node().await;
     let serve = mesh.verifier().when_blind(WhenBlind::Serve { at_most: AT_MOST });
     let fresh = serve.clone().max_age(Duration::ZERO);
     let deny = mesh.verifier().when_blind(WhenBlind::Deny);
@@ -79,7 +81,7 @@ async fn no_answer_before_the_revocations_are_loaded() {
     assert!(!mesh.is_ready());
 
     cluster.set_up(true);
-    eventually("the node has recovered", || async { mesh.health().coherent }).await;
+    until("the node has recovered", || mesh.health().coherent).await;
     for verifier in &verifiers {
         assert_eq!(verifier.answer(&token).await.unwrap().blind_for, None);
     }
@@ -88,10 +90,8 @@ async fn no_answer_before_the_revocations_are_loaded() {
 
 #[tokio::test]
 async fn a_blind_node_recovers_by_itself() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
-    let token = issuer.token_with(json!({}));
-    mesh.verifier().verify(&token).await.unwrap();
+    let (clock, cluster, issuer, mesh) = clocked_node().await;
+    let token = accepted_token(&mesh, &issuer).await;
     cluster.set_up(false);
     clock.advance(Duration::from_secs(20));
     assert!(mesh.verifier().sensitive().verify(&token).await.is_err());
@@ -111,9 +111,7 @@ async fn a_node_catches_up_before_it_is_coherent_again() {
     let wire = wired(&cluster);
     let a = node("a", &cluster, &issuer).await;
     let b = node_through("b", &wire, &issuer).await;
-    let tokens: Vec<String> = (0..20)
-        .map(|n| issuer.token_with(json!({"sub": format!("user-{n}")})))
-        .collect();
+    let tokens = user_tokens(&issuer, 20);
     all_accepted(&b, &tokens).await;
 
     wire.faults().cut();

@@ -10,8 +10,8 @@ use authmesh_testkit::{Op, soon};
 use serde_json::json;
 
 use crate::support::{
-    HookedClock, START, TestIssuer, accepted, builder, cache, clocked, eventually, join, load, node, one_node,
-    poll_once, refused, wired_node,
+    HookedClock, START, TestIssuer, accepted, builder, cache, clocked, clocked_node, eventually, join, load, node,
+    one_node, poll_once, refused, until, until_dropped, wired_node,
 };
 
 #[tokio::test]
@@ -109,8 +109,7 @@ async fn names_and_notes_above_their_limits_are_refused() {
 /// Reading the statistics takes each lock once, so it never waits for a writer that waits for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn statistics_do_not_block_revocations() {
-    let (_, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (_, _, issuer, mesh) = clocked_node().await;
     let ended = Arc::new(AtomicBool::new(false));
     let readers = [(); 2].map(|()| {
         let (mesh, ended) = (mesh.clone(), Arc::clone(&ended));
@@ -131,8 +130,7 @@ async fn statistics_do_not_block_revocations() {
 /// Without a request that needs their space, expired entries leave the memory within a minute.
 #[tokio::test]
 async fn expired_entries_leave_the_memory() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
     for user in 0..300 {
         let token = issuer.token_with(json!({"sub": format!("user-{user}"), "exp": START + 60 + user % 2 * 3600}));
         mesh.verifier().verify(&token).await.unwrap();
@@ -159,14 +157,13 @@ async fn clearing_frees_the_memory_of_all_nodes() {
     assert!(a.clear().await.unwrap());
     let stats = a.stats();
     assert_eq!((stats.verdicts, stats.verdict_bytes, stats.entries), (0, 0, 1));
-    eventually("the other node frees it too", || async { b.stats().verdicts == 0 }).await;
+    until("the other node frees it too", || b.stats().verdicts == 0).await;
 }
 
 /// The limit is for debugging, so it must end even if its author forgets it.
 #[tokio::test(start_paused = true)]
 async fn a_temporary_limit_for_the_age_of_verdicts_ends() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
     let token = issuer.token("alice");
     let level = async || mesh.verifier().answer(&token).await.unwrap().level;
     let wait = async |seconds| {
@@ -208,7 +205,7 @@ async fn a_full_outbox_refuses_new_statements() {
     assert_eq!(unread.unwrap_err(), RevokeError::Busy, "refused before any work");
 
     commits.lift();
-    eventually("all are committed", || async { mesh.stats().outbox == 0 }).await;
+    until("all are committed", || mesh.stats().outbox == 0).await;
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
 }
 
@@ -217,7 +214,7 @@ async fn a_full_outbox_refuses_new_statements() {
 async fn a_drop_beyond_a_full_outbox_invalidates_its_channel() {
     let (cluster, issuer, wire, a) = wired_node().await;
     let b = node("b", &cluster, &issuer).await;
-    let (on_a, on_b) = (cache(&a), cache(&b));
+    let on_a = cache(&a);
     assert_eq!(load(&b, "key", "old").await, "old");
     eventually("L2 has it", || async { on_a.get("key").await.is_some() }).await;
 
@@ -231,15 +228,12 @@ async fn a_drop_beyond_a_full_outbox_invalidates_its_channel() {
     assert_eq!(on_a.remove("key").await, Ok(false));
     assert_eq!(a.stats().counts.soiled, 1);
     assert_eq!(a.stats().outbox, 8192, "the drop took no place");
-    eventually("the other node has dropped it", || async {
-        on_b.get("key").await.is_none()
-    })
-    .await;
+    until_dropped(&b, "key").await;
     eventually("both nodes share L2 again", || async {
         assert_eq!(load(&b, "key", "new").await, "new");
         on_a.get("key").await.is_some_and(|value| *value == "new")
     })
     .await;
     commits.lift();
-    eventually("the revocations are committed", || async { a.stats().outbox == 0 }).await;
+    until("the revocations are committed", || a.stats().outbox == 0).await;
 }

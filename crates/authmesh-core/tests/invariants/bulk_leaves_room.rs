@@ -7,7 +7,7 @@ use authmesh::{AuthMesh, RevocationOrder, RevokeError, Subject};
 use authmesh_testkit::Op;
 use tokio::time::Instant;
 
-use crate::support::{Place, TestIssuer, builder, eventually, is_revoked, join, one_node, poll_once, wired_node};
+use crate::support::{Place, TestIssuer, builder, is_revoked, join, one_node, poll_once, until, wired_node};
 
 fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + Send + 'static {
     let url = issuer.url().to_owned();
@@ -53,7 +53,7 @@ async fn a_single_revocation_is_accepted_while_bulk_waits() {
     assert!(is_revoked(&mesh, &issuer.token("alice")).await);
 
     commits.lift();
-    eventually("all are committed", || async { mesh.stats().outbox == 0 }).await;
+    until("all are committed", || mesh.stats().outbox == 0).await;
     assert_eq!(mesh.revoke_bulk(users(&issuer, 1000)).await.unwrap().committed, 1000);
 }
 
@@ -101,8 +101,7 @@ async fn a_full_table_stops_bulk_and_keeps_what_was_done() {
 
 #[tokio::test(start_paused = true)]
 async fn members_that_did_not_confirm_are_named_once() {
-    let place = Place::new();
-    let [a, _b, c] = place.sites().await;
+    let (place, [a, _b, c]) = Place::with_sites().await;
     place.cut(&a, &c, true);
     let done = a.mesh.revoke_bulk(users(&place.issuer, 200)).await.unwrap();
     assert_eq!((done.committed, done.everywhere), (200, 0));

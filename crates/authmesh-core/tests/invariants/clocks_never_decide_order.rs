@@ -10,8 +10,8 @@ use authmesh::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    Lagging, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked, eventually,
-    is_revoked, join, load, manual_clock, node, refused, until_dropped,
+    Lagging, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked, clocked_node,
+    eventually, is_revoked, join, load, manual_clock, node, refused, until, until_dropped,
 };
 
 const HOUR: u64 = 3600;
@@ -24,6 +24,12 @@ async fn two_clocks(wall: Unix) -> (TestIssuer, [Arc<ManualClock>; 2], [AuthMesh
     let a = join(builder("a", &issuer).clock(Arc::clone(&own) as _), &cluster).await;
     let b = node("b", &cluster, &issuer).await;
     (issuer, [own, clock], [a, b])
+}
+
+/// Waits until a node knows that its clock is so many seconds behind that of Redis.
+async fn until_known_behind(mesh: &AuthMesh, by: u64) {
+    let is_known = || mesh.stats().clock_ahead_seconds == Some(-i64::try_from(by).unwrap());
+    until("the node has compared its clock with Redis", is_known).await;
 }
 
 fn long_lived(issuer: &TestIssuer) -> String {
@@ -92,8 +98,7 @@ async fn a_node_with_a_slow_clock_can_drop_newer_values() {
 /// A revocation is removed only when the wall clock and the monotonic clock both say that it is past.
 #[tokio::test]
 async fn a_clock_jump_removes_no_revocation() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
     let token = long_lived(&issuer);
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     // One round of removal at these clocks. The same tick renews the lease, which shows that the round is over.
@@ -114,8 +119,7 @@ async fn a_clock_jump_removes_no_revocation() {
 /// The log keeps a past revocation until its next change there, and a node that was cut off reads it again.
 #[tokio::test]
 async fn a_past_revocation_is_removed_for_good() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     for _ in 0..2 {
         clock.advance(Duration::from_secs(100 * HOUR));
@@ -170,10 +174,7 @@ async fn not_before_is_in_the_time_of_the_issuer() {
 async fn a_slow_clock_spares_no_token_from_a_revocation() {
     for (by, seen) in [(1, START), (300, START), (301, START - 301)] {
         let (issuer, clocks, [a, b]) = two_clocks(START - by).await;
-        eventually("the node has compared its clock with Redis", || async {
-            a.stats().clock_ahead_seconds == Some(-i64::try_from(by).unwrap())
-        })
-        .await;
+        until_known_behind(&a, by).await;
         for clock in clocks {
             clock.advance(Duration::from_secs(5));
         }
@@ -194,10 +195,7 @@ async fn two_clocks_correct_a_third_for_a_revocation() {
         let (issuer, _, [a, b]) = two_clocks(START - by).await;
         issuer.published().date(Some(START));
         a.refresh_keys(issuer.url()).await.unwrap().unwrap();
-        eventually("the node has compared its clock with Redis", || async {
-            a.stats().clock_ahead_seconds == Some(-i64::try_from(by).unwrap())
-        })
-        .await;
+        until_known_behind(&a, by).await;
         let token = long_lived(&issuer);
         b.verifier().verify(&token).await.unwrap();
         let receipt = a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
@@ -209,8 +207,7 @@ async fn two_clocks_correct_a_third_for_a_revocation() {
 /// `iat` counts whole seconds, so a token of the same second may be older than the revocation.
 #[tokio::test]
 async fn a_revocation_covers_the_second_in_which_it_is_made() {
-    let (_, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (_, _, issuer, mesh) = clocked_node().await;
     let receipt = mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     assert_eq!(receipt.not_before, Some(START));
     for (iat, covered) in [

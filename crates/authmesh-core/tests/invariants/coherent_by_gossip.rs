@@ -10,7 +10,7 @@ use authmesh::{CommitState, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{Place, Site, builder, eventually, is_revoked, pass, wired};
+use crate::support::{Place, Site, accepted_token, builder, eventually, is_revoked, pass, until, wired};
 
 const LEASE: Duration = Duration::from_secs(3);
 /// The lease and some rounds of gossip.
@@ -51,10 +51,8 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
-    let place = Place::new();
-    let [a, b, c] = place.sites().await;
-    let token = place.issuer.token_with(json!({}));
-    c.mesh.verifier().verify(&token).await.unwrap();
+    let (place, [a, b, c]) = Place::with_sites().await;
+    let token = accepted_token(&c.mesh, &place.issuer).await;
     c.wire.faults().cut();
     place.split(&[&a, &b], &[&c], true);
 
@@ -88,8 +86,7 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
 /// Nodes that reach neither Redis nor a node that does would otherwise renew each other's leases for ever.
 #[tokio::test(start_paused = true)]
 async fn a_majority_gives_a_lease_only_with_proof_of_redis() {
-    let place = Place::new();
-    let [r, a, b, c, d] = place.sites().await;
+    let (place, [r, a, b, c, d]) = Place::with_sites().await;
     for site in [&b, &c, &d] {
         site.wire.faults().cut();
     }
@@ -114,10 +111,8 @@ async fn a_majority_gives_a_lease_only_with_proof_of_redis() {
 /// A relayed proof of Redis brings everything that its sender had applied of the log when it was made.
 #[tokio::test(start_paused = true)]
 async fn a_relayed_proof_of_redis_brings_its_statements() {
-    let place = Place::new();
-    let [r, a, c] = place.sites().await;
-    let token = place.issuer.token_with(json!({}));
-    c.mesh.verifier().verify(&token).await.unwrap();
+    let (place, [r, a, c]) = Place::with_sites().await;
+    let token = accepted_token(&c.mesh, &place.issuer).await;
     c.wire.faults().cut();
     place.split(&[&r], &[&a, &c], true);
     pass(PAST_LEASE).await;
@@ -133,8 +128,7 @@ async fn a_relayed_proof_of_redis_brings_its_statements() {
 /// A member that does not know the joiner does not wait for it when it confirms a revocation.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (place, [a, b]) = Place::with_sites().await;
     b.wire.faults().cut();
     place.cut(&a, &b, true);
     // It reaches Redis and `a`, but `b` does not hear of it. The hub's next address will be the joiner's.
@@ -153,15 +147,14 @@ async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
     assert!(joiner.sees("b").await.unwrap().waited_for);
 
     place.split(&[&a, &joiner], &[&b], false);
-    eventually("b knows it", || async { joiner.is_coherent() }).await;
+    until("b knows it", || joiner.is_coherent()).await;
     assert!(joiner.mesh.health().gossip.unwrap().joined);
 }
 
 /// An operator may forget a lost member. The others then confirm revocations without it, so it cannot simply come back.
 #[tokio::test(start_paused = true)]
 async fn a_forgotten_member_is_blind_until_it_restarts() {
-    let place = Place::new();
-    let [a, b, c] = place.sites().await;
+    let (place, [a, b, c]) = Place::with_sites().await;
     place.cluster.set_up(false);
     place.split(&[&a, &b], &[&c], true);
     pass(PAST_LEASE).await;
@@ -172,14 +165,14 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     assert!(!a.mesh.forget_member("00112233445566778899aabbccddeeff").await.unwrap());
     assert!(!a.mesh.forget_member("c").await.unwrap());
     assert!(a.mesh.forget_member(&incarnation).await.unwrap());
-    eventually("the remaining members are enough", || async {
+    until("the remaining members are enough", || {
         a.is_coherent() && b.is_coherent()
     })
     .await;
 
     place.cluster.set_up(true);
     place.split(&[&a, &b], &[&c], false);
-    eventually("c learns that it was forgotten", || async {
+    until("c learns that it was forgotten", || {
         c.mesh.health().gossip.unwrap().forgotten
     })
     .await;
@@ -191,7 +184,7 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
 
     c.mesh.shutdown().await;
     let again = place.site("c").await;
-    eventually("after a restart it is a member", || async { again.is_coherent() }).await;
+    until("after a restart it is a member", || again.is_coherent()).await;
 }
 
 /// The former start lives on, cut off, so the others cannot tell whether it is dead. The new start has its name, and can.
@@ -222,8 +215,7 @@ async fn a_start_at_another_address_replaces_the_former_one() {
         };
         let [a, b, former] = [start("a", None).await, start("b", None).await, start("c", None).await];
         Place::settled(&[&a, &b, &former]).await;
-        let token = place.issuer.token_with(json!({}));
-        former.mesh.verifier().verify(&token).await.unwrap();
+        let token = accepted_token(&former.mesh, &place.issuer).await;
 
         former.wire.faults().cut();
         place.split(&[&a, &b], &[&former], true);
@@ -265,8 +257,7 @@ async fn the_default_name_is_not_unique() {
 /// A node says goodbye when it shuts down. Only silence may hide a node that still serves.
 #[tokio::test(start_paused = true)]
 async fn no_node_waits_for_one_that_has_shut_down() {
-    let place = Place::new();
-    let [a, b, c] = place.sites().await;
+    let (place, [a, b, c]) = Place::with_sites().await;
     place.cluster.set_up(false);
     pass(PAST_LEASE).await;
     c.mesh.shutdown().await;

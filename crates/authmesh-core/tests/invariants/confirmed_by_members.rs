@@ -3,14 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::Members as _;
-use authmesh::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
-use authmesh::proto::member::MemberRecord;
-use authmesh::proto::wire;
 use authmesh::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
-use crate::support::{Place, Site, Wire, builder, eventually, pass, ring, wired};
+use crate::support::{Place, Site, Wire, builder, eventually, pass, until, wired};
 
 fn names(confirmers: &[Confirmer]) -> Vec<&str> {
     confirmers.iter().map(|confirmer| confirmer.node.as_str()).collect()
@@ -26,8 +22,7 @@ async fn revoke(place: &Place, site: &Site, confirm: Confirm) -> Receipt {
 
 #[tokio::test(start_paused = true)]
 async fn a_receipt_names_the_members_that_confirmed() {
-    let place = Place::new();
-    let [a, b, c] = place.sites().await;
+    let (place, [a, b, c]) = Place::with_sites().await;
     let receipt = revoke(&place, &a, Confirm::AllLive).await;
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(!receipt.single_copy);
@@ -56,8 +51,7 @@ async fn a_receipt_names_the_members_that_confirmed() {
 /// A majority is not enough: the missing member may renew its lease by Redis for ever.
 #[tokio::test(start_paused = true)]
 async fn without_redis_every_member_has_to_confirm() {
-    let place = Place::new();
-    let [a, b, c] = place.sites().await;
+    let (place, [a, b, c]) = Place::with_sites().await;
     a.wire.faults().cut();
     b.wire.faults().cut();
     place.split(&[&a, &b], &[&c], true);
@@ -97,7 +91,7 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
 
     a.wire.faults().clear();
     place.cut(&a, &b, false);
-    eventually("the others vouch for it again", || async {
+    until("the others vouch for it again", || {
         a.mesh.health().gossip.unwrap().vouched
     })
     .await;
@@ -110,29 +104,10 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
     const DROP: u16 = 1;
     const MARK: u16 = 2;
     const NEW: u16 = 5;
-    let place = Place::new();
-    let [a, _b] = place.sites().await;
+    let (place, [a, _b]) = Place::with_sites().await;
     assert!(a.mesh.may_send(DROP) && a.mesh.may_send(MARK) && !a.mesh.may_send(NEW));
 
-    let id = [9; 16];
-    let record = MemberRecord {
-        name: "old".into(),
-        address: String::new(),
-        version: "0.0.9".into(),
-        wire_versions: vec![1],
-        statement_kinds: vec![DROP],
-        sequence: 1,
-        gossip: String::new(),
-        view: Vec::new(),
-    };
-    let sealed = Sealer::new(&ring(), "authmesh").seal(
-        Kind::Member,
-        &Context::new().name(&id),
-        [7; NONCE_BYTES],
-        &wire::encode(&record),
-    );
-    place.cluster.announce(id.to_vec(), sealed).await.unwrap();
-    eventually("its record is read", || async { a.sees("old").await.is_some() }).await;
+    place.announce_old_member(&a, "0.0.9", vec![DROP]).await;
     assert!(a.mesh.may_send(DROP) && !a.mesh.may_send(MARK));
     let refused = a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: MARK });
@@ -169,6 +144,6 @@ async fn receipts_soon_stop_waiting_for_a_former_start() {
     assert!(began.elapsed() < Duration::from_secs(25), "{:?}", began.elapsed());
 
     cut_off.faults().clear();
-    eventually("the former start goes on", || async { former.health().coherent }).await;
+    until("the former start goes on", || former.health().coherent).await;
     assert_eq!(registered().await, 3);
 }

@@ -9,7 +9,8 @@ use authmesh::{AuthMesh, KeyPolicy, Outcome, Rules, VerifyError};
 use serde_json::{Value, json};
 
 use crate::support::{
-    TestIssuer, accepted, builder, builder_with, clocked, eventually, join, node, one_node, policy, refused,
+    TestIssuer, accepted, accepted_token, builder, builder_with, clocked, clocked_node, eventually, join, node,
+    one_node, policy, refused, until,
 };
 
 /// Room for a few hundred verdicts.
@@ -28,8 +29,7 @@ async fn hit(mesh: &AuthMesh, token: &str) {
 #[tokio::test]
 async fn a_hit_counts_only_for_its_own_policy() {
     let (_, issuer, mesh) = one_node().await;
-    let token = issuer.token_with(json!({}));
-    mesh.verifier().verify(&token).await.unwrap();
+    let token = accepted_token(&mesh, &issuer).await;
     hit(&mesh, &token).await;
 
     let under = |rules| mesh.verifier_for(policy(issuer.url(), rules)).unwrap();
@@ -91,7 +91,7 @@ async fn a_hit_expires_with_its_token_even_without_iat() {
     let mut rules = issuer.rules().danger_without_issued_at();
     rules.leeway = Duration::ZERO;
     let mesh = join(builder_with(&issuer, KeyPolicy::default(), rules), &cluster).await;
-    eventually("coherent", || async { mesh.health().coherent }).await;
+    until("coherent", || mesh.health().coherent).await;
     let expiry = issuer.now() + 100;
     let with = issuer.token_with(json!({ "exp": expiry }));
     let without = issuer.token_with(json!({ "exp": expiry, "iat": null }));
@@ -100,7 +100,7 @@ async fn a_hit_expires_with_its_token_even_without_iat() {
         hit(&mesh, token).await;
     }
     clock.advance(Duration::from_secs(99));
-    eventually("coherent again", || async { mesh.health().coherent }).await;
+    until("coherent again", || mesh.health().coherent).await;
     for token in [&with, &without] {
         hit(&mesh, token).await;
     }
@@ -141,10 +141,7 @@ async fn verdicts_stay_within_their_memory_limit() {
     assert!(most > ROOM / 2, "{most} bytes");
     // Evicted entries are freed a little later, in batches.
     assert!(most <= ROOM + ROOM / 2, "{most} bytes where {ROOM} were allowed");
-    eventually("what is evicted is freed", || async {
-        mesh.stats().verdict_bytes <= ROOM
-    })
-    .await;
+    until("what is evicted is freed", || mesh.stats().verdict_bytes <= ROOM).await;
 }
 
 /// A key that names no `alg` must not be used with whatever the token's header names.
@@ -155,8 +152,7 @@ async fn the_policy_and_not_the_token_chooses_the_algorithm() {
     assert!(keys["keys"][0].as_object_mut().unwrap().remove("alg").is_some());
     issuer.published().set(keys.to_string());
     let mesh = node("a", &cluster, &issuer).await;
-    let token = issuer.token_with(json!({}));
-    mesh.verifier().verify(&token).await.unwrap();
+    let token = accepted_token(&mesh, &issuer).await;
 
     let mut rules = issuer.rules();
     rules.algorithms = AlgorithmSet::of(&[Algorithm::ES256, Algorithm::RS256]);
@@ -174,20 +170,19 @@ async fn the_policy_and_not_the_token_chooses_the_algorithm() {
 /// Keys outlast an outage of their issuer, but not for ever.
 #[tokio::test]
 async fn in_an_outage_keys_are_trusted_up_to_their_trust_age() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
     mesh.verifier().verify(issuer.token_with(json!({}))).await.unwrap();
     issuer.fail();
 
     let age = KeyPolicy::default().max_trust_age;
     clock.advance(age - Duration::from_secs(60));
-    eventually("coherent again", || async { mesh.health().coherent }).await;
+    until("coherent again", || mesh.health().coherent).await;
     let late = issuer.token("late");
     mesh.verifier().verify(&late).await.unwrap();
     hit(&mesh, &late).await;
 
     clock.advance(Duration::from_secs(61));
-    eventually("coherent again", || async { mesh.health().coherent }).await;
+    until("coherent again", || mesh.health().coherent).await;
     for token in [late, issuer.token("too-late")] {
         let answer = mesh.verifier().verify(&token).await;
         assert!(matches!(answer, Err(VerifyError::CouldNotAsk { .. })), "{answer:?}");

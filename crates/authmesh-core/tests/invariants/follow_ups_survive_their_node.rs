@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use authmesh::clock::ManualClock;
-use authmesh::{AuthMesh, MarkQuery, RevocationOrder, Subject};
+use authmesh::{MarkQuery, RevocationOrder, Subject};
 use serde_json::json;
 
-use crate::support::{TestIssuer, accepted, clocked, eventually, is_revoked, node};
+use crate::support::{TestIssuer, accepted, clocked, clocked_node, node, until_revoked};
 
 const DELAY: Duration = Duration::from_secs(60);
 
@@ -19,10 +19,6 @@ fn order(issuer: &TestIssuer) -> RevocationOrder {
 fn token_after(seconds: u64, session: &str, clock: &ManualClock, issuer: &TestIssuer) -> String {
     clock.advance(Duration::from_secs(seconds));
     issuer.sign(json!({}), issuer.claims(json!({ "sub": "alice", "sid": session })))
-}
-
-async fn wait_until_revoked(mesh: &AuthMesh, token: &str) {
-    eventually("the revocation is repeated", || is_revoked(mesh, token)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,7 +34,7 @@ async fn another_node_repeats_the_revocation_with_its_exception() {
     accepted(&b, &refreshed).await;
 
     clock.advance(DELAY);
-    wait_until_revoked(&b, &refreshed).await;
+    until_revoked(&b, &refreshed).await;
     accepted(&b, &kept).await;
     for marks in [b.marks(MarkQuery::default()).marks, b.newest_marks(10)] {
         let reasons: Vec<_> = marks.iter().map(|mark| &*mark.why).collect();
@@ -48,15 +44,14 @@ async fn another_node_repeats_the_revocation_with_its_exception() {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_follow_up_spares_newer_tokens_and_is_made_once() {
-    let (clock, cluster, issuer) = clocked();
-    let a = node("a", &cluster, &issuer).await;
+    let (clock, cluster, issuer, a) = clocked_node().await;
     a.revoke_all([order(&issuer)]).await.unwrap();
     a.shutdown().await;
 
     let refreshed = token_after(10, "stolen", &clock, &issuer);
     let signed_in_again = token_after(120, "new", &clock, &issuer);
     let b = node("b", &cluster, &issuer).await;
-    wait_until_revoked(&b, &refreshed).await;
+    until_revoked(&b, &refreshed).await;
     accepted(&b, &signed_in_again).await;
 
     let made = b.stats().counts.statements_made;
@@ -67,15 +62,14 @@ async fn a_late_follow_up_spares_newer_tokens_and_is_made_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_sign_out_does_not_postpone_the_first_follow_up() {
-    let (clock, cluster, issuer) = clocked();
-    let a = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, a) = clocked_node().await;
     a.revoke_all([order(&issuer)]).await.unwrap();
     clock.advance(Duration::from_secs(50));
     a.revoke_all([order(&issuer)]).await.unwrap();
     let first = token_after(5, "s1", &clock, &issuer);
     let second = token_after(10, "s2", &clock, &issuer);
-    wait_until_revoked(&a, &first).await;
+    until_revoked(&a, &first).await;
     accepted(&a, &second).await;
     clock.advance(DELAY);
-    wait_until_revoked(&a, &second).await;
+    until_revoked(&a, &second).await;
 }

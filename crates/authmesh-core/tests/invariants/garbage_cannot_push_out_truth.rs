@@ -5,7 +5,7 @@ use authmesh::{KeyPolicy, RevokeError, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
-use crate::support::{all_accepted, assert_all_hit, builder, clocked, join};
+use crate::support::{all_accepted, assert_all_hit, builder, clocked, join, user_tokens};
 
 const GOOD: usize = 100;
 const BAD: usize = 20_000;
@@ -36,9 +36,7 @@ async fn a_flood_of_bad_tokens_changes_nothing() {
     let (_, cluster, issuer) = clocked();
     // Room for the good ones and a few more.
     let mesh = join(builder("a", &issuer).verdict_bytes(256 << 10), &cluster).await;
-    let good: Vec<String> = (0..GOOD)
-        .map(|n| issuer.token_with(json!({"sub": format!("user-{n}")})))
-        .collect();
+    let good = user_tokens(&issuer, GOOD);
     all_accepted(&mesh, &good).await;
     assert_all_hit(&mesh, &good).await;
     let fetches = issuer.requests();

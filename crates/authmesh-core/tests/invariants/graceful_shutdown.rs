@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use authmesh::{CacheError, RevokeError, Subject, VerifyError};
 use authmesh_testkit::Op;
-use serde_json::json;
 
-use crate::support::{cache, clocked, eventually, held_load, is_revoked, node, one_node, poll_once, soon, wired_node};
+use crate::support::{
+    accepted_token, cache, clocked_node, held_load, is_revoked, node, one_node, poll_once, soon, until, wired_node,
+};
 
 #[tokio::test]
 async fn shutdown_commits_pending_statements_and_takes_no_more() {
     let (cluster, issuer, wire, a) = wired_node().await;
     let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
-    let token = issuer.token_with(json!({}));
-    a.verifier().verify(&token).await.unwrap();
+    let token = accepted_token(&a, &issuer).await;
     // A revocation that its caller does not wait for.
     let commits = wire.faults().on(Op::Commit).hang();
     let revoking = a.revoke(Subject::new(issuer.url(), "bob"));
@@ -51,10 +51,8 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
 
 #[tokio::test]
 async fn after_shutdown_memory_answers_until_the_lease_ends() {
-    let (clock, cluster, issuer) = clocked();
-    let a = node("a", &cluster, &issuer).await;
-    let token = issuer.token_with(json!({}));
-    a.verifier().verify(&token).await.unwrap();
+    let (clock, _, issuer, a) = clocked_node().await;
+    let token = accepted_token(&a, &issuer).await;
     soon("the shutdown", a.shutdown()).await;
     clock.advance(Duration::from_millis(2999));
     assert_eq!(a.verifier().sensitive().answer(&token).await.unwrap().blind_for, None);
@@ -78,7 +76,7 @@ async fn shutdown_does_not_wait_for_ever() {
     soon("the shutdown", a.shutdown()).await;
     let loaded = soon("the caller of the loader", hanging).await.unwrap();
     assert_eq!(loaded.unwrap_err(), CacheError::NoAnswer);
-    eventually("the tasks are gone", || async {
+    until("the tasks are gone", || {
         tokio::runtime::Handle::current().metrics().num_alive_tasks() == 0
     })
     .await;

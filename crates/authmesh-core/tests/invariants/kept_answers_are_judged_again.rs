@@ -7,7 +7,7 @@ use authmesh::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError, When
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, advance_until_coherent, builder, clocked, eventually, manual_clock, node, one_node, policy, two_nodes,
+    TestIssuer, advance_until_coherent, builder, clocked_node, manual_clock, one_node, policy, two_nodes, until,
 };
 
 async fn kept(verifier: &Verifier, token: &str) -> Kept {
@@ -29,7 +29,7 @@ async fn a_revocation_ends_an_answer_that_was_kept_before() {
     let (of_alice, of_bob) = (kept(&verifier, &alice).await, kept(&verifier, &bob).await);
     assert_eq!(judged(&verifier, &alice, &of_alice), Ok(Outcome::Verified));
     b.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
-    eventually("a has the revocation", || async { a.stats().marks == 1 }).await;
+    until("a has the revocation", || a.stats().marks == 1).await;
     let refused = a.stats().counts.revoked;
     let revoked = VerifyError::Revoked(ScopeKind::Subject);
     assert_eq!(judged(&verifier, &alice, &of_alice), Err(revoked));
@@ -38,7 +38,7 @@ async fn a_revocation_ends_an_answer_that_was_kept_before() {
     let answer = of_bob.judge().unwrap();
     assert_eq!(answer.ended_now(), None);
     b.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    eventually("a has the second revocation", || async { a.stats().marks == 2 }).await;
+    until("a has the second revocation", || a.stats().marks == 2).await;
     assert_eq!(answer.ended_now(), Some(Ended::Revoked(ScopeKind::Subject)));
 }
 
@@ -72,8 +72,7 @@ async fn a_removed_key_ends_a_kept_answer() {
 
 #[tokio::test]
 async fn a_blind_node_applies_the_rule_of_the_current_caller() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, cluster, issuer, mesh) = clocked_node().await;
     let at_most = Duration::from_secs(60);
     let serve = mesh.verifier().when_blind(WhenBlind::Serve { at_most });
     let token = issuer.token_with(json!({}));

@@ -12,8 +12,8 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, assert_all_revoked, builder, clocked, eventually, is_revoked, join, load, node, node_through, one_node,
-    ring, two_nodes, until_cached, wired,
+    TestIssuer, assert_all_revoked, builder, clocked_node, eventually, join, load, node_through, one_node, ring,
+    two_nodes, until, until_cached, until_revoked, wired,
 };
 
 /// The key of [`ring`].
@@ -31,10 +31,6 @@ async fn coherent(mesh: &AuthMesh, token: &str) {
     .await;
 }
 
-async fn refuses(mesh: &AuthMesh, token: &str) {
-    eventually("the node refuses", || is_revoked(mesh, token)).await;
-}
-
 #[tokio::test]
 async fn a_rotation_in_steps_blinds_no_node() {
     let (_, issuer, a, b) = two_nodes().await;
@@ -46,7 +42,7 @@ async fn a_rotation_in_steps_blinds_no_node() {
             let subject = format!("user-{step}-{}", mesh.stats().node);
             let token = issuer.token_with(json!({"sub": subject}));
             a.revoke(Subject::new(issuer.url(), &subject)).await.unwrap();
-            refuses(&b, &token).await;
+            until_revoked(&b, &token).await;
         }
     }
     for mesh in [&a, &b] {
@@ -64,14 +60,11 @@ async fn a_node_is_blind_until_it_has_the_new_key() {
 
     a.set_key_ring(&of(&[NEW, OLD])).unwrap();
     a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
-    eventually("b knows that it has missed something", || async {
-        !b.health().coherent
-    })
-    .await;
+    until("b knows that it has missed something", || !b.health().coherent).await;
     assert!(b.stats().counts.unopened > 0);
 
     b.set_key_ring(&of(&[OLD, NEW])).unwrap();
-    refuses(&b, &alice).await;
+    until_revoked(&b, &alice).await;
     coherent(&b, &bystander).await;
 }
 
@@ -85,7 +78,7 @@ async fn a_ring_with_another_naming_key_is_refused() {
 
     let alice = issuer.token("alice");
     a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
-    refuses(&b, &alice).await;
+    until_revoked(&b, &alice).await;
 }
 
 /// A node that starts with this ring.
@@ -186,8 +179,7 @@ async fn values_of_a_removed_key_are_replaced() {
 /// They stay in the table until another revocation meets them, for weeks where few are made.
 #[tokio::test]
 async fn expired_revocations_need_no_key() {
-    let (clock, cluster, issuer) = clocked();
-    let a = node("a", &cluster, &issuer).await;
+    let (clock, cluster, issuer, a) = clocked_node().await;
     revoke_users(&a, &issuer).await;
     a.shutdown().await;
     clock.advance(Duration::from_secs(27 * 3600));
@@ -205,7 +197,7 @@ async fn a_node_that_lacks_a_key_says_so_until_it_is_back() {
     a.shutdown().await;
     let b = starts("b", &[NEW], &cluster, &issuer).await;
     let missing = of(&[OLD]).key_ids().next().unwrap().to_string();
-    eventually("b says which key is missing", || async {
+    until("b says which key is missing", || {
         b.health().trouble.is_some_and(|trouble| trouble.contains(&missing))
     })
     .await;
@@ -232,6 +224,6 @@ async fn nodes_with_different_rings_do_not_undo_each_others_work() {
     .await;
     let loads = || wire.faults().calls(Op::Load);
     let before = loads();
-    eventually("b has read every table twice", || async { loads() > before + 128 }).await;
+    until("b has read every table twice", || loads() > before + 128).await;
     assert!(!is_needed(&cluster, OLD).await);
 }

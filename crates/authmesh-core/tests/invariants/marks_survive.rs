@@ -13,7 +13,7 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted, eventually, is_revoked, node, one_node, poll_once, ring, two_nodes, wired_node,
+    TestIssuer, accepted, eventually, is_revoked, node, one_node, poll_once, ring, two_nodes, until, wired_node,
 };
 
 const COUNT: usize = 40;
@@ -106,7 +106,7 @@ async fn revocations_are_restored_into_a_log_of_another_node() {
     // The commits that restore the revocations fail for a while, and are tried again.
     let refused = wire.faults().on(Op::Commit).fail();
     cut.lift();
-    eventually("a follows the new log", || async { a.stats().counts.adoptions >= 64 }).await;
+    until("a follows the new log", || a.stats().counts.adoptions >= 64).await;
     // No commit can have succeeded yet.
     assert!(!is_revoked(&early, &tokens[0]).await);
     refused.lift();
@@ -128,7 +128,7 @@ async fn restored_revocations_take_no_counter() {
     let _early = node("early", &cluster, &issuer).await;
     let refused = wire.faults().on(Op::Commit).fail();
     cut.lift();
-    eventually("a follows the new log", || async { a.stats().counts.adoptions >= 64 }).await;
+    until("a follows the new log", || a.stats().counts.adoptions >= 64).await;
     refused.lift();
     eventually("every revocation is back", || async {
         let restated = counters(&cluster).await;
@@ -189,7 +189,7 @@ async fn a_pending_revocation_survives_an_emptied_redis() {
         is_revoked(&b, &token)
     })
     .await;
-    eventually("the outbox is empty", || async { a.stats().outbox == 0 }).await;
+    until("the outbox is empty", || a.stats().outbox == 0).await;
     assert!(is_revoked(&a, &token).await);
     accepted(&b, issuer.token("bob")).await;
 }

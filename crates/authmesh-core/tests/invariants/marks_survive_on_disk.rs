@@ -13,7 +13,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::{
-    TestIssuer, assert_all_revoked, builder, eventually, is_revoked, join, manual_clock, node, wired,
+    TestIssuer, assert_all_revoked, builder, eventually, is_revoked, join, manual_clock, node, until, wired,
 };
 
 /// A temporary folder, removed at the end.
@@ -37,6 +37,13 @@ impl Folder {
         names.sort();
         names
     }
+}
+
+/// A folder, the path of the file `marks` in it, and an issuer.
+fn folder_and_issuer() -> (Folder, PathBuf, TestIssuer) {
+    let folder = Folder::new();
+    let path = folder.file("marks");
+    (folder, path, TestIssuer::new())
 }
 
 /// A node that keeps its revocations in a file.
@@ -119,8 +126,7 @@ async fn files_restore_revocations_after_all_nodes_are_gone() {
 /// The log is not empty, but lacks revocations that the joiner has in its file.
 #[tokio::test]
 async fn a_joiner_commits_what_the_table_lacks() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 40).await;
     // Another cluster, which runs and has never heard of them.
     let cluster = Cluster::new();
@@ -135,8 +141,7 @@ async fn a_joiner_commits_what_the_table_lacks() {
 
 #[tokio::test]
 async fn a_file_does_not_make_a_node_coherent() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 1).await;
     let wire = wired(&Cluster::new());
     wire.faults().cut();
@@ -152,15 +157,14 @@ async fn a_file_does_not_make_a_node_coherent() {
     let other = a.verifier().verify(issuer.token("bob")).await;
     assert!(matches!(other, Err(VerifyError::Blind { .. })), "{other:?}");
     wire.faults().clear();
-    eventually("a is coherent", || async { a.health().coherent }).await;
+    until("a is coherent", || a.health().coherent).await;
     assert!(is_revoked(&a, &tokens[0]).await);
 }
 
 /// Writing very many takes a while. What was revoked is known all the same.
 #[tokio::test]
 async fn a_node_answers_while_it_writes_its_file_into_an_empty_redis() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 3).await;
     let wire = wired(&Cluster::new());
     wire.faults().on(Op::Commit).hang();
@@ -170,7 +174,7 @@ async fn a_node_answers_while_it_writes_its_file_into_an_empty_redis() {
     assert!(is_revoked(&a, &tokens[0]).await);
     a.verifier().verify(issuer.token("bob")).await.unwrap();
     wire.faults().clear();
-    eventually("all is written", || async { a.health().coherent }).await;
+    until("all is written", || a.health().coherent).await;
 }
 
 /// Nothing in a Redis says that it holds only a part.
@@ -192,15 +196,14 @@ async fn a_joiner_waits_for_what_another_node_still_writes() {
     let answer = b.verifier().verify(&tokens[0]).await;
     assert!(matches!(answer, Err(VerifyError::Blind { .. })), "{answer:?}");
     wire.faults().clear();
-    eventually("b is coherent", || async { b.health().coherent }).await;
+    until("b is coherent", || b.health().coherent).await;
     assert_all_revoked(&b, &tokens).await;
 }
 
 /// Each case names the damage, and how many revocations can still be read.
 #[tokio::test]
 async fn a_damaged_file_is_set_aside_and_its_good_parts_count() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (folder, path, issuer) = folder_and_issuer();
     // At least two parts, and the one that ends the file.
     let count = 600;
     kept(&path, &issuer, count).await;
@@ -262,8 +265,7 @@ async fn a_damaged_file_is_set_aside_and_its_good_parts_count() {
 
 #[tokio::test]
 async fn a_file_opens_with_any_key_of_the_ring_and_no_other() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     kept(&path, &issuer, 3).await;
     // Key 2 sealed the file. Then key 3 takes over, and key 2 leaves the ring. Key 4 is not in use.
     for (keys, found) in [(&[3, 2][..], (3, 0)), (&[3], (3, 0)), (&[4], (0, 1))] {
@@ -275,11 +277,10 @@ async fn a_file_opens_with_any_key_of_the_ring_and_no_other() {
 
 #[tokio::test]
 async fn a_running_node_reseals_its_file_for_a_new_key_ring() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (folder, path, issuer) = folder_and_issuer();
     kept(&path, &issuer, 3).await;
     let a = keeping("a", &path, &Cluster::new(), &issuer).await;
-    eventually("it was written", || async { folder.names() == ["marks"] }).await;
+    until("it was written", || folder.names() == ["marks"]).await;
     a.set_key_ring(&key_ring(&[3])).unwrap();
     a.shutdown().await;
     let a = with_keys(&[3], &path, &issuer).await;
@@ -309,8 +310,7 @@ async fn past_revocations_in_a_file_are_not_committed() {
 /// As in a rolling restart on one volume.
 #[tokio::test]
 async fn one_node_writes_a_file_and_its_heir_takes_it_over() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let tokens = ["alice", "bob", "carol"].map(|user| issuer.token(user));
     let alone = || builder("a", &issuer).snapshot(&path).start();
     let old = alone().await.unwrap();
@@ -320,7 +320,7 @@ async fn one_node_writes_a_file_and_its_heir_takes_it_over() {
     assert!(!old.forgets_at_restart() && new.forgets_at_restart());
     old.revoke(Subject::new(issuer.url(), "carol")).await.unwrap();
     old.shutdown().await;
-    eventually("the heir owns the file", || async { !new.forgets_at_restart() }).await;
+    until("the heir owns the file", || !new.forgets_at_restart()).await;
     new.shutdown().await;
     let last = alone().await.unwrap();
     assert_all_revoked(&last, &tokens).await;
@@ -335,8 +335,7 @@ async fn after_a_crash(path: &Path, issuer: &TestIssuer, lost_bytes: usize) -> A
 
 #[tokio::test]
 async fn a_single_node_writes_a_revocation_before_it_reports_the_commit() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let a = builder("a", &issuer).snapshot(&path).start().await.unwrap();
     let subject = |user: &str| Subject::new(issuer.url(), user);
     let before_the_revocations = issuer.now();
@@ -359,8 +358,7 @@ async fn a_single_node_writes_a_revocation_before_it_reports_the_commit() {
 /// Rewriting the file for each receipt would make a list of revocations take quadratic time.
 #[tokio::test(start_paused = true)]
 async fn revocations_are_appended_and_the_file_is_compacted_later() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let a = builder("a", &issuer).snapshot(&path).start().await.unwrap();
     let revoke = async |user: &str| {
         a.revoke(Subject::new(issuer.url(), user)).await.unwrap();
@@ -420,8 +418,7 @@ async fn a_snapshot_needs_a_usable_path_and_a_key_ring() {
 
 #[tokio::test]
 async fn a_file_is_encrypted_and_only_its_owner_can_read_it() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (folder, path, issuer) = folder_and_issuer();
     let lock = folder.file("marks.lock");
     std::fs::write(&lock, "").unwrap();
     kept(&path, &issuer, 2).await;
@@ -442,8 +439,7 @@ async fn a_file_is_encrypted_and_only_its_owner_can_read_it() {
 /// The manual tells operators how much room the file needs.
 #[tokio::test]
 async fn a_file_has_about_100_bytes_for_each_revocation() {
-    let (folder, issuer) = (Folder::new(), TestIssuer::new());
-    let path = folder.file("marks");
+    let (_folder, path, issuer) = folder_and_issuer();
     let a = keeping("a", &path, &Cluster::new(), &issuer).await;
     for n in 0..500 {
         let revocation = a.revoke(Subject::new(issuer.url(), format!("user-{n}")));

@@ -10,8 +10,8 @@ use authmesh_testkit::{Faults, Op};
 use serde_json::json;
 
 use crate::support::{
-    SPACE, TestIssuer, accepted, cache, entry, eventually, is_revoked, load, node, node_through, one_node, soon,
-    subject, two_nodes, until_cached, until_dropped, wired,
+    SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, is_revoked, load, node, node_through,
+    one_node, soon, subject, two_nodes, until, until_cached, until_dropped, wired,
 };
 
 fn user(n: usize) -> String {
@@ -166,8 +166,7 @@ async fn a_lost_drop_is_found_though_the_log_has_grown() {
 #[tokio::test]
 async fn a_revocation_that_a_failover_lost_is_committed_again() {
     let (cluster, issuer, a, b) = two_nodes().await;
-    let token = issuer.token_with(json!({}));
-    b.verifier().verify(&token).await.unwrap();
+    let token = accepted_token(&b, &issuer).await;
     a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     eventually("b has the revocation", || is_revoked(&b, &token)).await;
 
@@ -243,10 +242,7 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     let loads = wire.faults().on(Op::Load).hang();
     cluster.wipe();
     // Each channel has begun its reload, or waits for its turn.
-    eventually("every channel is being reloaded", || async {
-        a.stats().counts.lost_writes == 64
-    })
-    .await;
+    until("every channel is being reloaded", || a.stats().counts.lost_writes == 64).await;
     loads.holds(1).await;
     commits.lift();
     eventually("the log has both", || async {

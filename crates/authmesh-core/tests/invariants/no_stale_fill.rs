@@ -5,13 +5,11 @@ use std::future::Future as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use authmesh::memory::Cluster;
 use authmesh::{AuthMesh, Cache, Load, Namespace};
 use authmesh_testkit::Op;
 
 use crate::support::{
-    HeldLoad, TestIssuer, cache, eventually, held_load, node, node_through, one_node, poll_once, soon, two_nodes,
-    wired, wired_node,
+    HeldLoad, cache, eventually, held_load, node, one_node, poll_once, soon, two_nodes, until_applied_more, wired_node,
 };
 
 const KEY: &str = "user:1";
@@ -70,10 +68,7 @@ async fn overlapped(statement: Statement, elsewhere: bool) {
 
     let applied = a.stats().counts.statements_applied;
     statement.make(if elsewhere { &on_b } else { &on_a }).await;
-    eventually("a has applied it", || async {
-        a.stats().counts.statements_applied > applied
-    })
-    .await;
+    until_applied_more(&a, applied).await;
 
     // This caller comes after the statement, while the earlier load is still running.
     let case = format!("{statement:?}, elsewhere: {elsewhere}");
@@ -108,7 +103,7 @@ async fn a_fill_that_ends_late_leaves_nothing_behind() {
         let (cluster, issuer, a, b) = two_nodes().await;
         let (early, held) = held_read(&cache(&a)).await;
         statement.make(&cache(&b)).await;
-        eventually("a has applied it", || async { a.stats().counts.statements_applied > 0 }).await;
+        until_applied_more(&a, 0).await;
         held.release();
         assert_eq!(soon("the early caller", early).await.unwrap(), "old");
 
@@ -151,16 +146,10 @@ async fn l2_is_a_miss_while_a_drop_is_not_committed() {
             // Meanwhile another node makes an older statement of the same kind, and L2 gets a value that is newer than it.
             let applied = a.stats().counts.statements_applied;
             statement.make(&cache(&b)).await;
-            eventually("a has applied it", || async {
-                a.stats().counts.statements_applied > applied
-            })
-            .await;
+            until_applied_more(&a, applied).await;
             cache(&b).remove(KEY).await.unwrap();
             fill_l2(&b).await;
-            eventually("a has applied both", || async {
-                a.stats().counts.statements_applied > applied + 1
-            })
-            .await;
+            until_applied_more(&a, applied + 1).await;
         }
         assert_eq!(cache_a.get(KEY).await, None, "the drop applies here at once");
         assert_eq!(read(&cache_a).await, "new");
@@ -211,9 +200,7 @@ async fn a_drop_deletes_the_lease_of_a_fill() {
 /// the drop.
 #[tokio::test]
 async fn an_l2_read_that_a_drop_overtakes_is_a_miss() {
-    let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
-    let a = node_through("a", &wire, &issuer).await;
+    let (cluster, issuer, wire, a) = wired_node().await;
     let b = node("b", &cluster, &issuer).await;
     fill_l2(&b).await;
     let commits = wire.faults().on(Op::Commit).hang();

@@ -7,7 +7,9 @@ use authmesh::proto::crypto::ScopeKind;
 use authmesh::{AuthMesh, KeyPolicy, MarkQuery, Outcome, VerifyError};
 use serde_json::json;
 
-use crate::support::{Place, Site, TestIssuer, accepted, builder_with, eventually, join, namer, pass, refused, sleepy};
+use crate::support::{
+    Place, Site, TestIssuer, accepted, accepted_token, builder_with, eventually, join, namer, pass, refused, sleepy,
+};
 
 const NODES: usize = 8;
 const CALLERS: usize = 16;
@@ -292,8 +294,7 @@ async fn the_policy_decides_on_another_key_with_a_known_kid() {
             ..TestIssuer::eager_keys()
         };
         let mesh = start_with(&place, "n", keys).await;
-        let old = place.issuer.token_with(json!({}));
-        mesh.verifier().verify(&old).await.unwrap();
+        let old = accepted_token(&mesh, &place.issuer).await;
         pass(Duration::from_secs(5)).await;
         // The same URL and the same `kid`, `k1`, with another key.
         let other = TestIssuer::at(place.issuer.clock());

@@ -10,7 +10,7 @@ use authmesh::ports::PortError;
 use authmesh::{AuthMesh, Builder, FollowerConfig, KeyRing, Subject, VerifyError};
 use tempfile::TempDir;
 
-use crate::support::{Place, Site, builder, eventually, is_revoked, join, pass, wired};
+use crate::support::{Place, Site, builder, is_revoked, join, pass, until, wired};
 
 /// Longer than the silence after which a node assumes an outage.
 const OUTAGE_SECONDS: u64 = 25;
@@ -88,7 +88,7 @@ impl World {
     }
 
     async fn assert_rejects_once_ready(&self, mesh: &AuthMesh) {
-        eventually("the node is coherent", || async { mesh.health().coherent }).await;
+        until("the node is coherent", || mesh.health().coherent).await;
         assert!(mesh.is_ready() && is_revoked(mesh, &self.token).await);
         assert_eq!(mesh.health().trouble, None);
     }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, builder, cache, clocked, entry, eventually, join, load, node, node_through, one_node, refused,
-    subject, wired,
+    subject, until, wired,
 };
 
 async fn raw(cluster: &Cluster, name: EntryName) -> Vec<u8> {
@@ -91,7 +91,7 @@ async fn a_replayed_value_of_an_earlier_epoch_is_a_miss() {
     let old = raw(&cluster, entry(SPACE, "key")).await;
     cache(&a).remove("key").await.unwrap();
     cluster.wipe();
-    eventually("a follows the new log", || async { a.stats().counts.adoptions >= 64 }).await;
+    until("a follows the new log", || a.stats().counts.adoptions >= 64).await;
     assert_miss(&cluster, &issuer, "key", old, false).await;
 }
 
@@ -175,7 +175,7 @@ async fn a_forged_statement_costs_only_its_channel() {
             0 => cluster.forge(channel, forged),
             _ => cluster.forge_bare(channel, forged),
         }
-        eventually("the forgery is counted", || async { counted() > counted_before }).await;
+        until("the forgery is counted", || counted() > counted_before).await;
         eventually("a new epoch invalidates what it may have been about", || async {
             head().await.incarnation != before.incarnation
         })
@@ -188,7 +188,7 @@ async fn a_forged_statement_costs_only_its_channel() {
     }
     assert_eq!(*cache(&a).get("key").await.unwrap(), "new");
     let late = node("late", &cluster, &issuer).await;
-    eventually("a new node can join", || async { late.health().coherent }).await;
+    until("a new node can join", || late.health().coherent).await;
     for mesh in [&a, &b, &late] {
         assert!(mesh.health().coherent && mesh.is_ready());
         let deny = mesh.verifier().sensitive();
@@ -215,7 +215,7 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     // A node starts an epoch of a channel at most once in a while, and this node has just started the log.
     clock.advance(Duration::from_secs(1));
     cache(&b).remove("key").await.unwrap();
-    eventually("a has recovered from the drop", || async {
+    until("a has recovered from the drop", || {
         a.stats().counts.adoptions > 0 && a.health().coherent
     })
     .await;
@@ -229,7 +229,7 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     deny.verify(&alice).await.unwrap();
 
     b.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    eventually("a has seen the revocation", || async { a.stats().counts.unopened > 1 }).await;
+    until("a has seen the revocation", || a.stats().counts.unopened > 1).await;
     // The heads are still read, but that does not renew the lease.
     past_lease().await;
     let blind = deny.verify(&alice).await;
@@ -272,10 +272,7 @@ async fn a_damaged_table_is_repaired_before_a_node_can_join() {
     // Bob is revoked, or the node is still blind.
     refused(&b, &bob).await;
     // One channel is repaired after another.
-    eventually("the table is complete again and the new node is ready", || async {
-        b.is_ready()
-    })
-    .await;
+    until("the table is complete again and the new node is ready", || b.is_ready()).await;
     eventually("the garbage is gone", || async {
         for channel in ChannelId::all() {
             if table(channel).await.iter().any(|mark| mark.rank == u64::MAX) {
@@ -285,7 +282,7 @@ async fn a_damaged_table_is_repaired_before_a_node_can_join() {
         true
     })
     .await;
-    eventually("nothing is lost", || async {
+    until("nothing is lost", || {
         b.health().coherent && b.stats().marks == a.stats().marks
     })
     .await;

@@ -8,7 +8,7 @@ use authmesh::proto::follower::FollowerConfig;
 use authmesh::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{Place, Wire, builder, eventually, is_revoked, pass, refused, wired};
+use crate::support::{Place, Wire, builder, eventually, is_revoked, pass, refused, until, wired};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -76,10 +76,7 @@ async fn hours_without_redis_stop_no_ordinary_request() {
     }
 
     place.cluster.set_up(true);
-    eventually("both are coherent", || async {
-        a.health().coherent && b.health().coherent
-    })
-    .await;
+    until("both are coherent", || a.health().coherent && b.health().coherent).await;
     eventually("what was revoked in the outage is known", || is_revoked(&b, carol)).await;
     for mesh in [&a, &b] {
         assert!(is_revoked(mesh, alice).await);
@@ -139,7 +136,7 @@ async fn a_route_can_override_the_rule_for_blindness() {
     assert!(serves.verifier().answer(&token).await.is_err() && !serves.is_ready());
 
     place.cluster.set_up(true);
-    eventually("its first lease makes it ready", || async { denies.is_ready() }).await;
+    until("its first lease makes it ready", || denies.is_ready()).await;
     place.cluster.set_up(false);
     later(HOUR).await;
     assert!(denies.is_ready() && denies.verifier().answer(&token).await.is_err());

@@ -3,17 +3,14 @@
 
 use std::time::Duration;
 
-use authmesh::ports::Members as _;
-use authmesh::proto::crypto::{Context, Kind, NONCE_BYTES, ScopeKind, Sealer};
-use authmesh::proto::member::MemberRecord;
-use authmesh::proto::wire;
+use authmesh::proto::crypto::ScopeKind;
 use authmesh::{
     AuthMesh, Claim, Client, CommitState, Confirm, Ended, JwtId, MarkQuery, RevocationOrder, RevokeError, Session,
     Subject, Target, WholeIssuer,
 };
 use serde_json::{Value, json};
 
-use crate::support::{Place, Site, accepted, builder, eventually, is_revoked, join, pass, ring};
+use crate::support::{Place, Site, accepted, builder, eventually, is_revoked, join, pass, until};
 
 /// The kind of the statements that only newer versions know.
 const EXTENDED: u16 = 4;
@@ -44,10 +41,7 @@ async fn sites(place: &Place) -> [Site; 3] {
 }
 
 async fn knows_members(mesh: &AuthMesh) {
-    eventually("all members are known to understand it", || async {
-        mesh.may_send(EXTENDED)
-    })
-    .await;
+    until("all members are known to understand it", || mesh.may_send(EXTENDED)).await;
 }
 
 async fn revoked(mesh: &AuthMesh, tokens: &[String]) -> Vec<bool> {
@@ -125,7 +119,7 @@ async fn exactly_the_matching_tokens_are_refused_on_every_node() {
         }
         // A node that starts later reads the table, and verifies the tokens for the first time.
         let late = place.site("d").await;
-        eventually("it is coherent", || async { late.is_coherent() }).await;
+        until("it is coherent", || late.is_coherent()).await;
         assert_eq!(revoked(&late.mesh, &tokens).await, expected, "case {at}");
     }
 }
@@ -144,10 +138,7 @@ async fn they_spread_without_redis_and_to_later_nodes() {
         assert_eq!(revoked(&site.mesh, &tokens).await, [true, false, true, false]);
     }
     let late = place.site("d").await;
-    eventually("it has compared everything with a member", || async {
-        late.is_coherent()
-    })
-    .await;
+    until("it has compared everything with a member", || late.is_coherent()).await;
     assert_eq!(revoked(&late.mesh, &tokens).await, [true, false, true, false]);
     place.cluster.set_up(true);
     pass(Duration::from_secs(10)).await;
@@ -272,21 +263,7 @@ async fn senseless_combinations_are_refused() {
 async fn none_is_made_beside_a_member_that_does_not_know_them() {
     let place = Place::new();
     let [a, ..] = sites(&place).await;
-    let id = [9; 16];
-    let old = MemberRecord {
-        name: "old".into(),
-        address: String::new(),
-        version: "0.1.0".into(),
-        wire_versions: vec![1],
-        statement_kinds: vec![1, 2, 3],
-        sequence: 1,
-        gossip: String::new(),
-        view: Vec::new(),
-    };
-    let (sealer, context) = (Sealer::new(&ring(), "authmesh"), Context::new().name(&id));
-    let sealed = sealer.seal(Kind::Member, &context, [7; NONCE_BYTES], &wire::encode(&old));
-    place.cluster.announce(id.to_vec(), sealed).await.unwrap();
-    eventually("its record is read", || async { a.sees("old").await.is_some() }).await;
+    place.announce_old_member(&a, "0.1.0", vec![1, 2, 3]).await;
     let issuer = place.issuer.url();
     let refused = a.mesh.revoke(Claim::new(issuer, "/org", "acme")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: EXTENDED });

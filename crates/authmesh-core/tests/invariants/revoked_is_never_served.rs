@@ -11,8 +11,9 @@ use authmesh::{AuthMesh, Client, JwtId, KeyPolicy, Outcome, RevokeError, Session
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, clocked, es256, eventually, is_revoked,
-    join, node, node_through, one_node, poll_once, refused, soon, twin, two_nodes, wired, wired_node,
+    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, clocked_node, es256, eventually,
+    is_revoked, join, node, node_through, one_node, poll_once, refused, soon, twin, two_nodes, until, user_tokens,
+    wired, wired_node,
 };
 
 /// From memory, with a fresh signature check, and for a sensitive route.
@@ -124,8 +125,7 @@ async fn a_key_rotation_restores_no_revoked_token() {
 /// This includes a revocation that the node makes while Redis is down: it applies here before it is committed.
 #[tokio::test]
 async fn a_blind_node_refuses_what_it_knows_is_revoked() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, cluster, issuer, mesh) = clocked_node().await;
     let before = issuer.token_with(json!({}));
     let during = issuer.token("bob");
     let kept = issuer.token("carol");
@@ -251,10 +251,7 @@ async fn revoking_a_token_needs_only_a_valid_signature() {
     assert_eq!(refused(&blind, &other).await, VerifyError::Blind { blind_for: None });
     let revoking = blind.clone();
     let revoked = tokio::spawn(async move { revoking.revoke(Token::new(other)).await });
-    eventually("the blind node has the revocation", || async {
-        blind.stats().marks == 1
-    })
-    .await;
+    until("the blind node has the revocation", || blind.stats().marks == 1).await;
     never.faults().clear();
     soon("it is committed", revoked).await.unwrap().unwrap();
     // With another token's signature it is refused.
@@ -271,9 +268,7 @@ async fn no_thread_cache_serves_a_revoked_token() {
     const TOKENS: usize = 40;
     let (_, issuer, mesh) = one_node().await;
     let verifier = mesh.verifier();
-    let tokens: Vec<String> = (0..TOKENS)
-        .map(|n| issuer.token_with(json!({"sub": format!("user-{n}")})))
-        .collect();
+    let tokens = user_tokens(&issuer, TOKENS);
     for token in &tokens {
         verifier.verify(token).await.unwrap();
     }

@@ -6,7 +6,7 @@ use authmesh::{CommitState, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 
-use crate::support::{Place, Site, cache, eventually, is_revoked, load, node, pass, until_cached};
+use crate::support::{Place, Site, cache, eventually, is_revoked, load, node, pass, until, until_cached};
 
 const KEY: &str = "alice";
 
@@ -18,8 +18,7 @@ fn unpositioned(site: &Site) -> usize {
 /// The gossip copy of a drop arrives while Redis still has the old value.
 #[tokio::test(start_paused = true)]
 async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (_place, [a, b]) = Place::with_sites().await;
     assert_eq!(load(&a.mesh, KEY, "old").await, "old");
     until_cached(&b.mesh, KEY).await;
 
@@ -29,10 +28,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
         let cache = cache(&a.mesh);
         async move { cache.remove(KEY).await.unwrap() }
     });
-    eventually("b has received the drop", || async {
-        b.mesh.stats().counts.gossip_applied == 1
-    })
-    .await;
+    until("b has received the drop", || b.mesh.stats().counts.gossip_applied == 1).await;
     // Redis still has the old value.
     assert_eq!(unpositioned(&b), 1);
     assert_eq!(cache(&b.mesh).get(KEY).await, None);
@@ -43,7 +39,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
 
     a.wire.faults().clear();
     b.wire.faults().clear();
-    eventually("the log has it", || async { unpositioned(&a) + unpositioned(&b) == 0 }).await;
+    until("the log has it", || unpositioned(&a) + unpositioned(&b) == 0).await;
     assert_eq!(load(&b.mesh, KEY, "newer").await, "newer");
     until_cached(&a.mesh, KEY).await;
     assert_eq!(*cache(&a.mesh).get(KEY).await.unwrap(), "newer");
@@ -53,8 +49,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
-    let place = Place::new();
-    let [a, b, c] = place.sites().await;
+    let (place, [a, b, c]) = Place::with_sites().await;
     let token = place.issuer.token_with(json!({"exp": place.issuer.now() + 7200}));
     assert_eq!(load(&b.mesh, KEY, "old").await, "old");
     place.cluster.set_up(false);
@@ -69,10 +64,7 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     assert_eq!(unpositioned(&b), 1, "it does not expire");
 
     place.cluster.set_up(true);
-    eventually("the log has them", || async {
-        unpositioned(&b) + unpositioned(&c) == 0
-    })
-    .await;
+    until("the log has them", || unpositioned(&b) + unpositioned(&c) == 0).await;
     let other = node("without-gossip", &place.cluster, &place.issuer).await;
     eventually("a node without gossip learns it from Redis", || {
         is_revoked(&other, &token)
@@ -85,8 +77,7 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
 /// stored since.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_commits_nothing_that_the_log_has() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (place, [a, b]) = Place::with_sites().await;
     let users = ["alice", "bob", "carol", "dave"];
     for user in users {
         a.mesh.revoke(Subject::new(place.issuer.url(), user)).await.unwrap();
@@ -95,11 +86,11 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
     assert_eq!(load(&a.mesh, KEY, "stored since").await, "stored since");
 
     let c = place.site("c").await;
-    eventually("c has received everything", || async {
+    until("c has received everything", || {
         c.mesh.stats().counts.gossip_applied == 2 * users.len() as u64
     })
     .await;
-    eventually("the log has all of it", || async { unpositioned(&c) == 0 }).await;
+    until("the log has all of it", || unpositioned(&c) == 0).await;
     pass(Duration::from_secs(30)).await;
     assert_eq!(c.wire.faults().calls(Op::Commit), 0);
     assert_eq!(*cache(&c.mesh).get(KEY).await.unwrap(), "stored since");

@@ -13,22 +13,18 @@ use std::time::Duration;
 use authmesh::memory::Cluster;
 use authmesh::proto::crypto::ScopeKind;
 use authmesh::proto::keys::KeyPolicy;
-use authmesh::{Answer, AuthMesh, Ended, SigningKey, Subject, WhenBlind};
+use authmesh::{Answer, Ended, SigningKey, Subject, WhenBlind};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::{
-    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, builder_with, clocked, eventually,
-    manual_clock, node, one_node, poll_once, soon, two_nodes,
+    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, answer, builder_with, clocked_node,
+    manual_clock, node, one_node, poll_once, soon, two_nodes, until,
 };
 
 /// Well below the 30 s after which a waiter checks by itself, and far above what a wake takes.
 const WOKEN: Duration = Duration::from_secs(20);
-
-async fn answer(mesh: &AuthMesh, token: &str) -> Answer {
-    mesh.verifier().answer(token).await.unwrap()
-}
 
 type Ending = Pin<Box<dyn Future<Output = Ended> + Send>>;
 
@@ -170,8 +166,7 @@ async fn no_wake_is_lost_between_look_and_sleep() {
 
 #[tokio::test(start_paused = true)]
 async fn expiry_wakes_waiters_also_after_a_clock_jump() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, _, issuer, mesh) = clocked_node().await;
     let mut ending = waiting(answer(&mesh, &issuer.token_with(json!({"exp": issuer.now() + 60}))).await).await;
     let mut longer = waiting(answer(&mesh, &issuer.token_with(json!({"exp": issuer.now() + 7200}))).await).await;
     clock.jump_to(issuer.now() + 89);
@@ -214,8 +209,7 @@ async fn keys_past_their_trust_age_wake_waiters() {
 
 #[tokio::test(start_paused = true)]
 async fn blindness_beyond_the_rule_wakes_waiters() {
-    let (clock, cluster, issuer) = clocked();
-    let mesh = node("a", &cluster, &issuer).await;
+    let (clock, cluster, issuer, mesh) = clocked_node().await;
     let token = issuer.token_with(json!({}));
     let by_rule = |rule| {
         let verifier = mesh.verifier().when_blind(rule);
@@ -280,7 +274,7 @@ async fn an_extended_revocation_wakes_waiters() {
     let (_, issuer, a, b) = two_nodes().await;
     let alice = || Subject::new(issuer.url(), "alice");
     a.revoke(alice()).not_before(issuer.now() - 60).await.unwrap();
-    eventually("b has the first revocation", || async { b.stats().marks == 1 }).await;
+    until("b has the first revocation", || b.stats().marks == 1).await;
     let ending = waiting(answer(&b, &issuer.token_with(json!({}))).await).await;
     a.revoke(alice()).await.unwrap();
     assert_eq!(woken(ending).await, Ended::Revoked(ScopeKind::Subject));

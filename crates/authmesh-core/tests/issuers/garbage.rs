@@ -8,7 +8,7 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, url};
-use crate::support::{Place, accepted, assert_all_hit, join, pass, refused, sleepy};
+use crate::support::{accepted, assert_all_hit, join, pass, refused, sleepy};
 
 /// How long the caller has to wait before it asks again. Any other result is wrong.
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> Duration {
@@ -31,8 +31,7 @@ fn learned(mesh: &AuthMesh, on_trial: bool) -> Vec<String> {
 /// First fetches have a budget, however many tenants a flood of tokens names.
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_unknown_tenants_costs_only_the_budget() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let acme = provider.tenant("acme");
     let mesh = provider.node(&place, PATTERN.into()).await;
     let good = acme.token_with(json!({}));
@@ -130,8 +129,7 @@ async fn a_failed_first_fetch_is_remembered_but_no_verdict() {
 
 #[tokio::test(start_paused = true)]
 async fn an_issuer_that_verifies_no_token_is_forgotten() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let mesh = join(provider.builder(PATTERN.into()).follower(sleepy()), &place.cluster).await;
     let token = provider.tenant("acme").token_with(json!({}));
     mesh.verifier().verify(with_broken_signature(&token)).await.unwrap_err();

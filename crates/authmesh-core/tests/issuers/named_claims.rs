@@ -1,15 +1,14 @@
 //! A claim has one name, wherever an issuer puts it.
 
-use authmesh::{Rules, Session, Subject, claim_has};
+use authmesh::{AuthMesh, Rules, Session, Subject, claim_has};
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, rules, url};
-use crate::support::{Place, accepted, is_revoked, policy};
+use crate::support::{Place, TestIssuer, accepted, is_revoked, policy};
 
 #[tokio::test(start_paused = true)]
 async fn configured_and_learned_issuers_have_their_own_places() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let own = rules().named_claim("tenant", "/org/id").named_claim("roles", "/groups");
     let mesh = provider.builder(PATTERN.into());
     let mesh = mesh.issuer(place.issuer.url(), place.issuer.source(), own);
@@ -36,17 +35,19 @@ async fn configured_and_learned_issuers_have_their_own_places() {
     assert_eq!(of("https://unknown.test"), None);
 }
 
+/// A node without a cluster that knows one issuer.
+async fn node_with(issuer: &TestIssuer, rules: Rules) -> AuthMesh {
+    let builder = AuthMesh::builder().clock(issuer.clock());
+    let builder = builder.issuer(issuer.url(), issuer.source(), rules);
+    builder.start().await.unwrap()
+}
+
 /// Otherwise a revocation by a claim could miss the tokens of one route.
 #[tokio::test(start_paused = true)]
 async fn the_names_of_an_issuer_are_the_same_in_every_policy() {
     let place = Place::new();
     let rules = || Rules::for_audiences(["api"]).named_claim("tenant", "/org");
-    let mesh = authmesh::AuthMesh::builder().clock(place.issuer.clock());
-    let mesh = mesh
-        .issuer(place.issuer.url(), place.issuer.source(), rules())
-        .start()
-        .await
-        .unwrap();
+    let mesh = node_with(&place.issuer, rules()).await;
     let under = |rules| mesh.verifier_for(policy(place.issuer.url(), rules));
     let token = place.issuer.token_with(json!({"org": "acme"}));
     for rules in [rules(), Rules::for_audiences(["api"])] {
@@ -63,7 +64,7 @@ async fn the_names_of_an_issuer_are_the_same_in_every_policy() {
         rules().named_claim("Tenant", "/org"),
         rules().named_claim("tenant", "org"),
     ] {
-        let builder = authmesh::AuthMesh::builder().issuer(place.issuer.url(), place.issuer.source(), rules);
+        let builder = AuthMesh::builder().issuer(place.issuer.url(), place.issuer.source(), rules);
         assert_eq!(builder.start().await.unwrap_err().setting, "named_claim");
     }
 }
@@ -75,12 +76,7 @@ async fn a_named_session_can_be_revoked_by_either_claim() {
     let rules = Rules::for_audiences(["api"])
         .named_claim("session", "/ext/sid")
         .named_claim("subject", "/user");
-    let mesh = authmesh::AuthMesh::builder().clock(place.issuer.clock());
-    let mesh = mesh
-        .issuer(place.issuer.url(), place.issuer.source(), rules)
-        .start()
-        .await
-        .unwrap();
+    let mesh = node_with(&place.issuer, rules).await;
     let url = place.issuer.url();
     let token = |n: u32| {
         let claims =

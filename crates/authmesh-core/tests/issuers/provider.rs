@@ -37,19 +37,21 @@ pub(crate) fn url(tenant: &str) -> String {
 }
 
 impl Provider {
-    pub(crate) fn new(place: &Place) -> Arc<Self> {
-        Arc::new(Self {
+    /// A provider, and a new place whose clock it uses.
+    pub(crate) fn with_place() -> (Arc<Self>, Place) {
+        let place = Place::new();
+        let provider = Arc::new(Self {
             clock: place.issuer.clock(),
             tenants: Mutex::default(),
             made: AtomicU64::new(0),
             fetches: AtomicU64::new(0),
-        })
+        });
+        (provider, place)
     }
 
     /// A provider, and the only node of a cluster. The node knows no other issuers.
     pub(crate) async fn with_node(template: IssuerTemplate) -> (Arc<Self>, AuthMesh) {
-        let place = Place::new();
-        let provider = Self::new(&place);
+        let (provider, place) = Self::with_place();
         let mesh = provider.node(&place, template).await;
         (provider, mesh)
     }

@@ -10,7 +10,7 @@ use authmesh::{AuthMesh, KeyPolicy, Rules, VerifyError};
 
 use serde_json::{Value, json};
 
-use crate::support::{Place, eventually, pass, sleepy};
+use crate::support::{Place, eventually, pass, sleepy, until};
 
 const ISSUER: &str = "https://login.example.com";
 /// The public keys of the first two examples of RFC 8032 section 7.1.
@@ -110,7 +110,7 @@ async fn without_refreshes_ahead_an_unused_node_asks_nothing() {
     assert_eq!(source.fetches(), 1);
     // The first use gets the keys at hand, and has them fetched.
     mesh.keys(ISSUER).await.unwrap();
-    eventually("they are fetched", || async { source.fetches() == 2 }).await;
+    until("they are fetched", || source.fetches() == 2).await;
     mesh.keys(ISSUER).await.unwrap();
     pass(Duration::from_secs(60)).await;
     assert_eq!(source.fetches(), 2);

@@ -12,12 +12,11 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, rules, url};
-use crate::support::{Place, TestIssuer, accepted, eventually, is_revoked, join, pass, policy, refused, sleepy};
+use crate::support::{TestIssuer, accepted, eventually, is_revoked, join, pass, policy, refused, sleepy};
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_is_learned_from_its_first_token() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let (acme, globex) = (provider.tenant("acme"), provider.tenant("globex"));
     let mesh = provider.node(&place, PATTERN.into()).await;
     assert_eq!((provider.made(), mesh.health().issuers.len()), (0, 0));
@@ -40,8 +39,7 @@ async fn a_tenant_is_learned_from_its_first_token() {
 
 #[tokio::test(start_paused = true)]
 async fn no_fetch_for_what_the_template_or_the_claims_refuse() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let only_acme = IssuerTemplate::new(PATTERN).allow("tenant", ["acme"]);
     let mesh = provider.node(&place, only_acme).await;
     let other = |iss: &str| TestIssuer::named(iss, place.issuer.clock()).token_with(json!({}));
@@ -71,8 +69,7 @@ async fn no_fetch_for_what_the_template_or_the_claims_refuse() {
 
 #[tokio::test(start_paused = true)]
 async fn a_policy_can_name_a_template_like_an_issuer() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let acme = provider.tenant("acme");
     let mesh = provider.builder(PATTERN.into());
     let mesh = mesh.issuer(place.issuer.url(), place.issuer.source(), rules());
@@ -97,8 +94,7 @@ async fn a_policy_can_name_a_template_like_an_issuer() {
 
 #[tokio::test(start_paused = true)]
 async fn a_configured_issuer_is_not_learned_by_a_template() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let own = TestIssuer::named(&url("acme"), place.issuer.clock());
     let mesh = provider.builder(PATTERN.into());
     let mesh = mesh.issuer(own.url(), own.source(), Rules::for_audiences(["own"]));
@@ -116,8 +112,7 @@ async fn a_configured_issuer_is_not_learned_by_a_template() {
 
 #[tokio::test(start_paused = true)]
 async fn overlapping_templates_are_refused() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, _) = Provider::with_place();
     let both = |one: &str, other: &str| {
         let builder = provider.add(AuthMesh::builder(), one.into());
         provider.add(builder, other.into()).start()
@@ -137,8 +132,7 @@ async fn overlapping_templates_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_covers_tenants_that_are_not_learned_yet() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let acme = provider.tenant("acme");
     let a = provider.node(&place, PATTERN.into()).await;
     let b = provider.node(&place, PATTERN.into()).await;
@@ -169,8 +163,7 @@ async fn a_revocation_covers_tenants_that_are_not_learned_yet() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_logs_users_out_under_its_templates_rules() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, _) = Provider::with_place();
     let acme = provider.tenant("acme");
     let mesh = provider.builder(PATTERN.into());
     let mesh = mesh.logout(PATTERN, LogoutRules::for_clients(["web"]));
@@ -193,8 +186,7 @@ async fn a_tenant_logs_users_out_under_its_templates_rules() {
 
 #[tokio::test(start_paused = true)]
 async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, place) = Provider::with_place();
     let acme = provider.tenant("acme");
     let mesh = join(provider.builder(PATTERN.into()).follower(sleepy()), &place.cluster).await;
     mesh.verifier().verify(acme.token_with(json!({}))).await.unwrap();
@@ -215,8 +207,7 @@ async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
 /// Its keys would fail for ever, and so would the alerts about them.
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_has_left_is_forgotten() {
-    let place = Place::new();
-    let provider = Provider::new(&place);
+    let (provider, _) = Provider::with_place();
     let (acme, globex) = (provider.tenant("acme"), provider.tenant("globex"));
     let policy = KeyPolicy {
         max_trust_age: Duration::from_secs(7_200),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh::{AuthMesh, Cache, Namespace};
 
-use crate::support::{Place, Site, builder, eventually, node, pass};
+use crate::support::{Place, Site, builder, node, pass, until};
 
 fn cache(mesh: &AuthMesh) -> Cache<String> {
     mesh.cache(Namespace::new("records").lifetime(Duration::from_secs(3600)))
@@ -84,7 +84,7 @@ async fn a_joiner_warms_only_the_hottest_entries_of_a_member() {
     let b = joiner(&place, 10).await;
     let of_b = cache(&b.mesh);
     let warm = || b.mesh.stats().counts.cache_l2;
-    eventually("the hot ones are there", || async { warm() >= 10 }).await;
+    until("the hot ones are there", || warm() >= 10).await;
     // A second declaration of the namespace asks no member again.
     let _again = cache(&b.mesh);
     pass(Duration::from_secs(40)).await;

@@ -11,7 +11,9 @@ use authmesh::proto::observe::Element;
 use authmesh::{AuthMesh, CommitState, Explained, Inconsistency, Observation, ObserveError, Report, Subject};
 use authmesh_testkit::{Faulty, Op};
 
-use crate::support::{Place, START, Site, builder, cache, entry, eventually, join, load, pass, subject, until_dropped};
+use crate::support::{
+    Place, START, Site, builder, cache, entry, eventually, join, load, pass, subject, until, until_dropped,
+};
 use lies::Lie;
 
 const KEY: &str = "alice";
@@ -20,7 +22,7 @@ const FAR: u64 = START + 40 * 3600;
 /// The only node of its cluster.
 async fn alone(place: &Place) -> Site {
     let site = place.site("a").await;
-    eventually("it is coherent", async || site.is_coherent()).await;
+    until("it is coherent", || site.is_coherent()).await;
     site
 }
 
@@ -73,8 +75,7 @@ async fn put_back(place: &Place, name: EntryName, old: &[u8], over: &[u8]) {
 
 #[tokio::test(start_paused = true)]
 async fn an_old_value_that_came_back_in_l2_is_found() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (place, [a, b]) = Place::with_sites().await;
     let name = entry("users", KEY);
     load(&a.mesh, KEY, "old").await;
     let old = stored(&place, name, None).await;
@@ -106,8 +107,7 @@ async fn an_old_value_that_came_back_in_l2_is_found() {
 /// The loser must not keep its own value in memory, since L2 has the winner's.
 #[tokio::test(start_paused = true)]
 async fn two_inserts_at_once_leave_one_value() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (_place, [a, b]) = Place::with_sites().await;
     let (of_a, of_b) = (cache(&a.mesh), cache(&b.mesh));
     for round in 0..20 {
         let key = format!("k{round}");
@@ -172,7 +172,7 @@ async fn a_revocation_that_the_table_lacks_is_found() {
     assert!(first.age_seconds >= 8, "the others have had the time to commit it");
 
     refused.lift();
-    eventually("it is committed", async || a.mesh.stats().outbox == 0).await;
+    until("it is committed", || a.mesh.stats().outbox == 0).await;
     assert!(is_sound(&observe(&a.mesh).await));
 }
 
@@ -281,13 +281,12 @@ async fn a_node_observes_by_itself_only_when_configured() {
 
 #[tokio::test(start_paused = true)]
 async fn a_blind_node_is_not_compared() {
-    let place = Place::new();
-    let [a, b] = place.sites().await;
+    let (place, [a, b]) = Place::with_sites().await;
     load(&a.mesh, KEY, "one").await;
     // `b` has lost Redis and `a`, and loads another value meanwhile.
     b.wire.faults().cut();
     place.cut(&a, &b, true);
-    eventually("b is blind", async || !b.is_coherent()).await;
+    until("b is blind", || !b.is_coherent()).await;
     load(&b.mesh, KEY, "two").await;
     let report = observe(&b.mesh).await;
     assert!(!report.coherent && is_sound(&report), "{report:#?}");

@@ -6,8 +6,8 @@ use std::time::Duration;
 use authmesh::{AuthMesh, ExplainedRecheck, Subject, UpstreamRules};
 use serde_json::json;
 
-use super::world::{Condition, LIFETIME, S, World, outcome, timed};
-use crate::support::{Holder, accepted, builder, es256, pass};
+use super::world::{Condition, LIFETIME, S, World, timed};
+use crate::support::{Holder, accepted, builder, es256, outcome, pass};
 
 #[tokio::test(start_paused = true)]
 async fn rechecks_are_off_by_default() {

@@ -7,8 +7,8 @@ use authmesh::{AuthMesh, ExplainedRecheck, Token};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;
-use super::world::{Condition, LIFETIME, S, World, outcome, timed};
-use crate::support::{join, namer, pass, sleepy};
+use super::world::{Condition, LIFETIME, S, World, timed};
+use crate::support::{join, namer, outcome, pass, sleepy};
 
 /// A token that the node has found inactive.
 async fn disabled_token(world: &World, mesh: &AuthMesh, subject: &str) -> String {

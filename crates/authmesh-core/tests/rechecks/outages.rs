@@ -5,8 +5,8 @@ use std::time::Duration;
 use authmesh::{ExplainedRecheck, Status};
 
 use super::calls::explained;
-use super::world::{Condition, LIFETIME, S, SOFT_TIMEOUT, World, outcome, timed};
-use crate::support::{all_accepted, pass};
+use super::world::{Condition, LIFETIME, S, SOFT_TIMEOUT, World, timed};
+use crate::support::{all_accepted, outcome, pass};
 
 #[tokio::test(start_paused = true)]
 async fn the_signature_decides_except_on_sensitive_routes() {

@@ -10,7 +10,7 @@ use authmesh::{AuthMesh, Builder, UpstreamRules, Verifier};
 use authmesh_testkit::{TestClock, TestIssuer};
 use tokio::time::Instant;
 
-use crate::support::{START, Wire, builder_with, pass, wired};
+use crate::support::{START, Wire, builder_with, outcome_of, pass, wired};
 
 pub(super) const S: Duration = Duration::from_secs(1);
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
@@ -189,13 +189,5 @@ impl World {
 /// The outcome or the error code, and how long the request took.
 pub(super) async fn timed(verifier: &Verifier, token: &str) -> (&'static str, Duration) {
     let began = Instant::now();
-    let outcome = match verifier.answer(token).await {
-        Ok(answer) => answer.outcome.as_str(),
-        Err(error) => error.code(),
-    };
-    (outcome, began.elapsed())
-}
-
-pub(super) async fn outcome(mesh: &AuthMesh, token: &str) -> &'static str {
-    timed(&mesh.verifier(), token).await.0
+    (outcome_of(verifier, token).await, began.elapsed())
 }

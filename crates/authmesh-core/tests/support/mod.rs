@@ -19,8 +19,8 @@ use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::ident::{EntryName, ScopeId};
 use authmesh::proto::time::{Moment, Now, Unix};
 use authmesh::{
-    AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Outcome, Policy, Rules, Session, Subject,
-    Target, Token, Verdict, VerifyError, WholeIssuer,
+    Answer, AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Outcome, Policy, Rules, Session,
+    Subject, Target, Token, Verdict, Verifier, VerifyError, WholeIssuer,
 };
 use authmesh_testkit::Faulty;
 use tokio::sync::oneshot;
@@ -107,6 +107,17 @@ pub(crate) async fn load(mesh: &AuthMesh, key: &str, value: &str) -> String {
     loaded.unwrap().to_string()
 }
 
+/// [`eventually`] for a condition that awaits nothing.
+pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
+    eventually(what, || std::future::ready(holds())).await;
+}
+
+/// Waits until a node has applied more than so many statements.
+pub(crate) async fn until_applied_more(mesh: &AuthMesh, than: u64) {
+    let applied = || mesh.stats().counts.statements_applied;
+    until("the statement is applied", || applied() > than).await;
+}
+
 /// Waits until a node finds a value for a key of [`cache`].
 pub(crate) async fn until_cached(mesh: &AuthMesh, key: &str) {
     eventually("L2 has the value", || async { cache(mesh).get(key).await.is_some() }).await;
@@ -126,9 +137,38 @@ pub(crate) async fn advance_until_coherent(mesh: &AuthMesh, clock: &ManualClock,
     .await;
 }
 
+/// The answer for a token that the node has to accept.
+pub(crate) async fn answer(mesh: &AuthMesh, token: &str) -> Answer {
+    mesh.verifier().answer(token).await.unwrap()
+}
+
+/// The outcome in one word.
+pub(crate) async fn outcome(mesh: &AuthMesh, token: &str) -> &'static str {
+    outcome_of(&mesh.verifier(), token).await
+}
+
+pub(crate) async fn outcome_of(verifier: &Verifier, token: &str) -> &'static str {
+    match verifier.answer(token).await {
+        Ok(answer) => answer.outcome.as_str(),
+        Err(error) => error.code(),
+    }
+}
+
 /// Verifies a token that the node has to accept.
 pub(crate) async fn accepted(mesh: &AuthMesh, token: impl AsRef<[u8]>) -> Arc<Verdict> {
     mesh.verifier().verify(token).await.unwrap()
+}
+
+/// A token for each of `user-0`, `user-1` and so on.
+pub(crate) fn user_tokens(issuer: &TestIssuer, count: usize) -> Vec<String> {
+    (0..count).map(|n| issuer.token(&format!("user-{n}"))).collect()
+}
+
+/// A new token of alice that the node has accepted.
+pub(crate) async fn accepted_token(mesh: &AuthMesh, issuer: &TestIssuer) -> String {
+    let token = issuer.token("alice");
+    accepted(mesh, &token).await;
+    token
 }
 
 /// Verifies tokens that the node has to accept.
@@ -146,6 +186,11 @@ pub(crate) async fn refused(mesh: &AuthMesh, token: impl AsRef<[u8]>) -> VerifyE
 /// Whether a node refuses a token as revoked.
 pub(crate) async fn is_revoked(mesh: &AuthMesh, token: &str) -> bool {
     matches!(mesh.verifier().verify(token).await, Err(VerifyError::Revoked(_)))
+}
+
+/// Waits until a node refuses a token as revoked.
+pub(crate) async fn until_revoked(mesh: &AuthMesh, token: &str) {
+    eventually("the token is revoked", || is_revoked(mesh, token)).await;
 }
 
 /// Asserts that a node refuses each token as revoked.
@@ -216,6 +261,13 @@ pub(crate) async fn one_node() -> (Cluster, TestIssuer, AuthMesh) {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
     let mesh = node("a", &cluster, &issuer).await;
     (cluster, issuer, mesh)
+}
+
+/// The only node of a [`clocked`] cluster.
+pub(crate) async fn clocked_node() -> (Arc<ManualClock>, Cluster, TestIssuer, AuthMesh) {
+    let (clock, cluster, issuer) = clocked();
+    let mesh = node("a", &cluster, &issuer).await;
+    (clock, cluster, issuer, mesh)
 }
 
 /// Both nodes of a cluster.

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::memory::{Cluster, Hub, HubGossip, Limits};
-use authmesh::ports::{Clock, Gossip as _};
+use authmesh::ports::{Clock, Gossip as _, Members as _};
+use authmesh::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
 use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::gossip::GossipConfig;
+use authmesh::proto::member::MemberRecord;
 use authmesh::proto::time::Now;
+use authmesh::proto::wire;
 use authmesh::{AuthMesh, Builder, Member};
 use authmesh_testkit::TestClock;
 
-use super::{START, TestIssuer, Wire, builder, eventually, leisurely, wired};
+use super::{START, TestIssuer, Wire, builder, eventually, leisurely, ring, wired};
 
 /// A clock whose wall clock is so many seconds ahead.
 #[derive(Debug)]
@@ -45,6 +48,13 @@ impl Place {
             hub: Hub::new(),
             issuer: TestIssuer::at(clock),
         }
+    }
+
+    /// A new place with its [`Place::sites`].
+    pub(crate) async fn with_sites<const N: usize>() -> (Self, [Site; N]) {
+        let place = Self::new();
+        let sites = place.sites().await;
+        (place, sites)
     }
 
     /// A node that is not in the cluster yet.
@@ -131,6 +141,25 @@ impl Place {
             })
         })
         .await;
+    }
+
+    /// Registers a member `old` that knows only these kinds of statements, and waits until `seen_by` has read its record.
+    pub(crate) async fn announce_old_member(&self, seen_by: &Site, version: &str, statement_kinds: Vec<u16>) {
+        let id = [9; 16];
+        let record = MemberRecord {
+            name: "old".into(),
+            address: String::new(),
+            version: version.into(),
+            wire_versions: vec![1],
+            statement_kinds,
+            sequence: 1,
+            gossip: String::new(),
+            view: Vec::new(),
+        };
+        let (sealer, context) = (Sealer::new(&ring(), "authmesh"), Context::new().name(&id));
+        let sealed = sealer.seal(Kind::Member, &context, [7; NONCE_BYTES], &wire::encode(&record));
+        self.cluster.announce(id.to_vec(), sealed).await.unwrap();
+        eventually("its record is read", || async { seen_by.sees("old").await.is_some() }).await;
     }
 
     /// Cuts the gossip link between two nodes, or restores it.

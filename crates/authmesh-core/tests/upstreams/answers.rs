@@ -7,13 +7,12 @@ use authmesh::ports::UpstreamFault;
 use authmesh::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedBy};
 use serde_json::json;
 
-use crate::support::{Lagging, START, accepted, pass, policy, refused};
-use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, answer, outcome, with};
+use crate::support::{Lagging, START, accepted, answer, outcome, pass, policy, refused};
+use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, with};
 
 #[tokio::test(start_paused = true)]
 async fn after_one_call_an_opaque_token_is_served_from_memory() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let how = |answer: &Answer| (answer.outcome, answer.level, answer.age);
     let first = answer(&mesh, "good").await;
     assert_eq!(how(&first), (Outcome::Verified, Level::Source, Duration::ZERO));
@@ -41,11 +40,8 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
 async fn an_answer_about_a_token_of_this_second_needs_no_leeway() {
     let world = World::new();
     let rules = with(|rules| rules.tokens.leeway = Duration::ZERO);
-    let mesh = world
-        .builder("a")
-        .clock(Arc::new(Lagging(Arc::clone(&world.clock) as _)))
-        .upstream(ISSUER, Arc::clone(&world.provider) as _, rules);
-    let mesh = mesh.start().await.unwrap();
+    let clock = Arc::new(Lagging(Arc::clone(&world.clock) as _));
+    let mesh = world.start(world.builder("a").clock(clock), rules).await;
     world.provider.says_active("new", json!({"iat": START, "nbf": START}));
     assert_eq!(outcome(&mesh, "new").await, "verified");
     assert_eq!(outcome(&mesh, "new").await, "hit");
@@ -146,8 +142,7 @@ async fn an_answer_never_counts_longer_than_the_provider_allows() {
 
 #[tokio::test(start_paused = true)]
 async fn max_age_limits_the_age_of_an_answer() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let (always, minute) = (mesh.verifier().max_age(Duration::ZERO), mesh.verifier().max_age(60 * S));
     for calls in 1..=5 {
         assert_eq!(always.answer("good").await.unwrap().outcome.as_str(), "verified");
@@ -172,8 +167,7 @@ async fn max_age_limits_the_age_of_an_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn inactive_is_remembered_briefly_and_never_as_success() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     for _ in 0..20 {
         assert_eq!(refused(&mesh, "ended").await, VerifyError::Inactive);
     }
@@ -192,8 +186,7 @@ async fn inactive_is_remembered_briefly_and_never_as_success() {
 
 #[tokio::test(start_paused = true)]
 async fn one_answer_serves_policies_with_different_rules() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let under = |rules: Rules| mesh.verifier_for(policy(ISSUER, rules.opaque(true))).unwrap();
     let mut strict = Rules::for_audiences(["api"]);
     strict.required_claims = vec!["tenant".into()];
@@ -211,8 +204,7 @@ async fn one_answer_serves_policies_with_different_rules() {
 
 #[tokio::test(start_paused = true)]
 async fn bad_answers_are_refused() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let missing = |claim: &str| VerifyError::MissingClaim(claim.into());
     for (n, (more, error)) in [
         (json!({"iss": "https://other.test"}), VerifyError::WrongIssuer),
@@ -279,8 +271,7 @@ async fn a_token_without_exp_gets_the_longest_lifetime() {
 /// An answer is stored under another name than the verdict of a signed token, and has to be dropped by that name.
 #[tokio::test(start_paused = true)]
 async fn invalidate_and_clear_ask_again() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (world, a, b) = World::with_two_nodes().await;
     let warm = async || {
         for mesh in [&a, &b] {
             mesh.verifier().verify("good").await.unwrap();
@@ -314,8 +305,7 @@ async fn a_call_goes_on_after_its_caller_has_left() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_is_not_repeated_for_its_caller() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     world.provider.says_of_all(Says::fails(UpstreamFault::Timeout));
     for calls in 1..=4 {
         assert_eq!(outcome(&mesh, "good").await, "could_not_ask");

@@ -56,8 +56,7 @@ async fn an_opaque_token_is_bound_on_every_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_binding_that_is_not_understood_is_refused() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     for (n, more) in [
         json!({"cnf": {}}),
         json!({"cnf": {"jwk": {"kty": "EC"}}}),
@@ -82,8 +81,7 @@ async fn a_binding_that_is_not_understood_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_provider_cannot_remove_the_tokens_own_binding() {
     use base64::Engine as _;
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let (holder, other) = (Holder::new(), Holder::new());
     let part = |value: serde_json::Value| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(value.to_string());
     let claims = json!({"iss": super::provider::ISSUER, "aud": "api", "cnf": holder.cnf()});

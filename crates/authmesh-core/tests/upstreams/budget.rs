@@ -5,13 +5,12 @@ use std::time::Duration;
 use authmesh::ports::UpstreamFault;
 use tokio::time::Instant;
 
-use crate::support::pass;
-use crate::upstreams::provider::{LIFETIME, S, Says, World, asking, outcome, outcome_of, with};
+use crate::support::{outcome, outcome_of, pass};
+use crate::upstreams::provider::{LIFETIME, S, Says, World, asking, with};
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     world.provider.blocks();
     let flood: Vec<_> = (0..1000)
         .map(|n| {

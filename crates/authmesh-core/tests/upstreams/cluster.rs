@@ -8,13 +8,12 @@ use authmesh::{Decision, Ended, Level, Outcome, Session, Subject, Token, VerifyE
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, eventually, is_revoked, pass, refused, soon, wired};
-use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, answer, asking, outcome, rules, with};
+use crate::support::{START, answer, eventually, is_revoked, outcome, pass, refused, soon, wired};
+use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, asking, rules, with};
 
 #[tokio::test(start_paused = true)]
 async fn one_call_serves_all_nodes_and_later_ones() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (world, a, b) = World::with_two_nodes().await;
     assert_eq!(outcome(&a, "good").await, "verified");
     pass(5 * S).await;
     for mesh in [b, world.node("restarted").await] {
@@ -51,8 +50,7 @@ async fn wait_for_one_call_that_takes(long: Duration) {
 
 #[tokio::test(start_paused = true)]
 async fn an_answer_from_l2_counts_from_the_original_call() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (world, a, b) = World::with_two_nodes().await;
     outcome(&a, "good").await;
     pass(200 * S).await;
     assert_eq!(outcome(&b, "good").await, "l2");
@@ -81,8 +79,7 @@ async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
     }
     let wire = wired(&world.cluster);
     let builder = world.builder("a").join(Arc::clone(&wire));
-    let builder = builder.upstream(ISSUER, Arc::clone(&world.provider) as _, rules());
-    let mesh = builder.start().await.unwrap();
+    let mesh = world.start(builder, rules()).await;
     wire.faults().all().hang();
     assert_eq!(outcome(&mesh, "first").await, "verified");
     let began = Instant::now();
@@ -129,8 +126,7 @@ async fn a_token_that_the_provider_has_ended_ends_everywhere() {
 
 #[tokio::test(start_paused = true)]
 async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (_, a, b) = World::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
         assert_eq!(mesh.preview(Subject::new(ISSUER, "alice")).await.unwrap(), 1);

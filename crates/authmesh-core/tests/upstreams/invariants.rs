@@ -7,8 +7,10 @@ use authmesh::ports::{Store as _, UpstreamFault};
 use authmesh::{AuthMesh, Fault, RevokeError, Subject, Token, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{TARGETS, accepted, eventually, is_revoked, namer, pass, refused, soon, wired};
-use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, asking, outcome, outcome_of, rules};
+use crate::support::{
+    TARGETS, accepted, eventually, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until, wired,
+};
+use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, asking, rules};
 
 /// Invariant 1 for each scope: from memory, in a new call, from L2, and as a stale answer.
 #[tokio::test(start_paused = true)]
@@ -32,7 +34,7 @@ async fn a_revoked_token_is_refused_from_every_level() {
         eventually("b has the revocation", || is_revoked(&b, "good")).await;
         revoked(&b).await;
         // L2 gives `c` the provider's answer and not a verdict, so `c` checks revocations itself.
-        eventually("c has the revocation", || async { c.stats().marks == 1 }).await;
+        until("c has the revocation", || c.stats().marks == 1).await;
         revoked(&c).await;
         pass(LIFETIME + S).await;
         world.provider.goes_down();
@@ -46,13 +48,12 @@ async fn a_revoked_token_is_refused_from_every_level() {
 /// Invariant 1: an answer that was asked for before the revocation does not restore the token.
 #[tokio::test(start_paused = true)]
 async fn a_call_from_before_a_revocation_restores_no_token() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (world, a, b) = World::with_two_nodes().await;
     world.provider.blocks();
     let asking = asking(&a, "good");
     world.provider.asked(1).await;
     b.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    eventually("a has the revocation", || async { a.stats().marks == 1 }).await;
+    until("a has the revocation", || a.stats().marks == 1).await;
     world.provider.opens();
     assert_eq!(soon("the caller", asking).await.unwrap(), "revoked");
     for mesh in [&a, &b] {
@@ -65,9 +66,8 @@ async fn a_call_from_before_a_revocation_restores_no_token() {
 async fn the_rule_for_blindness_covers_answers_of_a_provider() {
     let world = World::new();
     let wire = wired(&world.cluster);
-    let mesh = world.builder("a").join(Arc::clone(&wire));
-    let mesh = mesh.upstream(ISSUER, Arc::clone(&world.provider) as _, rules());
-    let mesh = mesh.start().await.unwrap();
+    let builder = world.builder("a").join(Arc::clone(&wire));
+    let mesh = world.start(builder, rules()).await;
     outcome(&mesh, "good").await;
     wire.faults().cut();
     pass(10 * S).await;
@@ -84,8 +84,7 @@ async fn the_rule_for_blindness_covers_answers_of_a_provider() {
 #[tokio::test(start_paused = true)]
 async fn an_answer_that_a_drop_overtakes_is_not_cached() {
     for whole in [false, true] {
-        let world = World::new();
-        let (a, b) = (world.node("a").await, world.node("b").await);
+        let (world, a, b) = World::with_two_nodes().await;
         world.provider.blocks();
         let asking = tokio::spawn({
             let a = a.clone();
@@ -98,7 +97,7 @@ async fn an_answer_that_a_drop_overtakes_is_not_cached() {
             b.verifier().invalidate("good").await.unwrap();
         }
         let applied = a.stats().counts.statements_applied;
-        eventually("a has applied it", || async {
+        until("a has applied it", || {
             applied > 0 || a.stats().counts.statements_applied > applied
         })
         .await;
@@ -120,8 +119,7 @@ async fn an_answer_that_a_drop_overtakes_is_not_cached() {
 /// has its answer.
 #[tokio::test(start_paused = true)]
 async fn a_caller_after_a_drop_does_not_join_an_earlier_call() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     world.provider.takes(5 * S);
     let early = asking(&mesh, "good");
     world.provider.asked(1).await;
@@ -139,9 +137,8 @@ async fn a_caller_after_a_drop_does_not_join_an_earlier_call() {
 #[tokio::test(start_paused = true)]
 async fn garbage_evicts_nothing_and_makes_no_statement() {
     let world = World::new();
-    let mesh = world.builder("a").verdict_bytes(256 << 10).entry_bytes(256 << 10);
-    let mesh = mesh.upstream(ISSUER, Arc::clone(&world.provider) as _, rules());
-    let mesh = mesh.start().await.unwrap();
+    let builder = world.builder("a").verdict_bytes(256 << 10).entry_bytes(256 << 10);
+    let mesh = world.start(builder, rules()).await;
     let good: Vec<String> = (0..50).map(|n| format!("good-{n}")).collect();
     for token in &good {
         world.provider.says_active(token, json!({}));
@@ -172,8 +169,7 @@ async fn garbage_evicts_nothing_and_makes_no_statement() {
 /// Invariant 8: L2 holds neither the token nor the answer in the clear, not even as the name of the entry.
 #[tokio::test(start_paused = true)]
 async fn the_store_reveals_no_token_and_no_claim() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let token = "a-token-that-stays-secret";
     world
         .provider
@@ -202,8 +198,7 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         UpstreamFault::Answer,
         UpstreamFault::Configuration,
     ] {
-        let world = World::new();
-        let (a, b) = (world.node("a").await, world.node("b").await);
+        let (world, a, b) = World::with_two_nodes().await;
         world.provider.says_of_all(Says::fails(fault));
         for _ in 0..3 {
             let error = refused(&a, "good").await;

@@ -8,10 +8,8 @@ use authmesh::{Decision, Fault, Level, Outcome, Status, Subject, VerifyError, Wh
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, TestIssuer, pass, refused};
-use crate::upstreams::provider::{
-    ISSUER, LIFETIME, Provider, S, Says, World, active, answer, asking, outcome, outcome_of, rules, shut, with,
-};
+use crate::support::{START, TestIssuer, answer, outcome, outcome_of, pass, refused};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Provider, S, Says, World, active, asking, rules, shut, with};
 
 const SOFT: Duration = Duration::from_millis(250);
 
@@ -38,8 +36,7 @@ async fn with_a_stale_answer_a_slow_provider_costs_250_ms() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_stale_answer_a_caller_waits_at_most_10_s() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     world.provider.takes(3 * S);
     let asked = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "verified");
@@ -186,8 +183,7 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_of_the_provider_is_respected() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let mut busy = UpstreamError::new(UpstreamFault::Answer, "429");
     busy.retry_after = Some(20 * S);
     world.provider.says_of_all(Says::Fails(busy));
@@ -230,8 +226,7 @@ async fn a_dead_provider_costs_other_issuers_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_answer_for_a_revoked_token_is_not_served() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (world, a, b) = World::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }
@@ -247,8 +242,7 @@ async fn a_stale_answer_for_a_revoked_token_is_not_served() {
 #[tokio::test(start_paused = true)]
 async fn no_stale_answer_for_an_invalidated_token() {
     for whole in [false, true] {
-        let world = World::new();
-        let (a, b) = (world.node("a").await, world.node("b").await);
+        let (world, a, b) = World::with_two_nodes().await;
         outcome(&a, "good").await;
         pass(LIFETIME + S).await;
         world.provider.goes_down();

@@ -7,12 +7,12 @@ use std::time::Duration;
 use authmesh::memory::{Cluster, Limits};
 use authmesh::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh::proto::follower::FollowerConfig;
-use authmesh::{Answer, AuthMesh, Builder, Rules, UpstreamRules, Verifier};
+use authmesh::{AuthMesh, Builder, Rules, UpstreamRules};
 use authmesh_testkit::{Faulty, Op, TestClock};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::support::{START, ring, sleepy};
+use crate::support::{START, outcome, ring, sleepy};
 
 pub(crate) const ISSUER: &str = "https://idp.test";
 pub(crate) const S: Duration = Duration::from_secs(1);
@@ -190,10 +190,23 @@ impl World {
         }
     }
 
-    /// Like [`World::new`], with a node that has the answer for `good` in memory.
-    pub(crate) async fn with_warm_node() -> (Self, AuthMesh) {
+    /// Like [`World::new`], with a node.
+    pub(crate) async fn with_node() -> (Self, AuthMesh) {
         let world = Self::new();
         let mesh = world.node("a").await;
+        (world, mesh)
+    }
+
+    /// Like [`World::new`], with two nodes.
+    pub(crate) async fn with_two_nodes() -> (Self, AuthMesh, AuthMesh) {
+        let (world, a) = Self::with_node().await;
+        let b = world.node("b").await;
+        (world, a, b)
+    }
+
+    /// Like [`World::new`], with a node that has the answer for `good` in memory.
+    pub(crate) async fn with_warm_node() -> (Self, AuthMesh) {
+        let (world, mesh) = Self::with_node().await;
         outcome(&mesh, "good").await;
         (world, mesh)
     }
@@ -212,7 +225,11 @@ impl World {
     }
 
     pub(crate) async fn node_with(&self, name: &str, rules: UpstreamRules) -> AuthMesh {
-        let builder = self.builder(name);
+        self.start(self.builder(name), rules).await
+    }
+
+    /// Adds the provider to a node, and starts it.
+    pub(crate) async fn start(&self, builder: Builder, rules: UpstreamRules) -> AuthMesh {
         let builder = builder.upstream(ISSUER, Arc::clone(&self.provider) as _, rules);
         builder.start().await.unwrap()
     }
@@ -231,22 +248,6 @@ pub(crate) fn with(change: impl FnOnce(&mut UpstreamRules)) -> UpstreamRules {
     let mut rules = rules();
     change(&mut rules);
     rules
-}
-
-pub(crate) async fn answer(mesh: &AuthMesh, token: &str) -> Answer {
-    mesh.verifier().answer(token).await.unwrap()
-}
-
-/// The outcome in one word.
-pub(crate) async fn outcome(mesh: &AuthMesh, token: &str) -> &'static str {
-    outcome_of(&mesh.verifier(), token).await
-}
-
-pub(crate) async fn outcome_of(verifier: &Verifier, token: &str) -> &'static str {
-    match verifier.answer(token).await {
-        Ok(answer) => answer.outcome.as_str(),
-        Err(error) => error.code(),
-    }
 }
 
 /// Gets the outcome in another task.

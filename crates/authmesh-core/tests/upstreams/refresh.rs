@@ -2,8 +2,8 @@
 
 use authmesh::ports::UpstreamFault;
 
-use crate::support::pass;
-use crate::upstreams::provider::{LIFETIME, S, Says, World, answer, outcome};
+use crate::support::{answer, outcome, pass};
+use crate::upstreams::provider::{LIFETIME, S, Says, World};
 
 /// One caller starts the refresh, and no caller waits for it.
 #[tokio::test(start_paused = true)]
@@ -58,8 +58,7 @@ async fn the_next_caller_repeats_a_failed_refresh() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refresh_that_finds_the_token_inactive_ends_it() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let (world, a, b) = World::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 
-use crate::support::{START, TestIssuer, refused};
-use crate::upstreams::provider::{ISSUER, Provider, Says, World, active, answer, outcome, rules, shut};
+use crate::support::{START, TestIssuer, answer, outcome, refused};
+use crate::upstreams::provider::{ISSUER, Provider, Says, World, active, rules, shut};
 
 /// A JWS as anyone with a key can make it.
 fn jws(clock: &Arc<authmesh_testkit::TestClock>, header: serde_json::Value, claims: serde_json::Value) -> String {
@@ -19,9 +19,8 @@ fn jws(clock: &Arc<authmesh_testkit::TestClock>, header: serde_json::Value, clai
 async fn a_jws_goes_only_to_the_provider_of_its_issuer() {
     let world = World::new();
     let signer = TestIssuer::at(Arc::clone(&world.clock) as _);
-    let mesh = world.builder("a").issuer(signer.url(), signer.source(), signer.rules());
-    let mesh = mesh.upstream(ISSUER, Arc::clone(&world.provider) as _, rules());
-    let mesh = mesh.start().await.unwrap();
+    let builder = world.builder("a").issuer(signer.url(), signer.source(), signer.rules());
+    let mesh = world.start(builder, rules()).await;
     let own = json!({"iss": ISSUER, "iat": START, "exp": START + 600});
     // The algorithm does not matter, since no signature is checked here.
     for alg in ["EdDSA", "HS256", "none"] {
@@ -56,8 +55,7 @@ async fn a_jws_goes_only_to_the_provider_of_its_issuer() {
 /// Both the token and the provider's answer have an `iat` and an `exp`.
 #[tokio::test(start_paused = true)]
 async fn of_two_times_the_stricter_one_counts() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let claims = json!({"iss": ISSUER, "iat": START - 50, "exp": START + 600, "sid": "of the token", "sub": "mallory", "tenant": 7});
     let token = jws(&world.clock, json!({}), claims);
     world.provider.says_active(&token, json!({"sid": null}));
@@ -73,8 +71,7 @@ async fn of_two_times_the_stricter_one_counts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_logout_token_is_refused_even_if_the_provider_agrees() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (world, mesh) = World::with_node().await;
     let logout = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
     for (header, events) in [(json!({"typ": "logout+jwt"}), json!(null)), (json!({}), logout)] {
         let claims = json!({"iss": ISSUER, "iat": START, "exp": START + 60, "events": events});

@@ -81,8 +81,7 @@ async fn a_policy_sends_opaque_tokens_to_one_issuer() {
 
 #[tokio::test(start_paused = true)]
 async fn the_sdks_own_namespaces_cannot_be_declared() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let (_, mesh) = World::with_node().await;
     for name in [
         "authmesh/upstream",
         "authmesh/verdict",
