@@ -52,7 +52,7 @@ async fn invalid_tokens_get_the_right_status() {
     let ask = async |headers: &[&[u8]]| raw::exchange(address, &raw::get("/verify", headers), TIMEOUT).await;
 
     let malformed: &[u16] = &[400, 401];
-    let oversized: &[u16] = &[400, 401, 413, 431];
+    let oversized: &'static [u16] = &[400, 401, 413, 431];
     let other_scheme: &[u16] = &[401];
     let not_base64 = [b"eyJhbGciOiJSUzI1NiJ9.".as_slice(), &vec![b'['; 12 * 1024]].concat();
     let basic = b"Authorization: Basic YWxpY2U6c2VjcmV0".to_vec();
@@ -100,16 +100,11 @@ async fn invalid_tokens_get_the_right_status() {
     for _ in 0..64 {
         clients.spawn(async move {
             let request = raw::get("/verify", &[&bearer(&vec![b'A'; MIB])]);
-            expect_refusal(
-                raw::exchange(address, &request, TIMEOUT).await,
-                &[400, 401, 413, 431],
-                "1 MiB of token",
-            );
+            let answer = raw::exchange(address, &request, TIMEOUT).await;
+            expect_refusal(answer, oversized, "1 MiB of token");
         });
     }
-    while let Some(client) = clients.join_next().await {
-        client.unwrap();
-    }
+    clients.join_all().await;
 
     assert!(cluster.process().is_alive(), "the process has ended");
     cluster.verify(0, &good).await.expect(200, "a valid token afterwards");

@@ -23,6 +23,8 @@ use authmesh_tests::upstream::Upstream;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::steps::wait_for_status;
+
 const CLIENT: &str = "billing";
 
 struct World {
@@ -123,10 +125,7 @@ async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
     assert_eq!(world.answers(&envoy, &valid).await, ["200", "200", "true"]);
     assert_eq!(world.revoke(&revoked).await, 200);
     assert_eq!(world.answers(&envoy, &revoked).await, ["401", "401", "false"]);
-    eventually("the token expires", async || {
-        world.node.verify(&expired).await.status == 401
-    })
-    .await;
+    wait_for_status(&world.node, &expired, 401, "the token expires").await;
     assert_eq!(world.answers(&envoy, &expired).await, ["401", "401", "false"]);
     for ended in [&revoked, &expired] {
         assert_eq!(world.revoke(ended).await, 200, "there is nothing left to revoke");
@@ -190,21 +189,10 @@ async fn openid_client_introspects_and_revokes() {
         let call = |action, secret, token: &str| openid_client(&world, action, style, secret, token);
         let token = idp.token(Order::scope("orders:read admin")).await;
         let active = call("introspect", &world.secret, &token);
-        assert_eq!(
-            [
-                &active["active"],
-                &active["sub"],
-                &active["scope"],
-                &active["client_id"]
-            ],
-            [
-                &json!(true),
-                &json!("alice"),
-                &json!("orders:read admin"),
-                &json!("alice")
-            ],
-            "{style}"
-        );
+        assert_eq!(active["active"], true, "{style}");
+        assert_eq!(active["sub"], "alice", "{style}");
+        assert_eq!(active["scope"], "orders:read admin", "{style}");
+        assert_eq!(active["client_id"], "alice", "{style}");
         let elsewhere = idp.token(Order::audience("billing-api")).await;
         assert_eq!(
             call("introspect", &world.secret, &elsewhere),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use authmesh_tests::client::{http, send};
 use authmesh_tests::dev::DevCluster;
 use authmesh_tests::forge;
 use serde_json::json;
@@ -57,10 +58,8 @@ async fn printed_commands_work_in_a_terminal_without_the_chosen_admin_token() {
         let status = step.expectation()[..3].parse().unwrap();
         step.answer.expect(status, &step.command);
     }
-    let stats = authmesh_tests::client::http().get(format!("{}/v1/stats", cluster.printed().nodes[0].admin));
-    authmesh_tests::client::send(stats.bearer_auth(chosen))
-        .await
-        .expect(200, "the chosen token");
+    let stats = http().get(format!("{}/v1/stats", cluster.printed().nodes[0].admin));
+    send(stats.bearer_auth(chosen)).await.expect(200, "the chosen token");
     assert!(!cluster.process().log().contains(chosen));
 }
 
@@ -74,24 +73,21 @@ async fn revocations_apply_to_all_nodes() {
             cluster.verify(node, &token).await.expect(200, "before");
         }
         let admin = format!("{}/v1/revocations", cluster.printed().nodes[origin].admin);
-        let request = authmesh_tests::client::http()
+        let request = http()
             .post(admin)
             .bearer_auth(cluster.printed().admin_credential())
             .json(&json!({ "subject": subject, "why": "end-to-end test" }));
-        authmesh_tests::client::send(request).await.expect(200, "a revocation");
+        send(request).await.expect(200, "a revocation");
         for node in 0..3 {
             let answer = cluster.verify(node, &token).await;
             answer.expect(401, &format!("revoked on node {origin}, verified on node {node}"));
         }
     }
     // The status page shows why.
-    let trail = authmesh_tests::client::http()
+    let trail = http()
         .get(format!("{}/v1/trail", cluster.printed().nodes[0].admin))
         .bearer_auth(cluster.printed().admin_credential());
-    let trail = authmesh_tests::client::send(trail)
-        .await
-        .expect(200, "the trail")
-        .json();
+    let trail = send(trail).await.expect(200, "the trail").json();
     let mut events = trail["events"].as_array().unwrap().iter();
     assert!(events.any(|event| event["kind"] == "refused"), "{trail}");
 }

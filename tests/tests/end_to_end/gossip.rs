@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_tests::authmesh::Authmesh;
+use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::dev::DevCluster;
 use authmesh_tests::eventually;
 use authmesh_tests::fleet::key_ring;
@@ -12,7 +12,8 @@ use authmesh_tests::redis_server::RedisServer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::redis::{REFUND, coherent, is_blind, is_not_ready, recovered, start, token, tokens};
+use super::redis::{REFUND, coherent, is_blind, is_not_ready, recovered, token, tokens};
+use super::steps::{assert_has, expect_exit};
 
 /// Time for a node to end by itself.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
@@ -20,46 +21,60 @@ const ENDS_WITHIN: Duration = Duration::from_secs(20);
 const FORGOTTEN: i32 = 3;
 
 /// Three nodes with reserved ports for gossip.
-struct World {
+pub(super) struct World {
     idp: Idp,
     redis: Option<RedisServer>,
     folder: TempDir,
-    ports: [Port; 3],
+    /// The last one is for the third node, if it returns at another address.
+    ports: [Port; 4],
 }
 
 impl World {
-    async fn new(redis: Option<RedisServer>) -> Self {
+    pub(super) async fn new(redis: Option<RedisServer>) -> Self {
         let world = Self {
             idp: Idp::start().await,
             redis,
             folder: tempfile::tempdir().unwrap(),
-            ports: [Port::reserve(), Port::reserve(), Port::reserve()],
+            ports: [Port::reserve(), Port::reserve(), Port::reserve(), Port::reserve()],
         };
         key_ring(world.folder.path());
         world
     }
 
-    /// Starts a node, which becomes ready when it has found the others.
     async fn node(&self, at: usize) -> Authmesh {
+        self.node_with(["a", "b", "c"][at], at, "").await
+    }
+
+    /// Starts a node, which becomes ready when it has found the others. `at` selects its address, and `cluster` has
+    /// further settings of that section.
+    pub(super) async fn node_with(&self, name: &str, at: usize, cluster: &str) -> Authmesh {
         let redis: Vec<String> = self.redis.iter().map(RedisServer::url).collect();
-        // The seeds include the address of the node itself, like those of a headless service.
-        let seeds: Vec<String> = self.ports.iter().map(|port| port.address().to_string()).collect();
-        let (seeds, expect) = match redis.is_empty() {
-            true => (format!("seeds = {seeds:?}\n"), "expect = 3\n"),
+        // Like a headless service, the seeds list the nodes that are there now, including this one.
+        let there = if at == 3 { [0, 1, 3] } else { [0, 1, 2] };
+        let seeds = there.map(|at: usize| self.ports[at].address().to_string());
+        let founding = match redis.is_empty() {
+            true => format!("seeds = {seeds:?}\nexpect = 3\n"),
             // With Redis, nodes find each other by their registration.
-            false => (String::new(), ""),
+            false => String::new(),
         };
-        let bind = self.ports[at].address();
-        let ring = self.folder.path().join("keyring");
-        let more = format!("\n[gossip]\nbind = \"{bind}\"\n{seeds}{expect}{REFUND}");
-        start(&self.idp, &redis, &ring, ["a", "b", "c"][at], &more, true).await
+        let (bind, ring) = (self.ports[at].address(), self.folder.path().join("keyring"));
+        let settings = NodeSettings {
+            node: name,
+            redis: &redis,
+            key_ring: ring.to_str().unwrap(),
+            cluster,
+            more: &format!("\n[gossip]\nbind = \"{bind}\"\n{founding}{REFUND}"),
+            unready: true,
+            ..NodeSettings::default()
+        };
+        Authmesh::start_with_settings(&self.idp.issuer(), settings).await
     }
 
     async fn nodes(&self) -> [Authmesh; 3] {
         tokio::join!(self.node(0), self.node(1), self.node(2)).into()
     }
 
-    async fn token(&self, client: &str) -> String {
+    pub(super) async fn token(&self, client: &str) -> String {
         token(&self.idp, client).await
     }
 }
@@ -111,19 +126,10 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
     joined(&[&a, &b, &c], &carol).await;
     coherent(&[&a, &b, &c], &alice).await;
 
-    let (code, output, error) = a.command(&[
-        "revoke",
-        "--subject",
-        "alice",
-        "--why",
-        "end to end",
-        "--confirm",
-        "all-live",
-        "--deadline",
-        "20s",
-    ]);
-    assert_eq!(code, 0, "{output}{error}");
-    assert!(output.contains("  acked by b, c\n"), "{output}");
+    let revoke = "revoke --subject alice --confirm all-live --deadline 20s --why end-to-end";
+    let arguments: Vec<&str> = revoke.split(' ').collect();
+    let output = expect_exit(&a, 0, &arguments);
+    assert_has(&output, &["  acked by b, c\n"]);
     for node in [&a, &b, &c] {
         node.verify(&alice).await.expect(401, "confirmed by all nodes");
     }
@@ -145,14 +151,11 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
     assert!(names(&receipt["missing"]).contains(&"c"), "{receipt}");
 
     // Live members cannot be forgotten by mistake.
-    let (code, output, error) = a.command(&["members", "forget", "b", "--yes"]);
-    assert_eq!(code, 1, "{output}{error}");
-    assert!(output.contains("b (") && output.contains("is live"), "{output}");
-    let (code, output, error) = a.command(&["members", "forget", "a", "--yes"]);
-    assert_eq!(code, 1, "{output}{error}");
+    let output = expect_exit(&a, 1, &["members", "forget", "b", "--yes"]);
+    assert_has(&output, &["b (", "is live"]);
+    expect_exit(&a, 1, &["members", "forget", "a", "--yes"]);
 
-    let (code, output, error) = a.command(&["members", "forget", "c", "--yes"]);
-    assert_eq!(code, 0, "{output}{error}");
+    let output = expect_exit(&a, 0, &["members", "forget", "c", "--yes"]);
     assert!(output.starts_with("removed: c ("), "{output}");
     recovered(&[&a, &b], &carol, &[&alice]).await;
     for node in [&a, &b] {
@@ -160,10 +163,14 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
             member(node, "c").await.is_null()
         })
         .await;
-        let (code, status, error) = node.command(&["status"]);
-        assert_eq!(code, 0, "{status}{error}");
-        assert!(status.contains("  lease    held through gossip\n"), "{status}");
-        assert!(status.contains("  view     1 other member, 1 reachable"), "{status}");
+        let status = expect_exit(node, 0, &["status"]);
+        assert_has(
+            &status,
+            &[
+                "  lease    held through gossip\n",
+                "  view     1 other member, 1 reachable",
+            ],
+        );
     }
 
     // After a restart with the same address and name, it joins as a new member.
@@ -188,8 +195,7 @@ async fn forgotten_processes_stop_with_an_explanation() {
 
     c.process().signal("STOP");
     eventually("c is considered dead", async || member(&a, "c").await["live"] == false).await;
-    let (code, output, error) = a.command(&["members", "forget", "c", "--yes"]);
-    assert_eq!(code, 0, "{output}{error}");
+    expect_exit(&a, 0, &["members", "forget", "c", "--yes"]);
     recovered(&[&a, &b], &carol, &[]).await;
 
     c.process().signal("CONT");
@@ -229,12 +235,8 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
         all
     })
     .await;
-    let (code, status, error) = b.command(&["status"]);
-    assert_eq!(code, 0, "{status}{error}");
-    assert!(
-        status.contains("  lease    held through gossip, last proof from Redis"),
-        "{status}"
-    );
+    let status = expect_exit(b, 0, &["status"]);
+    assert_has(&status, &["  lease    held through gossip, last proof from Redis"]);
 
     let receipt = a
         .revoke(&json!({ "subject": "bob", "wait_for": "all_live", "deadline_seconds": 20 }))
@@ -301,8 +303,5 @@ async fn gossip_without_redis_requires_expect() {
     std::fs::write(&file, text).unwrap();
     let (code, output) = super::redis::authmesh(&["config", "check", file.to_str().unwrap()]);
     assert_eq!(code, 1, "{output}");
-    assert!(
-        output.contains(":7: gossip.expect is missing: without Redis"),
-        "{output}"
-    );
+    assert_has(&output, &[":7: gossip.expect is missing: without Redis"]);
 }

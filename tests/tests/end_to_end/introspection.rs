@@ -8,6 +8,8 @@ use authmesh_tests::idp::{Failure, Idp, Order};
 use serde_json::json;
 use tempfile::TempDir;
 
+use super::steps::{assert_has, expect_exit, expect_outcome};
+
 /// Lifetime of cached responses, and its extension while the provider is unavailable.
 const LIFETIME: Duration = Duration::from_secs(3);
 const STALE_FOR: Duration = Duration::from_secs(4);
@@ -81,11 +83,7 @@ async fn introspection_is_cached_for_its_lifetime() {
     assert_eq!(first.header("x-auth-client"), "alice");
     assert_eq!(first.header("x-auth-issuer"), world.idp.issuer());
     assert_eq!(first.header("x-auth-scopes"), "orders:read");
-    let second = node.verify(&token).await;
-    assert_eq!(
-        second.expect(200, "the same token again").header("x-authmesh-outcome"),
-        "hit"
-    );
+    expect_outcome(node, &token, "hit").await;
     assert_eq!(world.idp.counters().await.introspection, 1);
 
     node.verify("unknown-token").await.expect(401, "garbage");
@@ -167,35 +165,22 @@ async fn commands_support_introspection() {
     std::fs::write(&file, format!("{token}\n\n{ended}\n")).unwrap();
     let (code, output, errors) = node.command(&["warm", "--tokens", file.to_str().unwrap()]);
     assert_eq!((code, errors.as_str()), (0, ""), "{output}");
-    assert!(output.contains("tokens   1 of 2 tokens accepted"), "{output}");
-    assert!(output.contains("rejected 1 inactive"), "{output}");
+    assert_has(&output, &["tokens   1 of 2 tokens accepted", "rejected 1 inactive"]);
     assert!(!output.contains(&token));
-    let warm = node.verify(&token).await;
-    assert_eq!(warm.expect(200, "warmed").header("x-authmesh-outcome"), "hit");
+    expect_outcome(node, &token, "hit").await;
 
     // Tokens without a result are neither accepted nor refused.
     std::fs::write(&file, world.token().await).unwrap();
     world.idp.fail(Failure::Error).await;
-    let (code, output, _) = node.command(&["warm", "--no-keys", "--tokens", file.to_str().unwrap()]);
-    assert_eq!(code, 1, "{output}");
-    assert!(
-        output.contains("tokens   0 of 1 token accepted") && output.contains("failed   1 could_not_ask"),
-        "{output}"
-    );
+    let output = expect_exit(node, 1, &["warm", "--no-keys", "--tokens", file.to_str().unwrap()]);
+    assert_has(&output, &["tokens   0 of 1 token accepted", "failed   1 could_not_ask"]);
     assert!(!output.contains("rejected"), "{output}");
     world.idp.fail(Failure::None).await;
 
-    let (code, output, _) = node.command(&["status"]);
-    assert_eq!(code, 0, "{output}");
-    assert!(
-        output.contains("issuer (remote validation)") && output.contains(&world.idp.issuer()),
-        "{output}"
-    );
+    let output = expect_exit(node, 0, &["status"]);
+    assert_has(&output, &["issuer (remote validation)", &world.idp.issuer()]);
     let (_, output, _) = node.command(&["doctor"]);
-    assert!(
-        output.contains("introspection works") && output.contains("token checks work"),
-        "{output}"
-    );
+    assert_has(&output, &["introspection works", "token checks work"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,12 +189,8 @@ async fn refused_client_credentials_are_reported() {
     let node = &world.node;
     let token = world.token().await;
     node.verify(&token).await.expect(503, "a wrong secret");
-    let (code, output, _) = node.command(&["doctor"]);
-    assert_eq!(code, 1, "{output}");
-    assert!(
-        output.contains("rejects the credentials of") && output.contains("carol"),
-        "{output}"
-    );
+    let output = expect_exit(node, 1, &["doctor"]);
+    assert_has(&output, &["rejects the credentials of", "carol"]);
     assert!(!output.contains("not-the-secret"), "{output}");
 
     // The node reads the file again after a rotation.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::end_to_end::redis::{REFUND, World, coherent, recovered, until};
 
 const PATH: &str = "/backchannel-logout";
+const STATEMENTS_MADE: &str = "authmesh_statements_total{direction=\"made\"";
 
 /// The session in the access tokens of a client.
 fn session(client: &str) -> String {
@@ -61,23 +62,14 @@ async fn logouts_apply_to_all_nodes() {
     b.verify(&bob).await.expect(200, "other users are not affected");
 
     // Replays to both nodes have no effect.
-    let before = (
-        revocations(&a).await,
-        metric(&a, "authmesh_statements_total{direction=\"made\"").await,
-    );
+    let before = (revocations(&a).await, metric(&a, STATEMENTS_MADE).await);
     for to in [&to_a, &to_b] {
         let again = post(to, &out.token).await;
         again.expect(200, "a replay");
         assert_eq!(again.header("cache-control"), "no-store");
     }
-    assert_eq!(
-        (
-            revocations(&a).await,
-            metric(&a, "authmesh_statements_total{direction=\"made\"").await
-        ),
-        before
-    );
-    assert_eq!(metric(&b, "authmesh_statements_total{direction=\"made\"").await, 0);
+    assert_eq!((revocations(&a).await, metric(&a, STATEMENTS_MADE).await), before);
+    assert_eq!(metric(&b, STATEMENTS_MADE).await, 0);
     assert_eq!(before.0["marks"][0]["by"], "back-channel logout");
     assert_eq!(before.0["marks"][0]["not_before"], claims["iat"]);
 
@@ -125,5 +117,5 @@ async fn logouts_get_503_until_the_cluster_confirms_them() {
     .await;
     until(&b, "/", &alice, 401, 500).await;
     recovered(&[&a, &b], &bob, &[&alice]).await;
-    assert_eq!(metric(&a, "authmesh_statements_total{direction=\"made\"").await, 1);
+    assert_eq!(metric(&a, STATEMENTS_MADE).await, 1);
 }

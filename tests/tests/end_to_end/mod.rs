@@ -29,4 +29,5 @@ mod round_trips;
 mod stalled_logs;
 mod state_directory;
 mod status_page;
+mod steps;
 mod token_records;

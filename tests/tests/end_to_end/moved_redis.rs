@@ -3,9 +3,9 @@
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::eventually;
 use authmesh_tests::redis_server::RedisServer;
-use serde_json::json;
 
 use super::redis::{REFUND, World, coherent, is_not_ready, recovered, revoke, until};
+use super::steps::revoke_subject;
 
 /// Starts a node that knows that the cluster is in operation.
 async fn later_node(world: &World, name: &str, redis: &RedisServer, more: &str) -> Authmesh {
@@ -45,7 +45,7 @@ async fn a_node_waits_at_a_redis_without_its_cluster() {
     reports_the_cause(&new).await;
     is_not_ready(&new, &carol, &alice).await;
     // What is revoked here starts no log either, and is not taken for the cluster's revocations after a restart.
-    let receipt = new.revoke(&json!({ "subject": "bob", "why": "end to end" })).await;
+    let receipt = revoke_subject(&new, "bob").await;
     assert_eq!(receipt["state"], "unconfirmed", "{receipt}");
     new.stop().await;
     let new = later_node(&world, "new", &other, &disk).await;

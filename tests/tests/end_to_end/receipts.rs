@@ -11,6 +11,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
+use super::steps::{revoke_subject, wait_for_status};
+
 /// `AUTHMESH_REVOCATIONS` sets another number.
 const REVOCATIONS: usize = 200;
 /// Users with opaque tokens, which a provider validates.
@@ -50,11 +52,6 @@ fn missing(receipt: &Value) -> Vec<&str> {
     missing.iter().map(|member| member["node"].as_str().unwrap()).collect()
 }
 
-async fn revoke(node: &Authmesh, subject: &str) -> Value {
-    node.revoke(&json!({ "subject": subject, "why": "end-to-end test" }))
-        .await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn no_node_accepts_a_token_after_its_receipt() {
     let (world, idp) = (World::start().await, IdpDouble::start().await);
@@ -62,7 +59,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
     let start = async |name| world.node(&idp.issuer(), name, "", "").await;
     let mut nodes = [start("a").await, start("b").await, start("c").await];
     eventually("the nodes know each other", async || {
-        missing(&revoke(&nodes[0], "nobody").await).is_empty()
+        missing(&revoke_subject(&nodes[0], "nobody").await).is_empty()
     })
     .await;
     for number in 0..count {
@@ -71,7 +68,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
         for node in &nodes {
             node.verify(&token).await.expect(200, "before");
         }
-        let receipt = revoke(&nodes[0], &user).await;
+        let receipt = revoke_subject(&nodes[0], &user).await;
         assert!(missing(&receipt).is_empty(), "{receipt}");
         for node in &nodes {
             node.verify(&token).await.expect(401, &user);
@@ -79,7 +76,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
     }
 
     nodes[2].process().signal("STOP");
-    let receipt = revoke(&nodes[0], "late").await;
+    let receipt = revoke_subject(&nodes[0], "late").await;
     nodes[2].process().signal("CONT");
     assert_eq!(missing(&receipt), ["c"], "{receipt}");
 }
@@ -107,7 +104,7 @@ async fn a_promised_revocation_is_made_after_its_node_was_killed() {
         missing(&first.revoke(&json!({ "jti": "none" })).await).is_empty()
     })
     .await;
-    let receipt = revoke(&first, "alice").await;
+    let receipt = revoke_subject(&first, "alice").await;
     first.process().kill();
 
     let again_at = receipt["provider"]["again_at"].as_u64().unwrap();
@@ -115,14 +112,8 @@ async fn a_promised_revocation_is_made_after_its_node_was_killed() {
     // This node starts later, and cannot call the provider.
     let second = world.node(&idp.issuer(), "b", "", "").await;
     let (refreshed, signed_in_again) = (issued_at(again_at), issued_at(again_at + 1));
-    eventually("a later token is accepted", async || {
-        second.verify(&signed_in_again).await.status == 200
-    })
-    .await;
-    eventually("the refreshed token is revoked", async || {
-        second.verify(&refreshed).await.status == 401
-    })
-    .await;
+    wait_for_status(&second, &signed_in_again, 200, "a later token is accepted").await;
+    wait_for_status(&second, &refreshed, 401, "the refreshed token is revoked").await;
     second.verify(&signed_in_again).await.expect(200, "a later token");
 }
 

@@ -1,17 +1,15 @@
 //! Tests rechecks on two nodes with a real Redis. The provider is a mock, because `oidc-provider` does not introspect
 //! JWTs. `cargo xtask providers` runs such scenarios against Keycloak.
 
-use std::io::Write as _;
-use std::process::Stdio;
-
-use authmesh_tests::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_tests::authmesh::{Authmesh, NodeSettings};
+use authmesh_tests::eventually;
 use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp_double::IdpDouble;
-use authmesh_tests::process::command;
 use authmesh_tests::redis_server::RedisServer;
-use authmesh_tests::{eventually, tools};
 use serde_json::json;
 use tempfile::TempDir;
+
+use super::steps::{assert_has, expect_outcome, wait_for_status};
 
 struct World {
     idp: IdpDouble,
@@ -67,14 +65,7 @@ impl World {
 
 /// The line of `token explain` with this label.
 fn explain(node: &Authmesh, token: &str, label: &str) -> String {
-    let mut explain = command(tools::authmesh_binary());
-    explain
-        .args(["token", "explain"])
-        .env("AUTHMESH_CONFIG", node.config_file())
-        .env("AUTHMESH_ADMIN_TOKEN", ADMIN_TOKEN);
-    let mut child = explain.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(token.as_bytes()).unwrap();
-    let output = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
+    let (_, output) = super::issuers::explain(node, &[], token);
     let line = output.lines().find(|line| line.trim_start().starts_with(label));
     line.unwrap_or_else(|| panic!("{output}")).to_owned()
 }
@@ -98,21 +89,17 @@ async fn disable_a_user(mode: &'static str) {
     }
     let (code, report, _) = a.command(&["doctor"]);
     assert!(code == 0 && report.contains(&format!("{mode} works")), "{report}");
-    assert!(report.contains("rechecks work"), "{report}");
+    assert_has(&report, &["rechecks work"]);
 
     world.idp.disable("leaver");
-    eventually("the user is rejected", async || a.verify(&leaver).await.status == 401).await;
+    wait_for_status(&a, &leaver, 401, "the user is rejected").await;
     assert!(explain(&a, &leaver, "recheck").contains("inactive"));
     world.idp.down().await;
     let started_later = world.node("c").await;
     drop(a);
     for node in [&b, &started_later] {
-        eventually("the user is rejected", async || {
-            node.verify(&leaver).await.status == 401
-        })
-        .await;
-        let answer = node.verify(&colleague).await;
-        assert_eq!((answer.status, answer.header("x-authmesh-outcome")), (200, "stale"));
+        wait_for_status(node, &leaver, 401, "the user is rejected").await;
+        expect_outcome(node, &colleague, "stale").await;
         node.verify_path("/payouts", &colleague)
             .await
             .expect(503, "a sensitive route");
@@ -120,10 +107,7 @@ async fn disable_a_user(mode: &'static str) {
 
     assert!(explain(&b, &colleague, "recheck").contains("overdue"));
     let status = b.command(&["status"]).1;
-    assert!(
-        status.contains("issuer (rechecks)") && status.contains("open"),
-        "{status}"
-    );
+    assert_has(&status, &["issuer (rechecks)", "open"]);
     let (code, report, _) = b.command(&["doctor"]);
     assert!(code != 0 && report.contains("signatures decide"), "{report}");
     let metrics = b.get("/metrics").await.body;

@@ -13,6 +13,8 @@ use authmesh_tests::tools;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::steps::{assert_has, expect_exit, log_line, revoke_subject, wait_for_status};
+
 /// A sensitive route. All other paths are ordinary.
 pub(crate) const REFUND: &str = "\n[[routes]]\npath = \"/refund\"\nsensitive = true\n";
 
@@ -67,10 +69,7 @@ async fn snapshots_preserve_revocations_without_redis() {
     assert_eq!(receipt["state"], "committed", "{receipt}");
     for node in &mut nodes {
         // The other mark is the lifetime that the cluster guarantees.
-        eventually("the node saves the revocation", async || {
-            node.process().log().contains("wrote the revocation snapshot marks=2")
-        })
-        .await;
+        log_line(node, "wrote the revocation snapshot marks=2").await;
     }
     // Kill the nodes.
     drop(nodes);
@@ -80,10 +79,7 @@ async fn snapshots_preserve_revocations_without_redis() {
     assert_eq!(again.verify(&token).await.status, 401);
     // Redis receives it again, for nodes without a snapshot.
     let new = world.node("d", false).await;
-    eventually("the revocation is in Redis again", async || {
-        new.verify(&token).await.status == 401
-    })
-    .await;
+    wait_for_status(&new, &token, 401, "the revocation is in Redis again").await;
 }
 
 pub(crate) async fn node(idp: &Idp, redis: &[String], ring: &Path, name: &str, unready: bool) -> Authmesh {
@@ -91,7 +87,7 @@ pub(crate) async fn node(idp: &Idp, redis: &[String], ring: &Path, name: &str, u
 }
 
 /// Starts a node of a cluster with further sections of the configuration.
-pub(crate) async fn start(idp: &Idp, redis: &[String], ring: &Path, node: &str, more: &str, unready: bool) -> Authmesh {
+async fn start(idp: &Idp, redis: &[String], ring: &Path, node: &str, more: &str, unready: bool) -> Authmesh {
     let shared = NodeSettings {
         node,
         redis,
@@ -144,7 +140,7 @@ pub(crate) async fn coherent(nodes: &[&Authmesh], token: &str) {
 }
 
 pub(crate) async fn revoke(node: &Authmesh, subject: &str) {
-    let receipt = node.revoke(&json!({ "subject": subject, "why": "end to end" })).await;
+    let receipt = revoke_subject(node, subject).await;
     assert_eq!(receipt["state"], "committed", "{receipt}");
 }
 
@@ -200,8 +196,7 @@ pub(crate) async fn is_blind(node: &Authmesh, good: &str, revoked: &str) {
     let ordinary = node.verify(good).await;
     ordinary.expect(200, "an ordinary route of a blind node");
     assert_eq!(ordinary.header("x-authmesh-outcome"), "blind", "{ordinary:?}");
-    let (code, status, output) = node.command(&["status"]);
-    assert_eq!(code, 1, "{status}{output}");
+    expect_exit(node, 1, &["status"]);
 }
 
 /// Checks that a node that has never been coherent refuses all requests.
@@ -246,7 +241,7 @@ async fn nodes_recover_after_redis_was_suspended() {
     let late = world.node("late", true).await;
     is_not_ready(&late, carol, alice).await;
     // During the outage, a revocation only applies to this node. The others learn about it when Redis recovers.
-    let receipt = a.revoke(&json!({ "subject": "bob", "why": "end to end" })).await;
+    let receipt = revoke_subject(&a, "bob").await;
     assert_eq!(receipt["state"], "unconfirmed", "{receipt}");
     a.verify(bob).await.expect(401, "immediately on this node");
 
@@ -298,10 +293,7 @@ async fn keys_can_be_rotated_without_a_restart() {
     let good = std::fs::read(ring).unwrap();
     std::fs::write(ring, "naming = 1").unwrap();
     a.process().signal("HUP");
-    eventually("the node reports the invalid file", async || {
-        a.process().log().contains("Keeping the current key ring")
-    })
-    .await;
+    log_line(&mut a, "Keeping the current key ring").await;
     std::fs::write(ring, good).unwrap();
 
     let (code, output) = authmesh(&["keyring", "generate", "--add", ring]);
@@ -309,10 +301,7 @@ async fn keys_can_be_rotated_without_a_restart() {
     let new = ids()[0].clone();
     assert_ne!(new, old);
     a.process().signal("HUP");
-    eventually("the node uses the new key ring", async || {
-        a.process().log().contains("the key ring was reloaded")
-    })
-    .await;
+    log_line(&mut a, "the key ring was reloaded").await;
     // The other node notices the change by itself after a few seconds.
     revoke(&a, "bob").await;
     for node in [&a, &b] {
@@ -321,8 +310,7 @@ async fn keys_can_be_rotated_without_a_restart() {
         until(node, "/refund", &carol, 200, 401).await;
     }
     eventually("nothing needs the old key", async || {
-        let (code, status, output) = a.command(&["keyring", "status"]);
-        assert_eq!(code, 0, "{status}{output}");
+        let status = expect_exit(&a, 0, &["keyring", "status"]);
         let row = |id: &str| -> Vec<String> {
             let row = status.lines().find(|line| line.starts_with(id)).unwrap();
             row.split_whitespace().map(str::to_owned).collect()
@@ -341,18 +329,10 @@ async fn doctor_finds_problems_with_redis() {
     let mut world = World::new(&["--maxmemory-policy", "allkeys-lru"]).await;
     // The node also refuses this Redis, so it does not become ready.
     let mut node = world.node("a", true).await;
-    let (code, output, _) = node.command(&["doctor"]);
-    assert_eq!(code, 1, "{output}");
-    assert!(
-        output.contains(
-            "FAIL  maxmemory-policy allkeys-lru may evict revocations.   Set it to volatile-lru or noeviction."
-        ),
-        "{output}"
-    );
-    eventually("the node logs the reason", async || {
-        node.process().log().contains("maxmemory-policy allkeys-lru")
-    })
-    .await;
+    let output = expect_exit(&node, 1, &["doctor"]);
+    let finding = "FAIL  maxmemory-policy allkeys-lru may evict revocations.   Set it to volatile-lru or noeviction.";
+    assert_has(&output, &[finding]);
+    log_line(&mut node, "maxmemory-policy allkeys-lru").await;
     assert_eq!(node.get("/readyz").await.status, 503);
 
     world.redis.cli(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
@@ -360,8 +340,7 @@ async fn doctor_finds_problems_with_redis() {
         node.get("/readyz").await.status == 200
     })
     .await;
-    let (code, output, _) = node.command(&["doctor"]);
-    assert_eq!(code, 0, "{output}");
+    let output = expect_exit(&node, 0, &["doctor"]);
     assert!(output.starts_with("warn  ") || output.starts_with("ok    "), "{output}");
     for part in [
         "ok    key ring ",
@@ -380,13 +359,8 @@ async fn doctor_finds_problems_with_redis() {
     let (code, json, _) = node.command(&["doctor", "--json"]);
     let report: Value = serde_json::from_str(&json).unwrap_or_else(|error| panic!("{error}: {json}"));
     assert_eq!((code, report["result"].as_str()), (0, Some("ok")), "{report}");
-    assert!(
-        report["checks"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .all(|check| check["level"] != "fail")
-    );
+    let checks = report["checks"].as_array().unwrap();
+    assert!(checks.iter().all(|check| check["level"] != "fail"));
 
     // Use a different key ring than the other nodes.
     let alice = world.token("alice").await;
@@ -395,14 +369,12 @@ async fn doctor_finds_problems_with_redis() {
     let ring = world.ring();
     std::fs::remove_file(&ring).unwrap();
     authmesh(&["keyring", "generate", ring.to_str().unwrap()]);
-    let (code, output, _) = node.command(&["doctor"]);
-    assert_eq!(code, 1, "{output}");
-    assert!(output.contains("with a key that is not in the key ring"), "{output}");
+    let output = expect_exit(&node, 1, &["doctor"]);
+    assert_has(&output, &["with a key that is not in the key ring"]);
 
     world.redis.kill();
     world.idp.stop();
-    let (code, output, _) = node.command(&["doctor"]);
-    assert_eq!(code, 1, "{output}");
+    let output = expect_exit(&node, 1, &["doctor"]);
     // What the node itself says depends on when it has noticed.
     let failed = output.lines().filter(|line| line.starts_with("FAIL"));
     let from_here = failed.filter(|line| !line.to_lowercase().contains("the node "));
@@ -428,8 +400,5 @@ async fn development_mode_supports_redis() {
     drop(redis);
     let (code, output) = authmesh(&["serve", "--dev", "--port-base", "0", "--redis", &url]);
     assert_eq!(code, 2, "{output}");
-    assert!(
-        output.contains("cannot be reached") && output.contains("redis-server --port"),
-        "{output}"
-    );
+    assert_has(&output, &["cannot be reached", "redis-server --port"]);
 }

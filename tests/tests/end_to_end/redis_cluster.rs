@@ -8,9 +8,9 @@ use authmesh_tests::gateway::{Gateway, Kind};
 use authmesh_tests::idp::Idp;
 use authmesh_tests::redis_cluster::RedisCluster;
 use authmesh_tests::upstream::Upstream;
-use serde_json::json;
 
 use crate::end_to_end::redis::{coherent, is_blind, is_not_ready, node, recovered, revoke, token, tokens, until};
+use crate::end_to_end::steps::{assert_has, expect_exit, revoke_subject};
 
 /// Nodes must behave like with a single server, even if a primary fails.
 #[tokio::test(flavor = "multi_thread")]
@@ -31,15 +31,15 @@ async fn nodes_survive_the_failure_of_a_primary() {
     until(&b, "/", &alice, 401, 503).await;
     coherent(&[&a, &b], &carol).await;
 
-    let (code, output, _) = a.command(&["doctor"]);
-    assert_eq!(code, 0, "{output}");
-    assert!(output.contains(", cluster, 3 primaries, 3 replicas\n"), "{output}");
-    assert!(
-        output.contains("everything in Redis is encrypted with keys of the key ring"),
-        "{output}"
+    let output = expect_exit(&a, 0, &["doctor"]);
+    assert_has(
+        &output,
+        &[
+            ", cluster, 3 primaries, 3 replicas\n",
+            "everything in Redis is encrypted with keys of the key ring",
+        ],
     );
-    let (code, output, _) = b.command(&["doctor"]);
-    assert_eq!(code, 0, "{output}");
+    expect_exit(&b, 0, &["doctor"]);
 
     let primary = cluster.primaries().await[0];
     cluster.kill(primary);
@@ -49,16 +49,11 @@ async fn nodes_survive_the_failure_of_a_primary() {
     let late = node(&idp, &urls, &ring, "late", false).await;
     recovered(&[&late], &carol, &[&alice, &bob]).await;
     // The doctor reports the failed server, but succeeds.
-    let (code, output, _) = a.command(&["doctor"]);
-    assert_eq!(code, 0, "{output}");
+    let output = expect_exit(&a, 0, &["doctor"]);
     let dead = format!("127.0.0.1:{}", cluster.port(primary));
-    assert!(
-        output
-            .lines()
-            .any(|line| line.starts_with("warn") && line.contains(&dead)),
-        "{output}"
-    );
-    assert!(output.contains("this primary has no replica"), "{output}");
+    let warns_of_it = |line: &str| line.starts_with("warn") && line.contains(&dead);
+    assert!(output.lines().any(warns_of_it), "{output}");
+    assert_has(&output, &["this primary has no replica"]);
 }
 
 /// nginx with a node and a service.
@@ -144,7 +139,7 @@ async fn clients_of_nginx_during_an_outage_of_redis() {
 
 /// Revokes a subject. During a failover, the receipt may arrive before the commit.
 async fn revoke_during_failover(node: &Authmesh, subject: &str) {
-    let receipt = node.revoke(&json!({ "subject": subject, "why": "end to end" })).await;
+    let receipt = revoke_subject(node, subject).await;
     let state = receipt["state"].as_str().unwrap_or_default();
     assert!(["committed", "unconfirmed"].contains(&state), "{receipt}");
 }

@@ -2,67 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_tests::authmesh::{Authmesh, NodeSettings};
+use authmesh_tests::authmesh::Authmesh;
 use authmesh_tests::eventually;
-use authmesh_tests::fleet::key_ring;
-use authmesh_tests::idp::Idp;
-use authmesh_tests::ports::Port;
 use authmesh_tests::redis_server::RedisServer;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::redis::{REFUND, coherent, token};
+use super::gossip::World;
+use super::redis::coherent;
 
 /// Time for the nodes to replace the former process. With Redis, they would drop it by themselves after 38 s.
 const REPLACED_WITHIN: Duration = Duration::from_secs(30);
-
-struct Cluster {
-    idp: Idp,
-    redis: Option<RedisServer>,
-    folder: TempDir,
-    /// Addresses of gossip. The last one is that of the node that returns.
-    ports: [Port; 4],
-}
-
-impl Cluster {
-    async fn new(redis: Option<RedisServer>) -> Self {
-        let cluster = Self {
-            idp: Idp::start().await,
-            redis,
-            folder: tempfile::tempdir().unwrap(),
-            ports: [Port::reserve(), Port::reserve(), Port::reserve(), Port::reserve()],
-        };
-        key_ring(cluster.folder.path());
-        cluster
-    }
-
-    /// Starts a node as a pod of a StatefulSet. `at` is its address.
-    async fn pod(&self, name: &str, at: usize) -> Authmesh {
-        let redis: Vec<String> = self.redis.iter().map(RedisServer::url).collect();
-        // A headless service lists the pods that are there now.
-        let there = if at == 3 { [0, 1, 3] } else { [0, 1, 2] };
-        let seeds = there.map(|at: usize| self.ports[at].address().to_string());
-        let founding = match redis.is_empty() {
-            true => format!("seeds = {seeds:?}\nexpect = 3\n"),
-            false => String::new(),
-        };
-        let more = format!(
-            "\n[gossip]\nbind = \"{}\"\n{founding}{REFUND}",
-            self.ports[at].address()
-        );
-        let ring = self.folder.path().join("keyring");
-        let shared = NodeSettings {
-            node: name,
-            redis: &redis,
-            key_ring: ring.to_str().unwrap(),
-            cluster: "unique_names = true\n",
-            more: &more,
-            unready: true,
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&self.idp.issuer(), shared).await
-    }
-}
 
 async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     let list = node.admin_json("/v1/members").await;
@@ -73,16 +22,18 @@ async fn members(node: &Authmesh) -> Vec<(String, bool)> {
 
 /// Ordinary requests are answered from the first 200 of `/readyz` on, also while the others still wait for the former process.
 async fn a_pod_returns(redis: Option<RedisServer>) {
-    let cluster = Cluster::new(redis).await;
-    let (alice, carol) = (token(&cluster.idp, "alice").await, token(&cluster.idp, "carol").await);
-    let (a, b, mut c) = tokio::join!(cluster.pod("a", 0), cluster.pod("b", 1), cluster.pod("c", 2));
+    let world = World::new(redis).await;
+    // Starts a node as a pod of a StatefulSet.
+    let pod = async |name: &str, at: usize| world.node_with(name, at, "unique_names = true\n").await;
+    let (alice, carol) = (world.token("alice").await, world.token("carol").await);
+    let (a, b, mut c) = tokio::join!(pod("a", 0), pod("b", 1), pod("c", 2));
     coherent(&[&a, &b, &c], &carol).await;
     let receipt = a.revoke(&json!({ "subject": "alice", "wait_for": "all_live" })).await;
     assert_eq!(receipt["state"], "committed", "{receipt}");
 
     c.process().kill();
     let killed = Instant::now();
-    let again = cluster.pod("c", 3).await;
+    let again = pod("c", 3).await;
     let nodes = [&a, &b, &again];
     let mut is_ready = [true, true, false];
     loop {

@@ -8,6 +8,8 @@ use authmesh_tests::stack::Stack;
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use super::steps::{expect_outcome, revoke_subject};
+
 #[tokio::test(flavor = "multi_thread")]
 async fn revoked_subjects_are_refused_immediately() {
     let stack = Stack::start().await;
@@ -25,10 +27,7 @@ async fn revoked_subjects_are_refused_immediately() {
         stack.get(&bob).await.expect(200, "bob, before");
     }
 
-    let receipt = stack
-        .authmesh
-        .revoke(&json!({ "subject": "alice", "why": "end-to-end test" }))
-        .await;
+    let receipt = revoke_subject(&stack.authmesh, "alice").await;
     let refused = stack.get(&alice).await;
     refused.expect(401, "alice, immediately after the revocation");
     assert!(
@@ -68,17 +67,17 @@ async fn revoked_subjects_are_refused_immediately() {
 async fn revocations_only_affect_their_scope() {
     let idp = Idp::start().await;
     let bob = idp.token(Order::client("bob")).await;
-    let claim = |token: &str, name: &str| forge::claims(token)[name].clone();
-    type Scope = fn(&str, &dyn Fn(&str, &str) -> Value) -> Value;
+    // Gets a token and its claims.
+    type Scope = fn(&str, &Value) -> Value;
     let scopes: [(&str, Scope); 5] = [
         ("token", |token, _| json!({ "token": token })),
-        ("jti", |token, claim| json!({ "jti": claim(token, "jti") })),
-        ("session", |token, claim| json!({ "session": claim(token, "sid") })),
-        ("client", |token, claim| {
-            let client = claim(token, "client_id");
-            json!({ "client": client, "confirm": client })
-        }),
-        ("subject", |token, claim| json!({ "subject": claim(token, "sub") })),
+        ("jti", |_, claims| json!({ "jti": claims["jti"] })),
+        ("session", |_, claims| json!({ "session": claims["sid"] })),
+        (
+            "client",
+            |_, claims| json!({ "client": claims["client_id"], "confirm": claims["client_id"] }),
+        ),
+        ("subject", |_, claims| json!({ "subject": claims["sub"] })),
     ];
     for (name, scope) in scopes {
         // Use a new node for each scope, because previous revocations would hide an error.
@@ -86,7 +85,7 @@ async fn revocations_only_affect_their_scope() {
         let alice = idp.token(Order::default()).await;
         authmesh.verify(&alice).await.expect(200, name);
         authmesh.verify(&bob).await.expect(200, name);
-        let mut revocation = scope(&alice, &claim);
+        let mut revocation = scope(&alice, &forge::claims(&alice));
         revocation["why"] = "end-to-end test".into();
         revocation["of_issuer"] = idp.issuer().into();
         authmesh.revoke(&revocation).await;
@@ -136,7 +135,7 @@ async fn admin_api_requires_its_credential() {
     }
     authmesh.verify(&token).await.expect(200, "nothing was revoked");
     for path in ["/v1/stats", "/v1/health", "/v1/members", "/openapi.json"] {
-        authmesh.admin(Method::GET, path, None).await.expect(200, path).json();
+        authmesh.admin_json(path).await;
     }
     let public = authmesh.get("/v1/stats").await;
     assert_eq!(
@@ -153,22 +152,13 @@ async fn clearing_the_cache_keeps_revocations() {
     let bob = idp.token(Order::client("bob")).await;
     authmesh.verify(&alice).await.expect(200, "before");
     authmesh.verify(&bob).await.expect(200, "before");
-    assert_eq!(authmesh.verify(&bob).await.header("x-authmesh-outcome"), "hit");
-    authmesh
-        .revoke(&json!({ "subject": "alice", "why": "end-to-end test" }))
-        .await;
+    expect_outcome(&authmesh, &bob, "hit").await;
+    revoke_subject(&authmesh, "alice").await;
 
     let cleared = authmesh
         .admin(Method::POST, "/v1/clear", Some(&json!({ "why": "end-to-end test" })))
         .await;
     assert!((200..300).contains(&cleared.status), "{cleared:?}");
-    assert_eq!(
-        authmesh
-            .verify(&bob)
-            .await
-            .expect(200, "bob")
-            .header("x-authmesh-outcome"),
-        "verified"
-    );
+    expect_outcome(&authmesh, &bob, "verified").await;
     authmesh.verify(&alice).await.expect(401, "revocations must remain");
 }

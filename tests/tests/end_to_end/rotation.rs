@@ -85,11 +85,9 @@ impl Load {
         );
     }
 
-    async fn stop(mut self) {
+    async fn stop(self) {
         self.shared.stop.store(true, Ordering::SeqCst);
-        while let Some(caller) = self.callers.join_next().await {
-            caller.unwrap();
-        }
+        self.callers.join_all().await;
         let failures = self.shared.failures.lock().unwrap();
         assert!(
             failures.is_empty(),

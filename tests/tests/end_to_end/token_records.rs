@@ -47,6 +47,10 @@ impl Node {
     async fn post(&self, key: &str, path: &str, body: Value) -> Answer {
         self.call(key, Method::POST, path, &body).await
     }
+
+    async fn create(&self, key: &str, order: Value) -> Value {
+        self.post(key, "/v1/tokens", order).await.expect(201, "a token").json()
+    }
 }
 
 struct World {
@@ -121,11 +125,7 @@ async fn services_use_token_records_over_http() {
 
     // An API key works on every node, and on none after its end.
     let order = json!({ "kind": "api-key", "owner": "alice", "scopes": ["read"] });
-    let made = a
-        .post(service, "/v1/tokens", order.clone())
-        .await
-        .expect(201, "a key")
-        .json();
+    let made = a.create(service, order).await;
     let (id, key) = (made["id"].as_str().unwrap(), made["value"].as_str().unwrap());
     for _ in 0..2 {
         let verified = b.authmesh.verify(key).await;
@@ -141,7 +141,7 @@ async fn services_use_token_records_over_http() {
 
     // A link is used once.
     let order = json!({ "kind": "link", "purpose": "reset", "owner": "alice", "ends": "session" });
-    let link = a.post(service, "/v1/tokens", order).await.expect(201, "a link").json();
+    let link = a.create(service, order).await;
     let link = json!({ "purpose": "reset", "token": link["value"] });
     b.post(service, "/v1/tokens/peek", link.clone())
         .await
@@ -155,11 +155,7 @@ async fn services_use_token_records_over_http() {
     // A session, whose access token everyone can verify.
     let access = json!({ "audience": "orders-api", "claims": { "role": "admin" } });
     let order = json!({ "kind": "session", "owner": "alice", "access": access });
-    let session = a
-        .post(service, "/v1/tokens", order)
-        .await
-        .expect(201, "a session")
-        .json();
+    let session = a.create(service, order).await;
     let refresh = json!({ "token": session["value"], "access": access });
     let next = b.post(service, "/v1/tokens/refresh", refresh).await;
     let next = next.expect(200, "a refresh").json();
@@ -178,12 +174,8 @@ async fn services_use_token_records_over_http() {
     assert_eq!(claims["sub"], "robot");
 
     // What is not a key is refused without a word about users.
-    let other = a.post(
-        service,
-        "/v1/tokens",
-        json!({ "kind": "api-key", "owner": "🧑\u{200d}🚀 '; --" }),
-    );
-    let made = other.await.expect(201, "any owner").json();
+    let order = json!({ "kind": "api-key", "owner": "🧑\u{200d}🚀 '; --" });
+    let made = a.create(service, order).await;
     let (id, other) = (made["id"].as_str().unwrap(), made["value"].as_str().unwrap());
     let cut = &other[..other.len() - 1];
     let wrong = format!("{cut}{}", if other.ends_with('0') { '1' } else { '0' });

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use self::faults::{BrokenRedis, Certificate, Fault, documented_rules};
 use super::redis::{REFUND, authmesh, coherent, until};
+use super::steps::{log_line, revoke_subject};
 
 const PARALLEL_CASES: usize = 6;
 const ALL_SLOTS: Fault = Fault::Cluster(Some(16_383));
@@ -250,7 +251,7 @@ impl Cluster<'_> {
         let (mut a, b) = tokio::join!(self.start_node("a"), self.start_node("b"));
         let (alice, bob) = (self.idp.token("alice"), self.idp.token("bob"));
         coherent(&[&a, &b], &alice).await;
-        a.revoke(&json!({ "subject": "alice", "why": "end to end" })).await;
+        revoke_subject(&a, "alice").await;
         until(&b, "/", &alice, 401, 403).await;
         coherent(&[&a, &b], &bob).await;
         assert_no_debug_output(&a.process().log());
@@ -261,10 +262,7 @@ impl Cluster<'_> {
         // A coherent node learns of a rejection only when it commits.
         let revocation = json!({ "subject": "alice", "why": "end to end" });
         node.admin(Method::POST, "/v1/revocations", Some(&revocation)).await;
-        eventually(&format!("the log has {cause}"), async || {
-            node.process().log().contains(cause)
-        })
-        .await;
+        log_line(&mut node, cause).await;
         eventually(&format!("`status` has {cause}"), async || {
             let (code, output, _) = node.command(&["status"]);
             let mut errors = output.lines().filter(|line| line.trim_start().starts_with("error"));
@@ -297,7 +295,7 @@ async fn rejected_commits_are_reported_until_redis_accepts_them() {
     };
 
     redis.server.cli(&["ACL", "SETUSER", "authmesh", "-xadd"]);
-    let receipt = a.revoke(&json!({ "subject": "alice", "why": "end to end" })).await;
+    let receipt = revoke_subject(&a, "alice").await;
     assert_eq!(receipt["state"], "unconfirmed", "{receipt}");
     eventually("the alert's metric rises", async || failing_seconds(&a).await > 0).await;
     eventually("the node is degraded, and logs why", async || {

@@ -10,7 +10,9 @@ use std::process::Stdio;
 use authmesh_tests::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::process::command;
-use authmesh_tests::{eventually, tools};
+use authmesh_tests::tools;
+
+use super::steps::{assert_has, log_line};
 
 const KEYCLOAK: &str = "https://sso.example.com/realms/acme";
 /// Settings of an issuer that uses introspection. [`start`] supplies the secret.
@@ -63,25 +65,6 @@ fn run(node: &Authmesh, arguments: &[&str], stdin: &str) -> (i32, String) {
     (output.status.code().unwrap(), text)
 }
 
-fn explain(node: &Authmesh, options: &[&str], token: &str) -> (i32, String) {
+pub(super) fn explain(node: &Authmesh, options: &[&str], token: &str) -> (i32, String) {
     run(node, &[&["token", "explain"], options].concat(), token)
-}
-
-/// Waits for the first log line that contains `text`.
-async fn log_line(node: &mut Authmesh, text: &str) -> String {
-    let mut line = None;
-    eventually(text, async || {
-        let log = node.process().log();
-        line = log.lines().find(|line| line.contains(text)).map(str::to_owned);
-        line.is_some()
-    })
-    .await;
-    line.unwrap()
-}
-
-#[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "{part:?} is missing in:\n{text}");
-    }
 }

@@ -1,8 +1,7 @@
 //! A refresh signs an access token like the previous one.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde_json::{Value, json};
+use authmesh_tests::forge;
+use serde_json::json;
 
 use super::{Records, text};
 
@@ -30,8 +29,7 @@ async fn a_refresh_keeps_the_values_that_it_omits() {
             .json();
         let token = text(&session["access_token"]);
         records.node.verify(token).await.expect(200, "the access token");
-        let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap();
-        let claims: Value = serde_json::from_slice(&payload).unwrap();
+        let claims = forge::claims(token);
         assert_eq!(
             (claims["role"].as_str(), &session["expires_in"]),
             (role, &json!(900)),
