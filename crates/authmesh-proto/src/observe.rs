@@ -299,27 +299,15 @@ mod tests {
         );
         assert_eq!(decode_with(|q| q.buckets = vec![(64, 0)]), Err(WireError::Malformed));
         assert_eq!(decode_with(|q| q.buckets = vec![(0, 32)]), Err(WireError::Malformed));
-        let name = EntryName([0; 32]);
-        assert!(
-            Question::decode(
-                &Question {
-                    entries: vec![name; MAX_ENTRIES],
-                    ..Question::default()
-                }
-                .encode()
-            )
-            .is_ok()
-        );
-        assert_eq!(
-            Question::decode(
-                &Question {
-                    entries: vec![name; MAX_ENTRIES + 1],
-                    ..Question::default()
-                }
-                .encode()
-            ),
-            Err(WireError::Malformed)
-        );
+        let decode_entries = |count: usize| {
+            let question = Question {
+                entries: vec![EntryName([0; 32]); count],
+                ..Question::default()
+            };
+            Question::decode(&question.encode())
+        };
+        assert!(decode_entries(MAX_ENTRIES).is_ok());
+        assert_eq!(decode_entries(MAX_ENTRIES + 1), Err(WireError::Malformed));
     }
 
     #[test]

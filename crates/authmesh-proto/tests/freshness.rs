@@ -13,7 +13,7 @@ use authmesh_proto::statement::{Mark, MarkKey, Note};
 use authmesh_proto::time::{Moment, Now};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestError, TestRunner};
+use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 
 const NOW: Now = Now {
     boot: Moment::from_nanos(1_000_000_000),
@@ -57,12 +57,8 @@ const ISSUED_AT: u64 = 3;
 impl World {
     fn new(orders: Orders) -> Self {
         let namer = Namer::new(&KeyRing::new([1; 32], [[2; 32]]).unwrap(), "model");
-        let scopes = TokenScopes::new(
-            &namer,
-            "iss",
-            Some(ISSUED_AT),
-            [(ScopeKind::Subject, b"alice".as_slice())],
-        );
+        let alice = (ScopeKind::Subject, b"alice".as_slice());
+        let scopes = TokenScopes::new(&namer, "iss", Some(ISSUED_AT), [alice]);
         Self {
             orders,
             revocation_counter: RevocationCounter::new(),
@@ -262,10 +258,7 @@ fn search(orders: Orders) -> Result<(), TestError<Vec<usize>>> {
         failure_persistence: None,
         ..Config::default()
     };
-    let mut runner = TestRunner::new_with_rng(
-        config,
-        proptest::test_runner::TestRng::deterministic_rng(proptest::test_runner::RngAlgorithm::ChaCha),
-    );
+    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     runner.run(&vec(0_usize..10, 0..90), |schedule| {
         run(orders, &schedule).map_err(|voided| TestCaseError::fail(format!("{voided:?}")))
     })

@@ -208,18 +208,23 @@ fn adopting_a_log_repeats_no_drop_of_another_channel() {
     assert_eq!(drain(&mut commits), vec![]);
 }
 
-#[test]
-fn too_many_lost_drops_invalidate_the_channel() {
-    let config = CommitConfig {
+/// Three drops are done, and only the last two are remembered.
+fn after_three_drops() -> Commits {
+    let mut commits = Commits::new(CommitConfig {
         remembered: 2,
         ..CommitConfig::default()
-    };
-    let mut commits = Commits::new(config);
+    });
     for n in 1..=3 {
         commits.handle(ms(n), Input::Made(statement(n)));
         finish(&mut commits, statement(n).name, n);
     }
     drain(&mut commits);
+    commits
+}
+
+#[test]
+fn too_many_lost_drops_invalidate_the_channel() {
+    let mut commits = after_three_drops();
     let channel = statement(1).name.channel;
     commits.handle(ms(9), Input::Adopted(channel));
     let actions = drain(&mut commits);
@@ -230,12 +235,7 @@ fn too_many_lost_drops_invalidate_the_channel() {
         "the first drop is no longer remembered"
     );
     // A drop that was forgotten long ago does not matter.
-    let mut commits = Commits::new(config);
-    for n in 1..=3 {
-        commits.handle(ms(n), Input::Made(statement(n)));
-        finish(&mut commits, statement(n).name, n);
-    }
-    drain(&mut commits);
+    let mut commits = after_three_drops();
     commits.handle(ms(70_000), Input::Adopted(channel));
     assert_eq!(drain(&mut commits), vec![]);
 }
@@ -334,13 +334,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     };
     commits.handle(ms(0), held);
     let passes = |commits: &mut Commits, at: u64| {
-        let StatementName { origin, channel, .. } = statement(1).name;
-        let counter = at + 1;
-        let name = StatementName {
-            origin,
-            channel,
-            counter,
-        };
+        let name = statement(at + 1).name;
         commits.handle(ms(at), Input::Passed { name, whole: true });
     };
     for at in (1_500..4_500).step_by(500) {

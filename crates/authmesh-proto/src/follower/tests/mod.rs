@@ -68,10 +68,16 @@ fn drain(follower: &mut Follower) -> Vec<Action> {
     core::iter::from_fn(|| follower.poll()).collect()
 }
 
-/// A follower that has loaded every channel at 0 ms with heads of epoch 1, position 5.
-fn joined() -> Follower {
+/// A new follower, which has just asked to load every channel.
+fn loading() -> Follower {
     let mut follower = Follower::new(FollowerConfig::default(), ms(0));
     follower.tick(ms(0));
+    follower
+}
+
+/// A follower that has loaded every channel at 0 ms with heads of epoch 1, position 5.
+fn joined() -> Follower {
+    let mut follower = loading();
     assert_eq!(drain(&mut follower).len(), CHANNELS);
     for id in ChannelId::all() {
         follower.handle(ms(1), Input::Loaded(id, ms(0), Some(Some(head(1, 5)))));
@@ -86,6 +92,12 @@ fn heads(of_c: Option<Head>) -> Option<Vec<Option<Head>>> {
     heads[0] = of_c;
     Some(heads)
 }
+
+const NO_LOG: Slice = Slice {
+    head: None,
+    first: None,
+    entries: Vec::new(),
+};
 
 /// A slice of a log that still has its first entry.
 fn untrimmed_slice(head: Head, entries: Vec<OpenedEntry>) -> Slice {
@@ -116,8 +128,7 @@ fn applied(actions: &[Action]) -> Vec<u64> {
 /// If Redis fails and all nodes restart, none of them knows a revocation. They must not accept every token.
 #[test]
 fn a_node_is_not_coherent_until_every_channel_is_loaded() {
-    let mut follower = Follower::new(FollowerConfig::default(), ms(0));
-    follower.tick(ms(0));
+    let mut follower = loading();
     for id in ChannelId::all().skip(1) {
         follower.handle(ms(1), Input::Loaded(id, ms(0), Some(Some(head(1, 5)))));
     }
@@ -134,8 +145,7 @@ fn a_node_is_not_coherent_until_every_channel_is_loaded() {
 
 #[test]
 fn a_joining_node_commits_its_revocations_until_it_succeeds() {
-    let mut follower = Follower::new(FollowerConfig::default(), ms(0));
-    follower.tick(ms(0));
+    let mut follower = loading();
     drain(&mut follower);
     follower.handle(ms(1), Input::Loaded(C, ms(0), Some(Some(head(1, 5)))));
     assert_eq!(drain(&mut follower), [Action::BumpChannel(C), Action::Recommit(C)]);
@@ -353,12 +363,7 @@ fn an_emptied_log_starts_again_with_the_nodes_revocations() {
     let mut follower = joined();
     follower.handle(ms(100), Input::Heads(ms(99), heads(None)));
     drain(&mut follower);
-    let empty = Slice {
-        head: None,
-        first: None,
-        entries: vec![],
-    };
-    follower.handle(ms(101), Input::Slice(C, ms(100), Some(empty)));
+    follower.handle(ms(101), Input::Slice(C, ms(100), Some(NO_LOG)));
     assert!(drain(&mut follower).contains(&Action::Load(C)));
     follower.handle(ms(102), Input::Loaded(C, ms(101), Some(None)));
     follower.handle(ms(103), Input::Recommitted(C, true));
@@ -456,8 +461,7 @@ fn a_node_that_followed_the_log_repairs_a_damaged_table() {
 
 #[test]
 fn a_new_node_waits_until_a_damaged_table_is_repaired() {
-    let mut follower = Follower::new(FollowerConfig::default(), ms(0));
-    follower.tick(ms(0));
+    let mut follower = loading();
     assert!(drain(&mut follower).contains(&Action::Load(C)));
     follower.handle(ms(1), Input::Damaged(C, Some(head(1, 5))));
     assert_eq!(drain(&mut follower), []);
@@ -555,12 +559,7 @@ fn each_new_epoch_waits_for_its_own_recommit() {
     let mut follower = adopted();
     follower.handle(ms(200), Input::Heads(ms(199), heads(None)));
     follower.tick(ms(200));
-    let empty = Slice {
-        head: None,
-        first: None,
-        entries: vec![],
-    };
-    follower.handle(ms(201), Input::Slice(C, ms(200), Some(empty)));
+    follower.handle(ms(201), Input::Slice(C, ms(200), Some(NO_LOG)));
     follower.handle(ms(202), Input::Loaded(C, ms(201), Some(None)));
     assert!(drain(&mut follower).contains(&Action::Recommit(C)));
     follower.handle(ms(203), Input::Recommitted(C, true));

@@ -64,8 +64,7 @@ fn old_and_new_versions_form_one_cluster() {
     stay_coherent(&mut net, 5);
     net.starts_old = false;
     for former in 1..=NODES {
-        let now = net.now.boot;
-        net.node_mut(former).gossip.leave(now);
+        net.leave(former);
         net.nodes.remove(&former);
         for other in net.nodes.keys().copied().collect::<Vec<_>>() {
             net.input(other, Input::Gone(peer(former).origin));
@@ -79,13 +78,11 @@ fn old_and_new_versions_form_one_cluster() {
 /// Two nodes once had only each other in their views. That must not count when they have only each other again.
 #[test]
 fn a_member_that_missed_a_goodbye_learns_of_it_from_the_others() {
-    let mut net = Net::connected(2, &config());
-    net.secs(2);
+    let mut net = Net::after_secs(2, 2);
     net.start(3, config());
     net.secs(2);
     let left = peer(3).origin;
-    let now = net.now.boot;
-    net.node_mut(3).gossip.leave(now);
+    net.leave(3);
     net.nodes.remove(&3);
     net.input(1, Input::Gone(left));
     net.input(2, Input::Down(left));

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use super::net::{Net, config, peer};
+use super::net::{Net, expecting, peer};
 use super::{GossipConfig, Moment};
 use crate::gossip::Seeds;
 use crate::gossip::view::View;
@@ -67,7 +67,7 @@ fn nodes_that_outnumber_a_running_cluster_wait_for_it() {
 #[test]
 fn a_node_whose_seed_is_dead_is_never_coherent() {
     let mut net = Net::new();
-    net.start(1, GossipConfig { expect: 1, ..config() });
+    net.start(1, expecting(1));
     net.node_mut(1).gossip.set_seeds(seeds(&[2], &[]));
     net.secs(60);
     assert!(!net.coherent(1) && !net.node(1).gossip.loaded());
@@ -77,7 +77,7 @@ fn a_node_whose_seed_is_dead_is_never_coherent() {
 fn founding_needs_most_seeds_and_all_names_resolved() {
     let mut net = Net::new();
     for number in [1, 2] {
-        net.start(number, GossipConfig { expect: 2, ..config() });
+        net.start(number, expecting(2));
         let unresolved = Seeds {
             resolved: false,
             ..seeds(&[1, 2, 3], &[1, 2])

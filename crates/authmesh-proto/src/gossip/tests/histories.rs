@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::net::{Net, config, peer};
+use super::net::{Net, expecting, other_run, peer};
 use super::{GossipConfig, Input, Moment, Peer, with_log};
 use crate::gossip::message::Request;
 use crate::gossip::{Event, Registered};
@@ -57,11 +57,7 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
 fn a_restarted_node_does_not_wait_for_its_former_run() {
     let mut net = Net::new();
     net.start(1, with_log());
-    let former = Peer {
-        origin: Origin([77; 16]),
-        ..peer(1)
-    };
-    let record = registered(former, Duration::from_millis(100), false);
+    let record = registered(other_run(1, 77), Duration::from_millis(100), false);
     let at = net.now.boot;
     announce_and_list(&mut net, 1, std::vec![record]);
     net.input(1, Input::Proven(at));
@@ -71,8 +67,7 @@ fn a_restarted_node_does_not_wait_for_its_former_run() {
 
 #[test]
 fn a_new_node_joins_only_with_all_confirmed_statements() {
-    let mut net = Net::connected(2, &with_log());
-    net.redis(&[1, 2], 5);
+    let mut net = Net::after_redis(2, 5);
     // The whole view has confirmed these statements, but the log does not have them.
     let names: std::vec::Vec<_> = (0..100).map(|first| net.drop_entry(1, first)).collect();
     let name = names[50];
@@ -95,8 +90,7 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
 
 #[test]
 fn only_members_that_know_a_node_confirm_its_statements() {
-    let mut net = Net::connected(3, &super::config());
-    net.secs(2);
+    let mut net = Net::after_secs(3, 2);
     for number in [2, 3] {
         net.input(number, Input::Gone(peer(1).origin));
     }
@@ -111,8 +105,7 @@ fn only_members_that_know_a_node_confirm_its_statements() {
 
 #[test]
 fn members_known_to_others_must_confirm_too() {
-    let mut net = Net::connected(2, &super::config());
-    net.secs(2);
+    let mut net = Net::after_secs(2, 2);
     net.input(2, Input::Up(peer(9)));
     let name = net.revoke(1, "alice");
     net.secs(2);
@@ -146,37 +139,20 @@ fn an_old_redis_proof_ends_confirmations() {
 
 #[test]
 fn nodes_join_a_large_cluster_within_seconds() {
-    let mut net = Net::connected(
-        40,
-        &GossipConfig {
-            expect: 40,
-            ..super::config()
-        },
-    );
+    let mut net = Net::connected(40, &expecting(40));
     net.run(Duration::from_millis(1500));
     assert!((1..=40).all(|number| net.coherent(number)));
 }
 
 #[test]
 fn joining_needs_fewer_nodes_than_founding() {
-    let config = GossipConfig {
-        expect: 3,
-        ..super::config()
-    };
-    let mut net = Net::connected(3, &config);
+    let mut net = Net::connected(3, &expecting(3));
     net.secs(2);
     for number in [2, 3] {
         net.nodes.remove(&number);
         net.input(1, Input::Gone(peer(number).origin));
     }
-    net.start_as(
-        2,
-        Peer {
-            origin: Origin([99; 16]),
-            ..peer(2)
-        },
-        config,
-    );
+    net.start_as(2, other_run(2, 99), expecting(3));
     net.secs(3);
     assert!(net.coherent(1) && net.coherent(2));
 }
@@ -184,8 +160,7 @@ fn joining_needs_fewer_nodes_than_founding() {
 /// A member that asks while SWIM does not reach it is known only by its origin.
 #[test]
 fn a_member_that_asks_without_its_name_keeps_it() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     for number in [1, 2] {
         let from = Peer {
             name: Default::default(),
@@ -214,8 +189,7 @@ fn a_member_that_asks_without_its_name_keeps_it() {
 /// An operator removes a node through a member that ends before the others hear of it. Only the removed node knows.
 #[test]
 fn a_removed_node_tells_the_others() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     net.partition(&[2], &[1, 3]);
     net.input(1, Input::Gone(peer(3).origin));
     net.secs(1);
@@ -236,8 +210,7 @@ fn a_removed_node_tells_the_others() {
 /// The memory of a virtual machine is restored as it was before the node's last revocation.
 #[test]
 fn an_old_copy_of_a_node_does_not_go_on() {
-    let mut net = Net::connected(3, &super::config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     let copy = net.node(1).gossip.clone();
     net.revoke(1, "alice");
     net.secs(1);

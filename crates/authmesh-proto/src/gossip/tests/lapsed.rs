@@ -4,15 +4,13 @@ use core::time::Duration;
 use std::vec::Vec;
 
 use super::net::{Net, peer};
-use super::with_log;
 use crate::gossip::message::{Response, State, Tell};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
 
 /// Two members, of which the first was cut off from Redis and from the other one until its registration lapsed and was removed.
 fn lapsed() -> Net {
-    let mut net = Net::connected(2, &with_log());
-    net.redis(&[1, 2], 2);
+    let mut net = Net::after_redis(2, 2);
     assert!(net.coherent(1) && net.coherent(2));
     net.partition(&[1], &[2]);
     net.secs(60);
@@ -144,9 +142,8 @@ fn an_old_list_does_not_drop_a_member_that_asks() {
 
 /// Members that have Redis, then lose it until all registrations have lapsed. The last ones of them crash meanwhile.
 fn after_outage(nodes: u8, crash: u8) -> (Net, Vec<u8>) {
-    let mut net = Net::connected(nodes, &with_log());
+    let mut net = Net::after_redis(nodes, 3);
     let (left, crashed): (Vec<u8>, Vec<u8>) = (1..=nodes).partition(|number| *number <= nodes - crash);
-    net.redis(&(1..=nodes).collect::<Vec<u8>>(), 3);
     net.secs(30);
     for number in crashed {
         net.nodes.remove(&number);

@@ -1,7 +1,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use net::{Net, config, peer};
+use net::{Net, config, expecting, other_run, peer};
 
 use super::message::{Ask, Request, Response};
 use super::*;
@@ -21,9 +21,22 @@ fn with_log() -> GossipConfig {
     }
 }
 
+/// Nodes keep their recent changes for only ten seconds.
+fn short_memory() -> GossipConfig {
+    GossipConfig {
+        ring_life: Duration::from_secs(10),
+        ..config()
+    }
+}
+
+fn broadcast_of(statement: &Statement) -> Input {
+    let statements = std::vec![statement.encode()];
+    Input::Item(message::Item { statements }.encode())
+}
+
 #[test]
 fn nodes_that_find_each_other_found_a_cluster() {
-    let mut net = Net::connected(3, &GossipConfig { expect: 3, ..config() });
+    let mut net = Net::connected(3, &expecting(3));
     net.secs(2);
     for number in 1..=3 {
         assert!(net.coherent(number), "node {number}");
@@ -33,15 +46,14 @@ fn nodes_that_find_each_other_found_a_cluster() {
 
 #[test]
 fn too_few_nodes_do_not_found_a_cluster() {
-    let mut net = Net::connected(2, &GossipConfig { expect: 3, ..config() });
+    let mut net = Net::connected(2, &expecting(3));
     net.secs(10);
     assert!(!net.coherent(1) && !net.coherent(2));
 }
 
 #[test]
 fn all_members_apply_and_confirm_a_statement() {
-    let mut net = Net::connected(5, &config());
-    net.secs(2);
+    let mut net = Net::after_secs(5, 2);
     let name = net.revoke(2, "alice");
     net.run(Duration::from_millis(10));
     for number in 1..=5 {
@@ -70,8 +82,7 @@ fn questions_deliver_statements_without_broadcasts() {
 
 #[test]
 fn losing_half_of_the_datagrams_loses_no_statement() {
-    let mut net = Net::connected(6, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(6, 3);
     net.loss = 50;
     let names: Vec<_> = (0..40)
         .map(|at| net.revoke(1 + at % 6, &std::format!("user {at}")))
@@ -88,8 +99,7 @@ fn losing_half_of_the_datagrams_loses_no_statement() {
 
 #[test]
 fn a_cut_off_member_ends_all_leases() {
-    let mut net = Net::connected(4, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(4, 3);
     net.partition(&[4], &[1, 2, 3]);
     net.run(Duration::from_millis(3500));
     assert!(!net.coherent(4), "a node that hears no one");
@@ -109,8 +119,7 @@ fn a_cut_off_member_ends_all_leases() {
 
 #[test]
 fn evidence_is_relayed_around_a_cut() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     net.cut.extend([(1, 3), (3, 1)]);
     net.secs(20);
     assert!(
@@ -124,8 +133,7 @@ fn evidence_is_relayed_around_a_cut() {
 
 #[test]
 fn removing_the_missing_member_makes_others_coherent() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     net.partition(&[3], &[1, 2]);
     net.secs(4);
     assert!(!net.coherent(1));
@@ -147,18 +155,13 @@ fn dies_and_starts_again(net: &mut Net) {
     net.nodes.remove(&3);
     net.secs(4);
     assert!(!net.coherent(1));
-    let again = Peer {
-        origin: Origin([33; 16]),
-        ..peer(3)
-    };
-    net.start_as(3, again, config());
+    net.start_as(3, other_run(3, 33), config());
     net.secs(2);
 }
 
 #[test]
 fn a_restarted_node_takes_the_place_of_its_former_run() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     net.revoke(1, "alice");
     net.secs(1);
     dies_and_starts_again(&mut net);
@@ -168,10 +171,8 @@ fn a_restarted_node_takes_the_place_of_its_former_run() {
 
 #[test]
 fn leases_do_not_need_a_member_that_has_left() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
-    let now = net.now.boot;
-    net.node_mut(3).gossip.leave(now);
+    let mut net = Net::after_secs(3, 3);
+    net.leave(3);
     // Only one of the others hears that it leaves.
     net.input(1, Input::Gone(peer(3).origin));
     net.secs(4);
@@ -180,25 +181,17 @@ fn leases_do_not_need_a_member_that_has_left() {
 
 #[test]
 fn a_new_node_takes_over_what_changes_no_longer_show() {
-    let short = GossipConfig {
-        ring_life: Duration::from_secs(10),
-        ..config()
-    };
-    let mut net = Net::connected(3, &short);
+    let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.revoke(1, "alice");
     net.drop_entry(2, 77);
     net.secs(60);
-    net.start(4, short);
+    net.start(4, short_memory());
     net.secs(3);
     assert!(net.has(4, "alice"));
     assert!((1..=4).all(|number| net.coherent(number)));
-    assert!(
-        net.node(4)
-            .events
-            .iter()
-            .any(|event| matches!(event, Event::TakenOver(_)))
-    );
+    let events = &net.node(4).events;
+    assert!(events.iter().any(|event| matches!(event, Event::TakenOver(_))));
     assert!(
         (1..=3).all(|number| net.node(number).bumped.is_empty()),
         "a new node makes no other node invalidate a channel"
@@ -207,11 +200,7 @@ fn a_new_node_takes_over_what_changes_no_longer_show() {
 
 #[test]
 fn a_node_cut_off_for_long_invalidates_what_it_missed() {
-    let short = GossipConfig {
-        ring_life: Duration::from_secs(10),
-        ..config()
-    };
-    let mut net = Net::connected(3, &short);
+    let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.partition(&[3], &[1, 2]);
     let drop = net.drop_entry(1, 77);
@@ -225,8 +214,7 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
 
 #[test]
 fn revocations_without_statements_reach_all_members() {
-    let mut net = Net::connected(4, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(4, 3);
     let mark = net.mark("bob");
     net.merge(2, mark);
     net.secs(2);
@@ -235,8 +223,7 @@ fn revocations_without_statements_reach_all_members() {
 
 #[test]
 fn each_node_invalidates_a_channel_once_per_reason() {
-    let mut net = Net::connected(4, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(4, 3);
     let channel = ChannelId::new(5).unwrap();
     net.input(1, Input::Voided(channel, VoidId([9; 16])));
     net.secs(5);
@@ -248,8 +235,7 @@ fn each_node_invalidates_a_channel_once_per_reason() {
 
 #[test]
 fn a_lost_statement_invalidates_its_channel() {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     // The first statement is lost with its origin, and only the second one reaches the others.
     net.broadcasts = false;
     net.partition(&[3], &[1, 2]);
@@ -260,15 +246,7 @@ fn a_lost_statement_invalidates_its_channel() {
         body: crate::statement::Body::Drop(crate::ident::EntryName([50; 32])),
     };
     net.nodes.remove(&3);
-    net.input(
-        1,
-        Input::Item(
-            message::Item {
-                statements: std::vec![second.encode()],
-            }
-            .encode(),
-        ),
-    );
+    net.input(1, broadcast_of(&second));
     net.input(1, Input::Gone(origin));
     net.secs(8);
     for number in 1..=2 {
@@ -290,8 +268,7 @@ fn with_a_log_no_node_is_coherent_before_reading_redis() {
 
 #[test]
 fn without_redis_nodes_stay_coherent_for_one_hour() {
-    let mut net = Net::connected(3, &with_log());
-    net.redis(&[1, 2, 3], 5);
+    let mut net = Net::after_redis(3, 5);
     assert!((1..=3).all(|number| net.coherent(number)));
     for _ in 0..59 {
         net.secs(60);
@@ -303,8 +280,7 @@ fn without_redis_nodes_stay_coherent_for_one_hour() {
 
 #[test]
 fn a_new_node_is_coherent_only_once_all_members_know_it() {
-    let mut net = Net::connected(2, &with_log());
-    net.redis(&[1, 2], 5);
+    let mut net = Net::after_redis(2, 5);
     net.start(3, with_log());
     net.partition(&[3], &[2]);
     net.redis(&[1, 2, 3], 10);
@@ -317,8 +293,7 @@ fn a_new_node_is_coherent_only_once_all_members_know_it() {
 
 #[test]
 fn a_majority_gives_a_lease_only_with_a_redis_proof() {
-    let mut net = Net::connected(5, &with_log());
-    net.redis(&[1, 2, 3, 4, 5], 5);
+    let mut net = Net::after_redis(5, 5);
     net.partition(&[4, 5], &[1, 2, 3]);
     net.secs(5);
     assert!(
@@ -335,8 +310,7 @@ fn a_majority_gives_a_lease_only_with_a_redis_proof() {
 
 #[test]
 fn a_crashed_member_is_dropped_when_its_record_lapses() {
-    let mut net = Net::connected(3, &with_log());
-    net.redis(&[1, 2, 3], 5);
+    let mut net = Net::after_redis(3, 5);
     net.nodes.remove(&3);
     net.input(1, Input::Down(peer(3).origin));
     net.input(2, Input::Down(peer(3).origin));
@@ -372,8 +346,7 @@ fn a_crashed_member_is_dropped_when_its_record_lapses() {
 
 #[test]
 fn a_lapsed_registration_ends_the_lease_by_redis() {
-    let mut net = Net::connected(2, &with_log());
-    net.redis(&[1, 2], 5);
+    let mut net = Net::after_redis(2, 5);
     net.partition(&[1], &[2]);
     // It can read Redis, but not write to it.
     for _ in 0..40 {
@@ -387,8 +360,7 @@ fn a_lapsed_registration_ends_the_lease_by_redis() {
 
 #[test]
 fn an_implausible_expiry_is_refused() {
-    let mut net = Net::connected(2, &config());
-    net.secs(2);
+    let mut net = Net::after_secs(2, 2);
     let mut mark = net.mark("alice");
     mark.expires += 400 * 24 * net::HOUR;
     let name = StatementName {
@@ -400,15 +372,7 @@ fn an_implausible_expiry_is_refused() {
         name,
         body: crate::statement::Body::Mark(mark),
     };
-    net.input(
-        1,
-        Input::Item(
-            message::Item {
-                statements: std::vec![statement.encode()],
-            }
-            .encode(),
-        ),
-    );
+    net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
     assert!(net.node(1).events.contains(&Event::Absurd(name)));
 }
@@ -417,8 +381,7 @@ fn an_implausible_expiry_is_refused() {
 #[test]
 fn a_clock_that_is_ahead_makes_no_member_blind() {
     for ahead in [2 * net::HOUR, 30 * 24 * net::HOUR] {
-        let mut net = Net::connected(3, &config());
-        net.secs(2);
+        let mut net = Net::after_secs(3, 2);
         let mut mark = net.mark("alice");
         mark.not_before += ahead;
         mark.expires += ahead;
@@ -437,8 +400,7 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
 
 #[test]
 fn invalid_messages_of_members_change_nothing() {
-    let mut net = Net::connected(2, &config());
-    net.secs(2);
+    let mut net = Net::after_secs(2, 2);
     let junk: [&[u8]; 5] = [
         b"",
         b"\x01",
@@ -471,8 +433,7 @@ fn messages_of_another_wire_version_are_refused() {
 
 #[test]
 fn a_long_answer_comes_in_several_pages() {
-    let mut net = Net::connected(2, &config());
-    net.secs(2);
+    let mut net = Net::after_secs(2, 2);
     net.partition(&[1], &[2]);
     let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.node_mut(1).gossip.awaited.clear();
@@ -491,8 +452,7 @@ fn a_long_answer_comes_in_several_pages() {
 
 #[test]
 fn a_new_node_drops_members_that_others_have_dropped() {
-    let mut net = Net::connected(2, &with_log());
-    net.redis(&[1, 2], 5);
+    let mut net = Net::after_redis(2, 5);
     net.start(3, with_log());
     // Node 9 crashed long ago. The members have dropped it, but its registration still exists.
     let asked = net.now.boot;
@@ -514,8 +474,7 @@ fn a_new_node_drops_members_that_others_have_dropped() {
 
 #[test]
 fn a_member_with_an_unknown_view_confirms_nothing() {
-    let mut net = Net::connected(2, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(2, 3);
     // Node 1 is suspended while node 3 joins at node 2, so node 1 does not know node 3.
     let sleeper = net.nodes.remove(&1).unwrap();
     net.start(3, config());
@@ -536,8 +495,7 @@ fn a_member_with_an_unknown_view_confirms_nothing() {
 
 #[test]
 fn each_member_confirms_a_statement_once() {
-    let mut net = Net::connected(3, &config());
-    net.secs(2);
+    let mut net = Net::after_secs(3, 2);
     for at in 0..20 {
         net.revoke(1, &std::format!("user {at}"));
         net.run(Duration::from_millis(10));
@@ -547,8 +505,7 @@ fn each_member_confirms_a_statement_once() {
 
 #[test]
 fn confirmations_count_once_redis_is_back() {
-    let mut net = Net::connected(3, &with_log());
-    net.redis(&[1, 2, 3], 5);
+    let mut net = Net::after_redis(3, 5);
     net.secs(3700);
     let name = net.revoke(1, "alice");
     net.secs(2);
@@ -560,8 +517,7 @@ fn confirmations_count_once_redis_is_back() {
 
 #[test]
 fn many_statements_are_confirmed_with_little_traffic() {
-    let mut net = Net::connected(8, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(8, 3);
     let names: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.bytes = 0;
     net.secs(6);

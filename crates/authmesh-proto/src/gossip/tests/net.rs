@@ -10,7 +10,7 @@ use core::time::Duration;
 use crate::crypto::{KeyRing, Namer, ScopeKind};
 use crate::gossip::message::Response;
 use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
-use crate::ident::{ChannelId, EntryName, Origin, StatementName};
+use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementName};
 use crate::marks::{BUCKETS, Revocations};
 use crate::statement::{Body, KINDS, Mark, MarkKey, Note, Statement};
 use crate::time::{Moment, Now};
@@ -27,6 +27,17 @@ pub(super) fn peer(number: u8) -> Peer {
         address: format!("10.0.0.{number}:7946"),
         name: number.to_string(),
     }
+}
+
+/// Another run of the node with this number: the same name and address, but another origin.
+pub(super) fn other_run(number: u8, origin: u8) -> Peer {
+    let origin = Origin([origin; 16]);
+    Peer { origin, ..peer(number) }
+}
+
+/// It takes this many nodes to found a cluster.
+pub(super) fn expecting(expect: usize) -> GossipConfig {
+    GossipConfig { expect, ..config() }
 }
 
 pub(super) fn config() -> GossipConfig {
@@ -77,12 +88,8 @@ impl GossipNode {
 
 enum Packet {
     Item(Vec<u8>),
-    Request {
-        from: Peer,
-        exchange: u64,
-        request: Vec<u8>,
-        limit: usize,
-    },
+    /// The requester, the exchange, the request, and the most bytes that the response may have.
+    Request(Peer, u64, Vec<u8>, usize),
     Answer {
         exchange: u64,
         answer: Option<Vec<u8>>,
@@ -156,6 +163,20 @@ impl Net {
         net
     }
 
+    /// Connected nodes without Redis, this many seconds after their start.
+    pub(super) fn after_secs(nodes: u8, secs: u64) -> Self {
+        let mut net = Self::connected(nodes, &config());
+        net.secs(secs);
+        net
+    }
+
+    /// Connected nodes that have all had Redis for this many seconds.
+    pub(super) fn after_redis(nodes: u8, secs: u64) -> Self {
+        let mut net = Self::connected(nodes, &super::with_log());
+        net.redis(&Vec::from_iter(1..=nodes), secs);
+        net
+    }
+
     pub(super) fn start(&mut self, number: u8, config: GossipConfig) {
         self.start_as(number, peer(number), config);
     }
@@ -200,6 +221,11 @@ impl Net {
 
     pub(super) fn node_mut(&mut self, number: u8) -> &mut GossipNode {
         self.nodes.get_mut(&number).expect("a node")
+    }
+
+    pub(super) fn leave(&mut self, number: u8) {
+        let now = self.now.boot;
+        self.node_mut(number).gossip.leave(now);
     }
 
     pub(super) fn prove(&mut self, number: u8, at: Moment) {
@@ -251,14 +277,8 @@ impl Net {
                 Action::Answer { token, answer } => {
                     // A token has the number of the requester and the exchange.
                     let (to, exchange) = ((token >> 48) as u8, token & 0xffff_ffff_ffff);
-                    let answer = node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), answer);
-                    out.push((
-                        to,
-                        Packet::Answer {
-                            exchange,
-                            answer: Some(answer),
-                        },
-                    ));
+                    let answer = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), answer));
+                    out.push((to, Packet::Answer { exchange, answer }));
                 }
                 Action::Broadcast(item) => {
                     self.items += 1;
@@ -270,17 +290,7 @@ impl Net {
                     self.polls += 1;
                     let to = self.number_of(&to);
                     let from = node.peer.clone();
-                    out.extend(to.map(|to| {
-                        (
-                            to,
-                            Packet::Request {
-                                from,
-                                exchange,
-                                request,
-                                limit: 1200,
-                            },
-                        )
-                    }));
+                    out.extend(to.map(|to| (to, Packet::Request(from, exchange, request, 1200))));
                 }
                 Action::Pull { exchange, to, request } => {
                     self.pulls += 1;
@@ -288,15 +298,7 @@ impl Net {
                     let from = node.peer.clone();
                     let limit = 1 << 20;
                     match to {
-                        Some(to) => out.push((
-                            to,
-                            Packet::Request {
-                                from,
-                                exchange,
-                                request,
-                                limit,
-                            },
-                        )),
+                        Some(to) => out.push((to, Packet::Request(from, exchange, request, limit))),
                         None => out.push((number, Packet::Answer { exchange, answer: None })),
                     }
                 }
@@ -325,7 +327,7 @@ impl Net {
             .wrapping_add(1_442_695_040_888_963_407);
         let (small, size) = match &message {
             Packet::Item(item) => (true, item.len()),
-            Packet::Request { request, limit, .. } => (*limit <= 1200, request.len()),
+            Packet::Request(_, _, request, limit) => (*limit <= 1200, request.len()),
             Packet::Answer { answer, .. } => (true, answer.as_ref().map_or(0, Vec::len)),
         };
         self.bytes += size;
@@ -335,7 +337,7 @@ impl Net {
         let message = match (lost, message) {
             (false, message) => (to, message),
             // Streams fail if the link is cut, and the node notices it late.
-            (true, Packet::Request { exchange, limit, .. }) if limit > 1200 => {
+            (true, Packet::Request(_, exchange, _, limit)) if limit > 1200 => {
                 at = self.now.boot.plus(Duration::from_secs(2));
                 (from, Packet::Answer { exchange, answer: None })
             }
@@ -397,12 +399,7 @@ impl Net {
         match message {
             Packet::Item(item) => self.input(to, Input::Item(item)),
             Packet::Answer { exchange, answer } => self.input(to, Input::Answered { exchange, answer }),
-            Packet::Request {
-                from,
-                exchange,
-                request,
-                limit,
-            } => {
+            Packet::Request(from, exchange, request, limit) => {
                 let Some(number) = self.number_of(&from) else { return };
                 let token = u64::from(number) << 48 | exchange;
                 self.input(
@@ -424,12 +421,14 @@ impl Net {
         self.state(number, Body::Mark(mark))
     }
 
+    fn scope(&self, subject: &str) -> ScopeId {
+        self.namer
+            .scope(ScopeKind::Subject, "https://issuer", subject.as_bytes())
+    }
+
     pub(super) fn mark(&self, subject: &str) -> Mark {
         Mark {
-            key: MarkKey::from(
-                self.namer
-                    .scope(ScopeKind::Subject, "https://issuer", subject.as_bytes()),
-            ),
+            key: MarkKey::from(self.scope(subject)),
             kind: ScopeKind::Subject,
             not_before: self.now.wall,
             expires: WALL + 30 * HOUR,
@@ -477,10 +476,7 @@ impl Net {
     }
 
     pub(super) fn has(&self, number: u8, subject: &str) -> bool {
-        let scope = self
-            .namer
-            .scope(ScopeKind::Subject, "https://issuer", subject.as_bytes());
-        self.nodes[&number].marks.of_scope(scope).next().is_some()
+        self.nodes[&number].marks.of_scope(self.scope(subject)).next().is_some()
     }
 
     pub(super) fn coherent(&self, number: u8) -> bool {

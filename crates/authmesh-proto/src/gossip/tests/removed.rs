@@ -2,13 +2,12 @@
 
 use core::time::Duration;
 
-use super::net::{Net, config, peer};
+use super::net::{Net, peer};
 use crate::gossip::Input;
 
 /// Two nodes that have just lost the third one.
 fn cut_off() -> Net {
-    let mut net = Net::connected(3, &config());
-    net.secs(3);
+    let mut net = Net::after_secs(3, 3);
     net.partition(&[3], &[1, 2]);
     net
 }
@@ -49,8 +48,7 @@ fn every_member_must_know_that_one_was_removed() {
 #[test]
 fn no_statement_waits_for_a_member_that_has_left() {
     let mut net = cut_off();
-    let now = net.now.boot;
-    net.node_mut(3).gossip.leave(now);
+    net.leave(3);
     for number in [1, 2] {
         net.input(number, Input::Gone(peer(3).origin));
     }

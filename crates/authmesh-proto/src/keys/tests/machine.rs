@@ -1,3 +1,4 @@
+use core::time::Duration;
 use std::format;
 
 use super::{at, ms, secs};
@@ -27,6 +28,18 @@ fn taken(machine: &mut KeyMachine, now: Moment, age: u64, generation: u64, jitte
 
 fn failed(machine: &mut KeyMachine, now: Moment, jitter: u32) {
     machine.ended(now, End::Failed { retry_after: None }, jitter);
+}
+
+fn refused(machine: &mut KeyMachine, now: Moment, retry_after: Duration, by_budget: bool) {
+    machine.ended(now, End::Refused { retry_after, by_budget }, 0);
+}
+
+/// A machine whose first JWKS, of generation 3, came from the cluster and was `age` seconds old.
+fn with_taken_set(age: u64, jitter: u32) -> KeyMachine {
+    let mut machine = KeyMachine::new(P, at(0));
+    machine.tick(at(0)).unwrap();
+    taken(&mut machine, at(0), age, 3, jitter);
+    machine
 }
 
 fn with_set(now: Moment) -> KeyMachine {
@@ -152,13 +165,7 @@ fn refreshes_without_a_request_use_no_budget() {
         refresh(machine.want_kid(now, "k"));
         match n % 2 {
             0 => taken(&mut machine, now, 0, 1, 0),
-            _ => {
-                let end = End::Refused {
-                    retry_after: ms(900),
-                    by_budget: true,
-                };
-                machine.ended(now, end, 0);
-            }
+            _ => refused(&mut machine, now, ms(900), true),
         }
     }
 }
@@ -208,16 +215,12 @@ fn an_operator_does_not_wait_for_the_back_off() {
 fn a_failed_refresh_tells_callers_when_to_retry() {
     let mut machine = with_set(at(0));
     refresh(machine.want_kid(at(2), "k"));
-    let end = End::Failed {
-        retry_after: Some(secs(20)),
-    };
-    machine.ended(at(2), end, 0);
+    let retry_after = Some(secs(20));
+    machine.ended(at(2), End::Failed { retry_after }, 0);
     assert_eq!(machine.want_kid(at(3), "k"), Need::NotNow { retry_after: secs(19) });
     assert_eq!(refresh(machine.want_kid(at(22), "k")).number, 3);
-    let end = End::Failed {
-        retry_after: Some(secs(9_999)),
-    };
-    machine.ended(at(22), end, 0);
+    let retry_after = Some(secs(9_999));
+    machine.ended(at(22), End::Failed { retry_after }, 0);
     assert_eq!(machine.retry_at(), at(52), "Retry-After is obeyed up to the ceiling");
 }
 
@@ -249,11 +252,7 @@ fn the_clusters_budget_delays_only_unknown_kids() {
     let mut machine = with_set(at(0));
     refresh(machine.want_kid(at(2), "k"));
     machine.heard(at(2), 9);
-    let end = End::Refused {
-        retry_after: secs(25),
-        by_budget: true,
-    };
-    machine.ended(at(2), end, 0);
+    refused(&mut machine, at(2), secs(25), true);
     assert_eq!(machine.failures(), 0);
     assert_eq!(machine.want_kid(at(3), "k"), Need::NotNow { retry_after: secs(24) });
     assert_eq!(
@@ -262,11 +261,7 @@ fn the_clusters_budget_delays_only_unknown_kids() {
         "the refresh for the announced generation goes on"
     );
     assert_eq!(machine.tick(at(3)).map(|refresh| refresh.why), Some(Why::Newer(9)));
-    let end = End::Refused {
-        retry_after: ms(0),
-        by_budget: false,
-    };
-    machine.ended(at(3), end, 0);
+    refused(&mut machine, at(3), ms(0), false);
     assert_eq!(machine.failures(), 1);
     assert!(machine.retry_at() > at(3), "never again at once");
 }
@@ -304,9 +299,7 @@ fn a_kid_that_is_too_long_is_unknown_and_not_stored() {
 #[test]
 fn an_old_first_set_is_confirmed_within_the_limit() {
     for jitter in [0, u32::MAX / 2, u32::MAX] {
-        let mut machine = KeyMachine::new(P, at(0));
-        machine.tick(at(0)).unwrap();
-        taken(&mut machine, at(0), 61, 3, jitter);
+        let mut machine = with_taken_set(61, jitter);
         let due = machine.poll_timeout();
         assert!(due <= at(54), "{due:?}");
         assert_eq!(machine.tick(due).map(|refresh| refresh.why), Some(Why::Confirm));
@@ -317,9 +310,7 @@ fn an_old_first_set_is_confirmed_within_the_limit() {
 
 #[test]
 fn recent_and_replacing_sets_need_no_confirmation() {
-    let mut machine = KeyMachine::new(P, at(0));
-    machine.tick(at(0)).unwrap();
-    taken(&mut machine, at(0), 60, 3, 0);
+    let mut machine = with_taken_set(60, 0);
     assert_eq!(machine.poll_timeout(), at(540));
     machine.tick(at(540)).unwrap();
     taken(&mut machine, at(540), 100, 4, 0);
@@ -328,9 +319,7 @@ fn recent_and_replacing_sets_need_no_confirmation() {
 
 #[test]
 fn a_failed_confirmation_is_repeated() {
-    let mut machine = KeyMachine::new(P, at(0));
-    machine.tick(at(0)).unwrap();
-    taken(&mut machine, at(0), 61, 3, 0);
+    let mut machine = with_taken_set(61, 0);
     assert_eq!(machine.tick(at(0)).map(|refresh| refresh.why), Some(Why::Confirm));
     failed(&mut machine, at(1), 0);
     assert_eq!(machine.poll_timeout(), at(1).plus(ms(125)));

@@ -4,15 +4,14 @@ use std::format;
 
 use super::cluster::{NODES, P, seeds, started, warm};
 use super::idp::Behavior;
+use super::single::{assert_old_key_never_waited, warm_alone};
 use super::world::{Verdict, World};
 use super::{ms, secs};
 
 /// The most requests that a single node makes, in ten runs, if its issuer is down for an hour.
 fn most_of_one_node(seed: u64) -> usize {
     let requests = (0..10).map(|run| {
-        let mut world = World::alone(seed * 10 + run, P);
-        world.start();
-        world.run(secs(5));
+        let mut world = warm_alone(seed * 10 + run);
         world.idp.behavior = Behavior::Down;
         world.run(secs(3_600));
         world.idp.requests()
@@ -41,10 +40,7 @@ fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
             3_600,
             "seed {seed}: all nodes keep using their set"
         );
-        assert!(
-            world.outcomes.iter().all(|outcome| outcome.waited() == ms(0)),
-            "seed {seed}"
-        );
+        assert_old_key_never_waited(&world);
         world.idp.behavior = Behavior::Well;
         world.publish("k2");
         world.run(secs(35));
@@ -188,11 +184,7 @@ fn a_slow_issuer_delays_only_new_keys() {
             world.call_in(ms(100 * n), n as usize % NODES, "k1");
         }
         world.run(secs(60));
-        let old = world.outcomes.iter().filter(|outcome| outcome.kid == "k1");
-        assert!(
-            old.clone()
-                .all(|outcome| outcome.reply == Verdict::Served && outcome.waited() == ms(0))
-        );
+        assert_old_key_never_waited(&world);
         let new = world.outcomes.iter().filter(|outcome| outcome.kid == "k2");
         for outcome in new {
             assert_eq!(outcome.reply, Verdict::CouldNotAsk, "seed {seed}: {outcome:?}");

@@ -5,10 +5,6 @@ use std::vec::Vec;
 use super::{ms, secs};
 use crate::keys::KeyPolicy;
 
-const fn with(change: fn(&mut KeyPolicy)) -> fn(&mut KeyPolicy) {
-    change
-}
-
 #[test]
 fn the_defaults_are_valid() {
     assert_eq!(KeyPolicy::default().check(), Ok(()));
@@ -17,15 +13,9 @@ fn the_defaults_are_valid() {
 #[test]
 fn every_contradiction_is_refused_with_its_reason() {
     type Case = (&'static str, &'static str, fn(&mut KeyPolicy));
-    let cases: Vec<Case> = [
-        (
-            "lifetime_floor",
-            "more than zero",
-            with(|p| p.lifetime_floor = Duration::ZERO),
-        ),
-        ("confirm_within", "more than zero", |p| {
-            p.confirm_within = Duration::ZERO
-        }),
+    let cases: [Case; 21] = [
+        ("lifetime_floor", "more than zero", |p| p.lifetime_floor = ms(0)),
+        ("confirm_within", "more than zero", |p| p.confirm_within = ms(0)),
         ("unknown_kid_period", "more than zero", |p| {
             p.unknown_kid_period = Duration::ZERO
         }),
@@ -57,8 +47,7 @@ fn every_contradiction_is_refused_with_its_reason() {
             p.backoff_floor = secs(31)
         }),
         ("open_after", "at least 1", |p| p.open_after = 0),
-    ]
-    .into();
+    ];
     for (setting, reason, change) in cases {
         let mut policy = KeyPolicy::DEFAULT;
         change(&mut policy);

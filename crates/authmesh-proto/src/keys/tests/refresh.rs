@@ -33,14 +33,15 @@ fn refresh_of(why: Why, owners: usize, has_l2: bool) -> KeyRefresh {
         why,
         attempts: 3,
     };
-    KeyRefresh::new(
-        RefreshConfig::of(&KeyPolicy::DEFAULT),
-        request,
-        ME,
-        owners,
-        has_l2,
-        at(0),
-    )
+    let config = RefreshConfig::of(&KeyPolicy::DEFAULT);
+    KeyRefresh::new(config, request, ME, owners, has_l2, at(0))
+}
+
+/// A refresh whose first actions were carried out.
+fn begun(why: Why, owners: usize, has_l2: bool) -> KeyRefresh {
+    let mut refresh = refresh_of(why, owners, has_l2);
+    drain(&mut refresh);
+    refresh
 }
 
 fn refresh(why: Why) -> KeyRefresh {
@@ -64,11 +65,15 @@ fn tick(refresh: &mut KeyRefresh, now: Moment) -> Vec<Action> {
     drain(refresh)
 }
 
-const fn looked(set: Option<SharedSet>, ticket: TicketState) -> Input {
-    Input::Looked { set, ticket }
+/// Tells the refresh what it has found in L2, and returns the actions that follow.
+fn look(refresh: &mut KeyRefresh, now: Moment, set: Option<SharedSet>, ticket: TicketState) -> Vec<Action> {
+    give(refresh, now, Input::Looked { set, ticket })
 }
 
-const NOTHING: Input = looked(None, TicketState::Nothing(None));
+const NOTHING: Input = Input::Looked {
+    set: None,
+    ticket: TicketState::Nothing(None),
+};
 
 const fn brought(changed: bool, removed: bool) -> Input {
     Input::Fetched(FetchEnd::Brought {
@@ -118,6 +123,9 @@ const FAILED: Action = Action::End {
     end: End::Failed { retry_after: None },
     proof: false,
 };
+
+/// The refresh ends, and leaves a ticket that says that it has failed.
+const GIVES_UP: [Action; 2] = [FAILED, Action::Settle { failed: true }];
 
 /// A refresh that has the lease and has started its fetch.
 fn leased(why: Why) -> KeyRefresh {
@@ -184,7 +192,7 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
     ];
     for (why, set, ends) in cases {
         let mut refresh = refresh(why);
-        let then = give(&mut refresh, at(0), looked(Some(set), TicketState::Nothing(None)));
+        let then = look(&mut refresh, at(0), Some(set), TicketState::Nothing(None));
         if ends {
             assert_eq!(then, [Action::Take(Source::L2), taken(set, false)], "{why:?} {set:?}");
             assert!(refresh.is_over());
@@ -198,32 +206,22 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
 fn the_lease_replaces_invalid_bytes() {
     let mut refresh = refresh(Why::Cold);
     let garbage = vec![7, 7];
-    let then = give(
-        &mut refresh,
-        at(0),
-        looked(None, TicketState::Nothing(Some(garbage.clone()))),
-    );
+    let then = look(&mut refresh, at(0), None, TicketState::Nothing(Some(garbage.clone())));
     assert_eq!(then, [Action::Lease(Some(garbage))]);
 }
 
 #[test]
 fn a_refresh_waits_for_the_fetch_of_another_node() {
     let mut refresh = refresh(Why::Due);
-    assert_eq!(
-        give(&mut refresh, at(0), looked(Some(SET), TicketState::By(OTHER))),
-        [Action::Wait(OTHER)]
-    );
+    let then = look(&mut refresh, at(0), Some(SET), TicketState::By(OTHER));
+    assert_eq!(then, [Action::Wait(OTHER)]);
     assert_eq!(
         refresh.poll_timeout(),
         at(11),
         "the deadline of a fetch, plus one lease"
     );
     assert_eq!(give(&mut refresh, at(1), Input::Gone), [Action::Look]);
-    let then = give(
-        &mut refresh,
-        at(1),
-        looked(Some(NEWER), TicketState::Ticket(OTHER, None)),
-    );
+    let then = look(&mut refresh, at(1), Some(NEWER), TicketState::Ticket(OTHER, None));
     assert_eq!(then, [Action::Take(Source::L2), taken(NEWER, false)]);
 }
 
@@ -231,19 +229,17 @@ fn a_refresh_waits_for_the_fetch_of_another_node() {
 fn only_a_lease_newer_than_the_first_look_proves() {
     // This lease was there at the first look, so its fetch may have begun earlier.
     let mut early = refresh(Why::UnknownKid);
-    give(&mut early, at(0), looked(Some(SET), TicketState::By(OTHER)));
+    look(&mut early, at(0), Some(SET), TicketState::By(OTHER));
     give(&mut early, at(1), Input::Gone);
-    let then = give(&mut early, at(1), looked(Some(NEWER), TicketState::Ticket(OTHER, None)));
+    let then = look(&mut early, at(1), Some(NEWER), TicketState::Ticket(OTHER, None));
     assert_eq!(then, [], "it waits for the minimum interval");
     assert_eq!(early.poll_timeout(), at(2).plus(ms(20)));
     assert_eq!(tick(&mut early, at(2).plus(ms(20))), [Action::Look]);
     assert_eq!(give(&mut early, at(3), NOTHING), [Action::Lease(None)]);
-    assert_eq!(
-        give(&mut early, at(3), Input::Leased(LeaseEnd::Held(THIRD))),
-        [Action::Wait(THIRD)]
-    );
+    let then = give(&mut early, at(3), Input::Leased(LeaseEnd::Held(THIRD)));
+    assert_eq!(then, [Action::Wait(THIRD)]);
     give(&mut early, at(4), Input::Gone);
-    let then = give(&mut early, at(4), looked(Some(NEWER), TicketState::Ticket(THIRD, None)));
+    let then = look(&mut early, at(4), Some(NEWER), TicketState::Ticket(THIRD, None));
     let fresh = SharedSet { age: secs(4), ..NEWER };
     assert_eq!(
         then,
@@ -253,15 +249,11 @@ fn only_a_lease_newer_than_the_first_look_proves() {
 
     // A ticket that was there at the first look proves nothing either.
     let mut late = refresh(Why::Asked);
-    assert_eq!(
-        give(&mut late, at(0), looked(Some(NEWER), TicketState::Ticket(OTHER, None))),
-        []
-    );
+    let then = look(&mut late, at(0), Some(NEWER), TicketState::Ticket(OTHER, None));
+    assert_eq!(then, []);
     tick(&mut late, at(2));
-    assert_eq!(
-        give(&mut late, at(2), looked(Some(NEWER), TicketState::Ticket(OTHER, None))),
-        [fetch(true)]
-    );
+    let then = look(&mut late, at(2), Some(NEWER), TicketState::Ticket(OTHER, None));
+    assert_eq!(then, [fetch(true)]);
 }
 
 #[test]
@@ -269,10 +261,8 @@ fn a_failed_fetch_holds_back_all_nodes() {
     for why in [Why::Cold, Why::Due, Why::UnknownKid, Why::Asked] {
         let mut refresh = refresh(why);
         let ticket = TicketState::Ticket(OTHER, Some(secs(7)));
-        assert_eq!(
-            give(&mut refresh, at(0), looked(None, ticket)),
-            [refused(secs(7), false)]
-        );
+        let then = look(&mut refresh, at(0), None, ticket);
+        assert_eq!(then, [refused(secs(7), false)]);
         assert!(refresh.is_over());
     }
 }
@@ -281,10 +271,8 @@ fn a_failed_fetch_holds_back_all_nodes() {
 fn only_unknown_kids_use_the_clusters_budget() {
     let mut refresh = refresh(Why::UnknownKid);
     give(&mut refresh, at(0), NOTHING);
-    assert_eq!(
-        give(&mut refresh, at(0), Input::Leased(LeaseEnd::Taken)),
-        [Action::Draw]
-    );
+    let then = give(&mut refresh, at(0), Input::Leased(LeaseEnd::Taken));
+    assert_eq!(then, [Action::Draw]);
     let then = give(&mut refresh, at(0), Input::Drawn(Some(secs(10))));
     assert_eq!(
         then,
@@ -296,10 +284,10 @@ fn only_unknown_kids_use_the_clusters_budget() {
     let mut refresh = self::refresh(Why::UnknownKid);
     for holder in 0..3 {
         let held = TicketState::By(Nonce([10 + holder; 16]));
-        give(&mut refresh, at(1), looked(None, held));
+        look(&mut refresh, at(1), None, held);
         assert_eq!(give(&mut refresh, at(1), Input::Gone), [Action::Look]);
     }
-    let then = give(&mut refresh, at(1), looked(None, TicketState::By(OTHER)));
+    let then = look(&mut refresh, at(1), None, TicketState::By(OTHER));
     assert_eq!(then, [Action::Draw]);
     let then = give(&mut refresh, at(1), Input::Drawn(Some(secs(10))));
     assert_eq!(then, [refused(secs(10), true)]);
@@ -320,11 +308,8 @@ fn a_lease_is_renewed_until_the_refresh_ends() {
     assert!((6..=7).contains(&renewed), "{renewed}");
     give(&mut refresh, at(2), brought(false, false));
     give(&mut refresh, at(2), Input::Holds(true));
-    assert_eq!(
-        tick(&mut refresh, at(3)),
-        [Action::Renew],
-        "the lease is renewed while the set is stored"
-    );
+    let then = tick(&mut refresh, at(3));
+    assert_eq!(then, [Action::Renew], "the lease is renewed while the set is stored");
     give(&mut refresh, at(3), Input::Published(true));
     assert_eq!(refresh.poll_timeout(), Moment::NEVER);
 }
@@ -339,10 +324,8 @@ fn missing_keys_cause_a_second_fetch_past_all_caches() {
 
     let mut refresh = leased(Why::Due);
     assert_eq!(give(&mut refresh, at(1), brought(true, true)), [fetch(true)]);
-    assert_eq!(
-        give(&mut refresh, at(1), fetch_error(false, ms(0))),
-        [FAILED, Action::Settle { failed: true }]
-    );
+    let then = give(&mut refresh, at(1), fetch_error(false, ms(0)));
+    assert_eq!(then, GIVES_UP);
 }
 
 #[test]
@@ -352,29 +335,18 @@ fn only_transient_failures_are_retried_before_the_deadline() {
     assert_eq!(refresh.poll_timeout(), at(0).plus(ms(100)));
     assert_eq!(tick(&mut refresh, at(0).plus(ms(100))), [fetch(true)]);
     give(&mut refresh, at(0).plus(ms(100)), fetch_error(true, ms(100)));
-    assert_eq!(
-        tick(&mut refresh, at(0).plus(ms(200))),
-        [fetch(true)],
-        "the third attempt"
-    );
+    let then = tick(&mut refresh, at(0).plus(ms(200)));
+    assert_eq!(then, [fetch(true)], "the third attempt");
     let then = give(&mut refresh, at(0).plus(ms(250)), fetch_error(true, ms(100)));
-    assert_eq!(then, [FAILED, Action::Settle { failed: true }]);
+    assert_eq!(then, GIVES_UP);
 
     let mut refresh = leased(Why::Due);
     let then = give(&mut refresh, at(0), fetch_error(false, ms(100)));
-    assert_eq!(
-        then,
-        [FAILED, Action::Settle { failed: true }],
-        "a deliberate refusal is not repeated"
-    );
+    assert_eq!(then, GIVES_UP, "a deliberate refusal is not repeated");
 
     let mut refresh = leased(Why::Due);
     let then = give(&mut refresh, at(9), fetch_error(true, secs(1)));
-    assert_eq!(
-        then,
-        [FAILED, Action::Settle { failed: true }],
-        "the deadline is too close"
-    );
+    assert_eq!(then, GIVES_UP, "the deadline is too close");
 }
 
 #[test]
@@ -389,12 +361,9 @@ fn an_attempt_ends_at_the_deadline() {
         .into_iter()
         .filter(|action| *action != Action::Renew)
         .collect();
-    assert_eq!((now, last), (at(10), vec![FAILED, Action::Settle { failed: true }]));
-    assert_eq!(
-        give(&mut refresh, at(11), brought(true, false)),
-        [],
-        "a late answer changes nothing"
-    );
+    assert_eq!((now, last), (at(10), Vec::from(GIVES_UP)));
+    let then = give(&mut refresh, at(11), brought(true, false));
+    assert_eq!(then, [], "a late answer changes nothing");
     assert!(refresh.is_over());
 }
 
@@ -409,19 +378,13 @@ fn a_node_that_lost_its_lease_replaces_nothing_newer() {
     };
     // Another node has fetched a newer JWKS.
     let mut refresh = late(Why::Due);
-    let then = give(
-        &mut refresh,
-        at(5),
-        looked(Some(NEWER), TicketState::Ticket(OTHER, None)),
-    );
+    let then = look(&mut refresh, at(5), Some(NEWER), TicketState::Ticket(OTHER, None));
     assert_eq!(then, [Action::Take(Source::L2), taken(NEWER, true)]);
     assert!(refresh.is_over());
     // Another node is fetching.
     let mut refresh = late(Why::UnknownKid);
-    assert_eq!(
-        give(&mut refresh, at(5), looked(Some(SET), TicketState::By(OTHER))),
-        [Action::Wait(OTHER)]
-    );
+    let then = look(&mut refresh, at(5), Some(SET), TicketState::By(OTHER));
+    assert_eq!(then, [Action::Wait(OTHER)]);
     // No other node has fetched, or L2 does not answer. The node uses its own set and leaves no ticket.
     for ticket in [
         TicketState::Nothing(None),
@@ -429,7 +392,7 @@ fn a_node_that_lost_its_lease_replaces_nothing_newer() {
         TicketState::Ticket(OTHER, Some(secs(3))),
     ] {
         let mut refresh = late(Why::Due);
-        let then = give(&mut refresh, at(5), looked(Some(SET), ticket));
+        let then = look(&mut refresh, at(5), Some(SET), ticket);
         let publish = Action::Publish { changed: true };
         assert_eq!(then, [Action::Take(Source::Issuer), fetched(true), publish]);
         assert_eq!(give(&mut refresh, at(5), Input::Published(true)), []);
@@ -440,13 +403,10 @@ fn a_node_that_lost_its_lease_replaces_nothing_newer() {
 #[test]
 fn a_refresh_does_not_wait_for_ever_for_one_holder() {
     let mut refresh = refresh(Why::Cold);
-    give(&mut refresh, at(0), looked(None, TicketState::By(OTHER)));
+    look(&mut refresh, at(0), None, TicketState::By(OTHER));
     assert_eq!(tick(&mut refresh, at(11)), [Action::Look]);
-    assert_eq!(
-        give(&mut refresh, at(11), looked(None, TicketState::By(OTHER))),
-        [fetch(false)],
-        "without a lease"
-    );
+    let then = look(&mut refresh, at(11), None, TicketState::By(OTHER));
+    assert_eq!(then, [fetch(false)], "without a lease");
     let then = give(&mut refresh, at(12), brought(true, false));
     let publish = Action::Publish { changed: true };
     assert_eq!(
@@ -454,11 +414,8 @@ fn a_refresh_does_not_wait_for_ever_for_one_holder() {
         [Action::Take(Source::Issuer), fetched(false), publish],
         "a cache may have answered, so it proves nothing"
     );
-    assert_eq!(
-        give(&mut refresh, at(12), Input::Published(true)),
-        [],
-        "without a lease there is no ticket"
-    );
+    let then = give(&mut refresh, at(12), Input::Published(true));
+    assert_eq!(then, [], "without a lease there is no ticket");
 }
 
 #[test]
@@ -466,48 +423,36 @@ fn a_refresh_waits_for_a_limited_number_of_holders() {
     let mut refresh = refresh(Why::Cold);
     for holder in 0..3 {
         let nonce = Nonce([10 + holder; 16]);
-        assert_eq!(
-            give(&mut refresh, at(1), looked(None, TicketState::By(nonce))),
-            [Action::Wait(nonce)]
-        );
+        let then = look(&mut refresh, at(1), None, TicketState::By(nonce));
+        assert_eq!(then, [Action::Wait(nonce)]);
         assert_eq!(give(&mut refresh, at(1), Input::Gone), [Action::Look]);
     }
-    assert_eq!(
-        give(&mut refresh, at(1), looked(None, TicketState::By(OTHER))),
-        [fetch(false)]
-    );
+    let then = look(&mut refresh, at(1), None, TicketState::By(OTHER));
+    assert_eq!(then, [fetch(false)]);
 
     let mut refresh = self::refresh(Why::Cold);
     for _ in 0..3 {
         give(&mut refresh, at(1), NOTHING);
-        assert_eq!(
-            give(&mut refresh, at(1), Input::Leased(LeaseEnd::Present)),
-            [Action::Look]
-        );
+        let then = give(&mut refresh, at(1), Input::Leased(LeaseEnd::Present));
+        assert_eq!(then, [Action::Look]);
     }
     give(&mut refresh, at(1), NOTHING);
-    assert_eq!(
-        give(&mut refresh, at(1), Input::Leased(LeaseEnd::Present)),
-        [fetch(false)]
-    );
+    let then = give(&mut refresh, at(1), Input::Leased(LeaseEnd::Present));
+    assert_eq!(then, [fetch(false)]);
 }
 
 #[test]
 fn without_l2_owners_are_asked_before_the_issuer() {
     let mut refresh = refresh_of(Why::Due, 2, false);
     assert_eq!(drain(&mut refresh), [Action::Ask(0)]);
-    assert_eq!(
-        give(&mut refresh, at(0), Input::Answered(Ok(SET))),
-        [Action::Ask(1)],
-        "not newer"
-    );
+    let then = give(&mut refresh, at(0), Input::Answered(Ok(SET)));
+    assert_eq!(then, [Action::Ask(1)], "not newer");
     assert_eq!(give(&mut refresh, at(0), Input::Answered(Err(None))), [fetch(false)]);
     give(&mut refresh, at(1), brought(true, false));
     assert_eq!(give(&mut refresh, at(1), Input::Published(false)), []);
     assert!(refresh.is_over());
 
-    let mut refresh = refresh_of(Why::Asked, 1, false);
-    drain(&mut refresh);
+    let mut refresh = begun(Why::Asked, 1, false);
     let proven = SharedSet { proof: true, ..SET };
     let then = give(&mut refresh, at(0), Input::Answered(Ok(proven)));
     let fresh = SharedSet { age: secs(0), ..proven };
@@ -516,17 +461,13 @@ fn without_l2_owners_are_asked_before_the_issuer() {
 
 #[test]
 fn only_an_owner_ignores_that_other_owners_may_not_ask() {
-    let mut refresh = refresh_of(Why::UnknownKid, 2, false);
-    drain(&mut refresh);
-    assert_eq!(
-        give(&mut refresh, at(0), Input::Answered(Err(Some(secs(9))))),
-        [Action::Ask(1)]
-    );
+    let mut refresh = begun(Why::UnknownKid, 2, false);
+    let then = give(&mut refresh, at(0), Input::Answered(Err(Some(secs(9)))));
+    assert_eq!(then, [Action::Ask(1)]);
     let then = give(&mut refresh, at(0), Input::Answered(Err(Some(secs(4)))));
     assert_eq!(then, [refused(secs(4), true)]);
 
-    let mut second = refresh_of(Why::Due, 1, false);
-    drain(&mut second);
+    let mut second = begun(Why::Due, 1, false);
     let then = give(&mut second, at(0), Input::Answered(Err(Some(secs(9)))));
     assert_eq!(
         then,
@@ -537,19 +478,13 @@ fn only_an_owner_ignores_that_other_owners_may_not_ask() {
 
 #[test]
 fn if_l2_fails_during_a_refresh_the_owners_are_asked() {
-    let mut refresh = refresh_of(Why::Due, 1, true);
-    drain(&mut refresh);
-    assert_eq!(
-        give(&mut refresh, at(0), looked(None, TicketState::Unknown)),
-        [Action::Ask(0)]
-    );
-    let mut refresh = refresh_of(Why::Due, 1, true);
-    drain(&mut refresh);
+    let mut refresh = begun(Why::Due, 1, true);
+    let then = look(&mut refresh, at(0), None, TicketState::Unknown);
+    assert_eq!(then, [Action::Ask(0)]);
+    let mut refresh = begun(Why::Due, 1, true);
     give(&mut refresh, at(0), NOTHING);
-    assert_eq!(
-        give(&mut refresh, at(0), Input::Leased(LeaseEnd::Unknown)),
-        [Action::Ask(0)]
-    );
+    let then = give(&mut refresh, at(0), Input::Leased(LeaseEnd::Unknown));
+    assert_eq!(then, [Action::Ask(0)]);
 }
 
 #[test]
@@ -565,7 +500,7 @@ fn answers_that_do_not_fit_the_state_change_nothing() {
         Input::Published(true),
     ];
     let mut over = refresh(Why::Cold);
-    give(&mut over, at(0), looked(Some(SET), TicketState::Nothing(None)));
+    look(&mut over, at(0), Some(SET), TicketState::Nothing(None));
     for input in inputs {
         assert_eq!(give(&mut over, at(1), input.clone()), []);
         let mut fetching = leased(Why::Due);
@@ -584,8 +519,7 @@ fn a_proven_set_is_no_older_than_the_refresh() {
         proof: true,
         ..NEWER
     };
-    let mut refresh = refresh_of(Why::Due, 1, false);
-    drain(&mut refresh);
+    let mut refresh = begun(Why::Due, 1, false);
     let then = give(&mut refresh, at(2), Input::Answered(Ok(seems_old)));
     let fresh = SharedSet {
         age: secs(2),
@@ -593,8 +527,7 @@ fn a_proven_set_is_no_older_than_the_refresh() {
     };
     assert_eq!(then, [Action::Take(Source::Member), taken(fresh, true)]);
 
-    let mut refresh = refresh_of(Why::Due, 1, false);
-    drain(&mut refresh);
+    let mut refresh = begun(Why::Due, 1, false);
     let unproven = SharedSet {
         proof: false,
         ..seems_old

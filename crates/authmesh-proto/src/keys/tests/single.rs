@@ -3,7 +3,7 @@
 use std::format;
 
 use super::idp::Behavior;
-use super::world::{Rng, Verdict, World};
+use super::world::{Outcome, Rng, Verdict, World};
 use super::{at, ms, secs};
 use crate::keys::KeyPolicy;
 use crate::time::Moment;
@@ -11,12 +11,32 @@ use crate::time::Moment;
 const P: KeyPolicy = KeyPolicy::DEFAULT;
 const SEEDS: u64 = 20;
 
+/// A single node five seconds after its start.
+pub(super) fn warm_alone(seed: u64) -> World {
+    let mut world = World::alone(seed, P);
+    world.start();
+    world.run(secs(5));
+    world
+}
+
+/// Every token of the issuer's first key was accepted without a wait.
+#[track_caller]
+pub(super) fn assert_old_key_never_waited(world: &World) {
+    for outcome in world.outcomes.iter().filter(|outcome| outcome.kid == "k1") {
+        assert_served_at_once(outcome, world.seed);
+    }
+}
+
+#[track_caller]
+fn assert_served_at_once(outcome: &Outcome, seed: u64) {
+    let at_once = outcome.reply == Verdict::Served && outcome.waited() == ms(0);
+    assert!(at_once, "seed {seed}: {outcome:?}");
+}
+
 /// Runs a test for each seed, with a node that has the issuer's first JWKS.
 fn each(test: impl Fn(&mut World)) {
     for seed in 0..SEEDS {
-        let mut world = World::alone(seed, P);
-        world.start();
-        world.run(secs(5));
+        let mut world = warm_alone(seed);
         assert_eq!(world.idp.requests(), 1, "seed {seed}");
         assert_eq!(world.ask(0, "k1").waited(), ms(0), "seed {seed}");
         test(&mut world);
@@ -138,20 +158,13 @@ fn a_down_issuer_is_asked_rarely_and_used_once_it_returns() {
 #[test]
 fn keys_outlast_an_outage_exactly_until_their_trust_age() {
     for seed in 0..3 {
-        let mut world = World::alone(seed, P);
-        world.start();
-        world.run(secs(5));
+        let mut world = warm_alone(seed);
         let asked = world.idp.received[0].at;
         world.idp.behavior = Behavior::Down;
         let end = asked.plus(P.max_trust_age);
         while world.now.plus(secs(600)) < end {
             world.run(secs(600));
-            let outcome = world.ask(0, "k1");
-            assert_eq!(
-                (outcome.reply, outcome.waited()),
-                (Verdict::Served, ms(0)),
-                "seed {seed}"
-            );
+            assert_served_at_once(&world.ask(0, "k1"), seed);
         }
         // The node counts from before it sent the request.
         world.run(end.since(world.now).saturating_sub(ms(2)));
@@ -189,11 +202,8 @@ fn an_unstable_issuer_does_not_delay_known_keys() {
         assert!(took <= secs(60), "seed {}: {took:?}", world.seed);
         world.run(secs(900));
         let old = world.outcomes.iter().filter(|outcome| outcome.kid == "k1");
-        assert!(old.clone().count() > 1_800);
-        assert!(
-            old.clone()
-                .all(|outcome| outcome.reply == Verdict::Served && outcome.waited() == ms(0))
-        );
+        assert!(old.count() > 1_800);
+        assert_old_key_never_waited(world);
     });
 }
 
@@ -210,11 +220,7 @@ fn new_keys_wait_for_a_slow_issuer_until_the_deadline() {
         assert_eq!(outcome.reply, Verdict::CouldNotAsk);
         assert!(outcome.waited() <= P.deadline + ms(5), "{outcome:?}");
         world.run(secs(40));
-        let old = world.outcomes.iter().filter(|outcome| outcome.kid == "k1");
-        assert!(
-            old.clone()
-                .all(|outcome| outcome.reply == Verdict::Served && outcome.waited() == ms(0))
-        );
+        assert_old_key_never_waited(world);
         world.idp.behavior = Behavior::Well;
         world.run(secs(10));
         assert_eq!(world.ask(0, "k2").reply, Verdict::Served, "seed {}", world.seed);
@@ -303,9 +309,7 @@ fn a_jump_of_the_wall_clock_changes_no_deadline() {
 #[test]
 fn a_flood_delays_a_new_key_by_one_period_at_most() {
     for seed in 0..5 {
-        let mut world = World::alone(seed, P);
-        world.start();
-        world.run(secs(5));
+        let mut world = warm_alone(seed);
         let begin = world.now;
         let mut rng = Rng(seed);
         for n in 0..100_000_u64 {
@@ -330,8 +334,7 @@ fn a_flood_delays_a_new_key_by_one_period_at_most() {
         let asked = world.idp.requests_since(begin);
         let budget = P.unknown_kid_burst - P.reserve + 6;
         assert!(asked <= budget as usize, "seed {seed}: {asked} requests in a minute");
-        let outcome = world.ask(0, "k1");
-        assert_eq!((outcome.reply, outcome.waited()), (Verdict::Served, ms(0)));
+        assert_served_at_once(&world.ask(0, "k1"), seed);
         world.assert_sound();
     }
 }

@@ -19,6 +19,14 @@ const NOW: Now = Now {
     wall: 1_000_000,
 };
 
+/// The clocks after each has advanced from `NOW` by so many seconds.
+fn after(boot: u64, wall: u64) -> Now {
+    Now {
+        boot: NOW.boot.plus(Duration::from_secs(boot)),
+        wall: NOW.wall + wall,
+    }
+}
+
 fn subject(namer: &Namer, not_before: Unix, except: Option<ScopeId>) -> Mark {
     Mark {
         key: MarkKey {
@@ -38,15 +46,11 @@ fn subject(namer: &Namer, not_before: Unix, except: Option<ScopeId>) -> Mark {
 }
 
 fn token(namer: &Namer, iat: Option<Unix>, session: &str) -> TokenScopes {
-    TokenScopes::new(
-        namer,
-        "iss",
-        iat,
-        [
-            (ScopeKind::Subject, b"alice".as_slice()),
-            (ScopeKind::Session, session.as_bytes()),
-        ],
-    )
+    let values = [
+        (ScopeKind::Subject, b"alice".as_slice()),
+        (ScopeKind::Session, session.as_bytes()),
+    ];
+    TokenScopes::new(namer, "iss", iat, values)
 }
 
 #[test]
@@ -95,21 +99,12 @@ fn a_mark_is_removed_only_when_both_clocks_agree() {
     let namer = namer();
     let mut marks = Revocations::new(10);
     marks.apply(NOW, subject(&namer, 100, None), None, &namer);
-    let lifetime = Duration::from_secs(8_000);
-    let jumped = Now {
-        boot: NOW.boot,
-        wall: NOW.wall + 1_000_000,
-    };
+    let kept = 8_000 + GRACE.as_secs();
+    let jumped = after(0, 1_000_000);
     assert_eq!(marks.collect(jumped, &namer), 0, "only the wall clock ran");
-    let slow = Now {
-        boot: NOW.boot.plus(lifetime + GRACE),
-        wall: NOW.wall,
-    };
+    let slow = after(kept, 0);
     assert_eq!(marks.collect(slow, &namer), 0, "only the boot clock ran");
-    let both = Now {
-        boot: NOW.boot.plus(lifetime + GRACE),
-        wall: NOW.wall + 8_000 + 3_600,
-    };
+    let both = after(kept, 8_000 + 3_600);
     assert_eq!(marks.collect(both, &namer), 1);
     assert!(ChannelId::all().all(|c| marks.root(c) == Digest::EMPTY));
 }
@@ -123,10 +118,7 @@ fn an_expired_mark_is_not_missing_anywhere() {
     assert!(marks.covers(&mark) && !marks.covers(&subject(&namer, 101, None)));
     let channel = mark.key.scope.slot().channel;
     let lacking = |boot, wall| {
-        let now = Now {
-            boot: NOW.boot.plus(Duration::from_secs(boot)),
-            wall: NOW.wall + wall,
-        };
+        let now = after(boot, wall);
         marks.lacking_in(channel, &[], Buckets::NONE, now, 0).len()
     };
     assert_eq!(lacking(0, 0), 1);
@@ -142,15 +134,9 @@ fn an_expired_mark_is_not_missing_anywhere() {
 fn a_wall_clock_that_is_ahead_does_not_shorten_a_marks_life() {
     let namer = namer();
     let mut marks = Revocations::new(10);
-    let ahead = Now {
-        boot: NOW.boot,
-        wall: NOW.wall + 1_000_000,
-    };
+    let ahead = after(0, 1_000_000);
     marks.apply(ahead, subject(&namer, 100, None), None, &namer);
-    let soon = Now {
-        boot: NOW.boot.plus(GRACE + Duration::from_secs(1)),
-        wall: ahead.wall + 3_601,
-    };
+    let soon = after(GRACE.as_secs() + 1, 1_000_000 + 3_601);
     assert_eq!(marks.collect(soon, &namer), 0, "the origin gave it 8,000 s");
 }
 
@@ -425,16 +411,12 @@ fn a_scope_has_marks_with_and_without_an_exception() {
 fn several_marks_are_admitted_together_or_not_at_all() {
     let namer = namer();
     let key = |n: u8| MarkKey::from(namer.scope(ScopeKind::Subject, "iss", &[n]));
+    let mark = |n: u8| Mark {
+        key: key(n),
+        ..subject(&namer, 1, None)
+    };
     let mut marks = Revocations::new(3);
-    marks.apply(
-        NOW,
-        Mark {
-            key: key(0),
-            ..subject(&namer, 1, None)
-        },
-        None,
-        &namer,
-    );
+    marks.apply(NOW, mark(0), None, &namer);
     let admits = |marks: &Revocations, numbers: &[u8]| {
         let keys: Vec<MarkKey> = numbers.iter().map(|n| key(*n)).collect();
         marks.admit_all(&keys)
@@ -447,15 +429,7 @@ fn several_marks_are_admitted_together_or_not_at_all() {
     );
     assert_eq!(admits(&marks, &[1, 2, 3]), Err(Full { cap: 3 }));
     for n in 1..5 {
-        marks.apply(
-            NOW,
-            Mark {
-                key: key(n),
-                ..subject(&namer, 1, None)
-            },
-            None,
-            &namer,
-        );
+        marks.apply(NOW, mark(n), None, &namer);
     }
     assert_eq!(
         admits(&marks, &[0, 1, 4]),
