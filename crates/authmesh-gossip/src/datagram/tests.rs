@@ -31,6 +31,17 @@ fn numbers() -> impl FnMut(&mut [u8]) {
     }
 }
 
+/// The shortest datagram: a greeting from `A`, which has no session yet.
+fn hello(sequence: u64) -> Datagram {
+    Datagram {
+        origin: A,
+        session: NO_SESSION,
+        sequence,
+        kind: Kind::Hello,
+        body: Vec::new(),
+    }
+}
+
 /// Lets `a` prove itself to `b`. Returns its first datagram, and those that it sent again.
 fn proven(a: &mut Links, b: &mut Links, random: &mut dyn FnMut(&mut [u8]), now: Moment) -> (Vec<u8>, Vec<Vec<u8>>) {
     let first = a.outgoing(at(2), Kind::Swim, b"first", now, random).unwrap();
@@ -41,23 +52,15 @@ fn proven(a: &mut Links, b: &mut Links, random: &mut dyn FnMut(&mut [u8]), now: 
         panic!("a challenge must be answered")
     };
     for plain in &again {
-        assert!(matches!(
-            b.incoming(at(1), plain, now, random),
-            Action::Accept { origin: A, .. }
-        ));
+        let action = b.incoming(at(1), plain, now, random);
+        assert!(matches!(action, Action::Accept { origin: A, .. }), "{action:?}");
     }
     (first, again)
 }
 
 #[test]
 fn a_challenge_is_as_short_as_the_shortest_datagram() {
-    let plain = Datagram {
-        origin: A,
-        session: NO_SESSION,
-        sequence: 0,
-        kind: Kind::Hello,
-        body: Vec::new(),
-    };
+    let plain = hello(0);
     assert_eq!(plain.encode().len() + ENVELOPE_OVERHEAD, MIN_DATAGRAM_BYTES);
     let longest = Datagram {
         body: vec![7; MAX_BODY_BYTES],
@@ -107,10 +110,8 @@ fn a_session_is_valid_only_for_its_address_and_origin() {
     of_another.origin = Origin([3; 16]);
     let of_another = b.incoming(at(1), &of_another.encode(), now, &mut random);
     assert!(matches!(of_another, Action::Challenge(_)), "{of_another:?}");
-    assert!(matches!(
-        b.incoming(at(1), &next, now, &mut random),
-        Action::Accept { .. }
-    ));
+    let action = b.incoming(at(1), &next, now, &mut random);
+    assert!(matches!(action, Action::Accept { .. }), "{action:?}");
     assert_eq!(b.incoming(at(1), &next, now, &mut random), Action::Replayed);
 }
 
@@ -122,20 +123,12 @@ fn a_challenge_that_matches_nothing_is_ignored() {
     let Action::Challenge(challenge) = b.incoming(at(1), &first, now, &mut random) else {
         panic!()
     };
-    assert_eq!(
-        a.incoming(at(3), &challenge, now, &mut random),
-        Action::Stale,
-        "from another address"
-    );
-    assert!(matches!(
-        a.incoming(at(2), &challenge, now, &mut random),
-        Action::Resend(_)
-    ));
-    assert_eq!(
-        a.incoming(at(2), &challenge, now, &mut random),
-        Action::Stale,
-        "a second time"
-    );
+    let action = a.incoming(at(3), &challenge, now, &mut random);
+    assert_eq!(action, Action::Stale, "from another address");
+    let action = a.incoming(at(2), &challenge, now, &mut random);
+    assert!(matches!(action, Action::Resend(_)), "{action:?}");
+    let action = a.incoming(at(2), &challenge, now, &mut random);
+    assert_eq!(action, Action::Stale, "a second time");
     // A recorded challenge, replayed during another session.
     let (mut b, later) = (Links::new(B), second(2));
     proven(&mut a, &mut b, &mut random, later);
@@ -148,10 +141,8 @@ fn a_restarted_receiver_accepts_no_earlier_datagram() {
     let (first, again) = proven(&mut a, &mut b, &mut random, second(0));
     let mut b = Links::new(B);
     for plain in again.iter().chain([&first]) {
-        assert!(matches!(
-            b.incoming(at(1), plain, second(1), &mut random),
-            Action::Challenge(_)
-        ));
+        let action = b.incoming(at(1), plain, second(1), &mut random);
+        assert!(matches!(action, Action::Challenge(_)), "{action:?}");
     }
 }
 
@@ -187,10 +178,8 @@ fn a_challenge_expires_after_five_seconds() {
     let Action::Resend(again) = a.incoming(at(2), &challenge, second(0), &mut random) else {
         panic!()
     };
-    assert!(matches!(
-        b.incoming(at(1), &again[0], second(5), &mut random),
-        Action::Challenge(_)
-    ));
+    let action = b.incoming(at(1), &again[0], second(5), &mut random);
+    assert!(matches!(action, Action::Challenge(_)), "{action:?}");
 }
 
 #[test]
@@ -199,13 +188,7 @@ fn any_number_of_strangers_uses_bounded_memory() {
     let mut limited = 0;
     for n in 0..10_000_u32 {
         let from = SocketAddr::from((n.to_be_bytes(), 1));
-        let plain = Datagram {
-            origin: A,
-            session: NO_SESSION,
-            sequence: 1,
-            kind: Kind::Hello,
-            body: Vec::new(),
-        };
+        let plain = hello(1);
         limited += usize::from(b.incoming(from, &plain.encode(), second(0), &mut random) == Action::Limited);
     }
     assert_eq!(limited, 10_000 - 4096);

@@ -21,6 +21,12 @@ fn is_down(event: &Event) -> bool {
     matches!(event, Event::Down(_))
 }
 
+/// Hands a datagram to node `to` at once.
+fn deliver(mesh: &mut Mesh, from: SocketAddr, to: usize, bytes: Vec<u8>) {
+    let to = address(to);
+    mesh.deliver(&Packet { from, to, bytes });
+}
+
 /// Matches the event that reports this run of a node as up.
 fn found(n: usize, start: u64) -> impl Fn(&Event) -> bool {
     let origin = identity(n, start).origin;
@@ -348,13 +354,10 @@ fn recorded_datagrams_are_never_accepted() {
     for packet in all.iter().filter(|packet| packet.to != address(3)) {
         for to in 0..3 {
             mesh.now = mesh.now.plus(Duration::from_millis(70));
-            mesh.deliver(&Packet {
-                to: address(to),
-                ..packet.clone()
-            });
+            deliver(&mut mesh, packet.from, to, packet.bytes.clone());
         }
     }
-    assert_eq!(accepted_since(&mesh, &before), 0, "no replayed datagram was taken");
+    assert_eq!(accepted(&mesh), before, "no replayed datagram was taken");
     let replayed: u64 = (0..3).map(|n| mesh.counters[&address(n)].replayed.get()).sum();
     assert!(replayed > 0, "the counter shows them");
     for n in 0..3 {
@@ -362,19 +365,10 @@ fn recorded_datagrams_are_never_accepted() {
     }
 }
 
-fn accepted(mesh: &Mesh) -> Vec<u64> {
-    mesh.counters
-        .values()
-        .map(|counters| counters.datagrams_taken.get())
-        .collect()
-}
-
-fn accepted_since(mesh: &Mesh, before: &[u64]) -> u64 {
-    accepted(mesh)
-        .iter()
-        .zip(before)
-        .map(|(now, before)| now - before)
-        .sum()
+/// How many datagrams all nodes together have accepted.
+fn accepted(mesh: &Mesh) -> u64 {
+    let counters = mesh.counters.values();
+    counters.map(|counters| counters.datagrams_taken.get()).sum()
 }
 
 #[test]
@@ -437,12 +431,7 @@ fn a_flood_from_one_source_does_not_stop_others() {
     let flooder = SocketAddr::from(([192, 0, 2, 66], 53));
     for round in 0..100_u8 {
         for _ in 0..200 {
-            let junk = Packet {
-                from: flooder,
-                to: address(1),
-                bytes: vec![round; 500],
-            };
-            mesh.deliver(&junk);
+            deliver(&mut mesh, flooder, 1, vec![round; 500]);
         }
         mesh.at(0, |engine, now| engine.broadcast(&[round; 50], now));
         mesh.run(Duration::from_millis(10));
@@ -450,11 +439,7 @@ fn a_flood_from_one_source_does_not_stop_others() {
     // A new node joins during the flood.
     mesh.start(3, 0);
     for _ in 0..300 {
-        mesh.deliver(&Packet {
-            from: flooder,
-            to: address(0),
-            bytes: vec![0; 500],
-        });
+        deliver(&mut mesh, flooder, 0, vec![0; 500]);
         mesh.run(Duration::from_millis(10));
     }
     assert_eq!(mesh.count_events(1, is_item), 100, "members get through");
@@ -471,11 +456,7 @@ fn a_flood_from_many_sources_does_not_delay_members() {
     mesh.clear_events();
     for n in 0..20_000_u32 {
         let from = SocketAddr::from(((n | 0x2000_0000).to_be_bytes(), 53));
-        mesh.deliver(&Packet {
-            from,
-            to: address(1),
-            bytes: vec![1; 300],
-        });
+        deliver(&mut mesh, from, 1, vec![1; 300]);
     }
     mesh.at(0, |engine, now| engine.broadcast(b"an item during the flood", now));
     mesh.run(SECOND);
@@ -582,8 +563,8 @@ proptest! {
         let before = accepted(&mesh);
         let stranger = SocketAddr::from(([192, 0, 2, 66], 53));
         for bytes in junk {
-            mesh.deliver(&Packet { from: stranger, to: address(0), bytes: bytes.clone() });
-            mesh.deliver(&Packet { from: address(1), to: address(0), bytes });
+            deliver(&mut mesh, stranger, 0, bytes.clone());
+            deliver(&mut mesh, address(1), 0, bytes);
         }
         let mut truncated = one.clone();
         truncated.bytes.truncate(flip.index(one.bytes.len()));
@@ -592,7 +573,7 @@ proptest! {
         let at = flip.index(one.bytes.len());
         flipped.bytes[at] ^= 1;
         mesh.deliver(&flipped);
-        prop_assert_eq!(accepted_since(&mesh, &before), 0);
+        prop_assert_eq!(accepted(&mesh), before);
         prop_assert!(mesh.recorded.iter().all(|packet| packet.to != stranger));
         prop_assert_eq!((mesh.members(0), mesh.members(1)), (1, 1));
     }
