@@ -145,18 +145,10 @@ mod tests {
 
     #[test]
     fn what_is_absurd_proves_nothing() {
-        assert_eq!(
-            read(Duration::from_secs(300)).latest_civil(at(1200, WALL), LATEST),
-            LATEST
-        );
-        assert_eq!(
-            read(Duration::from_secs(301)).latest_civil(at(1200, WALL), LATEST),
-            WALL
-        );
-        assert_eq!(
-            read(Duration::MAX - Duration::from_secs(WALL)).latest_civil(at(1200, WALL), LATEST),
-            WALL
-        );
+        let latest = |ahead| read(ahead).latest_civil(at(1200, WALL), LATEST);
+        assert_eq!(latest(Duration::from_secs(300)), LATEST);
+        assert_eq!(latest(Duration::from_secs(301)), WALL);
+        assert_eq!(latest(Duration::MAX - Duration::from_secs(WALL)), WALL);
     }
 
     #[test]

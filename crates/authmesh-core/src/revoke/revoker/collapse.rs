@@ -92,30 +92,26 @@ mod tests {
         }
     }
 
+    /// Adds a token that expires in an hour.
+    fn add(subjects: &SubjectCounts, token: usize, owner: TokenSubject) -> Option<Unix> {
+        subjects.add_token(NOW, id(token), owner, NOW + 3600)
+    }
+
     #[test]
     fn the_sixty_fifth_live_mark_is_one_of_the_subject_up_to_the_newest_token() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let issued_at = NOW - 1000 + n as Unix;
-            assert_eq!(subjects.add_token(NOW, id(n), owner(1, issued_at), NOW + 3600), None);
+            assert_eq!(add(&subjects, n, owner(1, issued_at)), None);
         }
         // The same token again, and one of another subject.
-        assert_eq!(subjects.add_token(NOW, id(0), owner(1, NOW - 1000), NOW + 3600), None);
-        assert_eq!(subjects.add_token(NOW, id(900), owner(2, NOW), NOW + 3600), None);
+        assert_eq!(add(&subjects, 0, owner(1, NOW - 1000)), None);
+        assert_eq!(add(&subjects, 900, owner(2, NOW)), None);
         let newest = NOW - 1000 + 63;
-        assert_eq!(
-            subjects.add_token(NOW, id(901), owner(1, NOW - 5000), NOW + 3600),
-            Some(newest)
-        );
-        assert_eq!(
-            subjects.add_token(NOW, id(902), owner(1, NOW - 1), NOW + 3600),
-            Some(NOW - 1)
-        );
+        assert_eq!(add(&subjects, 901, owner(1, NOW - 5000)), Some(newest));
+        assert_eq!(add(&subjects, 902, owner(1, NOW - 1)), Some(NOW - 1));
         // Tokens that the revocation of the subject covers have none of their own.
-        assert_eq!(
-            subjects.add_token(NOW, id(903), owner(1, NOW - 5000), NOW + 3600),
-            Some(newest)
-        );
+        assert_eq!(add(&subjects, 903, owner(1, NOW - 5000)), Some(newest));
     }
 
     #[test]
@@ -141,12 +137,12 @@ mod tests {
     fn no_more_subjects_are_counted_than_there_is_room_for_and_the_busiest_stay() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
-            subjects.add_token(NOW, id(n), owner(0, NOW), NOW + 3600);
+            add(&subjects, n, owner(0, NOW));
         }
         for subject in 1..MAX_SUBJECTS + 100 {
-            subjects.add_token(NOW, id(1000 + subject), owner(subject, NOW), NOW + 3600);
+            add(&subjects, 1000 + subject, owner(subject, NOW));
         }
         assert_eq!(subjects.0.lock().len(), MAX_SUBJECTS);
-        assert_eq!(subjects.add_token(NOW, id(999), owner(0, NOW), NOW + 3600), Some(NOW));
+        assert_eq!(add(&subjects, 999, owner(0, NOW)), Some(NOW));
     }
 }

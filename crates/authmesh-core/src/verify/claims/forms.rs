@@ -377,6 +377,10 @@ mod tests {
     use super::*;
 
     const ISSUER: &str = "https://issuer.test";
+    const UUID: &str = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
+    const UPPER: &str = "8EAEF023-2B34-4DA1-9BAA-8BC8C9D6A490";
+    const AUTH0: &str = "auth0|5f7c8ec7c33c6c004bbafe82";
+    const ACCOUNT: &str = "system:serviceaccount:shop:api";
 
     fn seen(subjects: &[&str]) -> IdFormats {
         let forms = IdFormats::new(false);
@@ -397,8 +401,6 @@ mod tests {
 
     #[test]
     fn a_value_of_another_form_is_doubted() {
-        const UUID: &str = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
-        const AUTH0: &str = "auth0|5f7c8ec7c33c6c004bbafe82";
         for (tokens, given, says) in [
             (&[UUID][..], "ann@example.com", "is a UUID; you gave an e-mail address"),
             (&[UUID], "ann", "is a UUID; you gave a name"),
@@ -418,16 +420,8 @@ mod tests {
                 "a number of 21 digits; you gave a number of 13 digits",
             ),
             (&["0012"], "12", "4 digits; you gave a number of 2 digits"),
-            (
-                &[UUID],
-                "8EAEF023-2B34-4DA1-9BAA-8BC8C9D6A490",
-                "a UUID in lower case; you gave one in upper case",
-            ),
-            (
-                &["8EAEF023-2B34-4DA1-9BAA-8BC8C9D6A490"],
-                UUID,
-                "in upper case; you gave one in lower case",
-            ),
+            (&[UUID], UPPER, "a UUID in lower case; you gave one in upper case"),
+            (&[UPPER], UUID, "in upper case; you gave one in lower case"),
             (&[AUTH0], "auth0|5F7C8EC7C33C6C004BBAFE82", "you gave one in upper case"),
             (&["ann@example.com"], "Ben@example.com", "you gave one in mixed case"),
             (
@@ -435,16 +429,8 @@ mod tests {
                 "EVE",
                 "in lower or mixed case; you gave one in upper case",
             ),
-            (
-                &["system:serviceaccount:shop:api"],
-                "web",
-                "is `system:` and a name; you gave a name",
-            ),
-            (
-                &["system:serviceaccount:shop:api"],
-                "shop:web",
-                "is `system:` and a name",
-            ),
+            (&[ACCOUNT], "web", "is `system:` and a name; you gave a name"),
+            (&[ACCOUNT], "shop:web", "is `system:` and a name"),
             (&["ann"], "Ann Miller", "is a name; you gave a string with spaces"),
         ] {
             let found = doubt(&seen(tokens), given).unwrap();
@@ -459,17 +445,14 @@ mod tests {
     #[test]
     fn a_value_of_a_known_form_is_not() {
         for (tokens, given) in [
-            (
-                &["8eaef023-2b34-4da1-9baa-8bc8c9d6a490"][..],
-                "00000000-2b34-4da1-9baa-8bc8c9d6a490",
-            ),
-            (&["auth0|5f7c8ec7c33c6c004bbafe82"], "auth0|000000000000000000000000"),
+            (&[UUID][..], "00000000-2b34-4da1-9baa-8bc8c9d6a490"),
+            (&[AUTH0], "auth0|000000000000000000000000"),
             (&["7", "1234"], "10001"),
             (&["ann"], "ben-2"),
             (&["ann"], "HarveyJones"),
             (&["Ann@example.com"], "ben@example.com"),
             (&["ann", "BEN"], "EVE"),
-            (&["system:serviceaccount:shop:api"], "system:serviceaccount:billing:web"),
+            (&[ACCOUNT], "system:serviceaccount:billing:web"),
             (&["ann@example.com"], "ben@example.org"),
             (&["user_2b6fcd92a7d14f"], "user_9b6fcd92a7d14f"),
             (&["user_2b6fcd92a7d14f"], "user_KbafcdxyaUdiGf"),
@@ -482,7 +465,7 @@ mod tests {
             .map(|prefix| format!("{}|1", char::from(prefix)))
             .collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        assert_eq!(doubt(&seen(&many), "8eaef023-2b34-4da1-9baa-8bc8c9d6a490"), None);
+        assert_eq!(doubt(&seen(&many), UUID), None);
     }
 
     #[test]

@@ -33,6 +33,11 @@ fn check_with(rules: &Rules, typ: Option<&str>, claims: Value) -> Result<Claims,
     claims::check(rules, typ, NOW, claims.as_object().unwrap())
 }
 
+/// Checks valid claims with these changes, in a token without `typ`.
+fn check_by(rules: &Rules, more: Value) -> Result<Claims, VerifyError> {
+    check_with(rules, None, valid_claims(more))
+}
+
 fn check(more: Value) -> Result<Claims, VerifyError> {
     check_with(&rules(), Some("JWT"), valid_claims(more))
 }
@@ -125,11 +130,11 @@ fn the_lifetime_is_limited() {
 fn iat_may_be_missing_only_if_the_rules_say_so() {
     assert_eq!(check(json!({"iat": null})).unwrap_err(), missing("iat"));
     let danger = rules().danger_without_issued_at();
-    let without = |exp: u64| check_with(&danger, None, valid_claims(json!({"iat": null, "exp": exp})));
+    let without = |exp: u64| check_by(&danger, json!({"iat": null, "exp": exp}));
     assert_eq!(without(NOW + 600).unwrap().issued_at, None);
     assert_eq!(without(NOW + 86_401).unwrap_err().code(), "lifetime_too_long");
     // An invalid one is still rejected.
-    assert!(check_with(&danger, None, valid_claims(json!({"iat": "now"}))).is_err());
+    assert!(check_by(&danger, json!({"iat": "now"})).is_err());
 }
 
 #[test]
@@ -147,16 +152,16 @@ fn the_audience_is_a_string_or_a_list_and_names_one_of_ours() {
     assert_eq!(check(json!({"aud": null})).unwrap_err(), missing("aud"));
 
     let unnamed = rules().danger_without_audience();
-    check_with(&unnamed, None, valid_claims(json!({"aud": null}))).unwrap();
+    check_by(&unnamed, json!({"aud": null})).unwrap();
     for aud in elements(json!(["other", [], ""])) {
-        let refused = check_with(&unnamed, None, valid_claims(json!({"aud": aud}))).unwrap_err();
+        let refused = check_by(&unnamed, json!({"aud": aud})).unwrap_err();
         assert_eq!(refused, VerifyError::WrongAudience, "{aud}");
     }
 
     let any = Rules::danger_any_audience();
-    check_with(&any, None, valid_claims(json!({"aud": null}))).unwrap();
-    check_with(&any, None, valid_claims(json!({"aud": "other"}))).unwrap();
-    assert!(check_with(&any, None, valid_claims(json!({"aud": 1}))).is_err());
+    check_by(&any, json!({"aud": null})).unwrap();
+    check_by(&any, json!({"aud": "other"})).unwrap();
+    assert!(check_by(&any, json!({"aud": 1})).is_err());
 }
 
 #[test]
@@ -177,14 +182,14 @@ fn names_are_strings() {
         assert_eq!(refused, VerifyError::InvalidClaim(claim), "{claim}: {value}");
     };
     for claim in ["sub", "sid", "jti", "azp", "client_id"] {
-        elements(json!([1, ["alice"], {}, true]))
-            .into_iter()
-            .for_each(|value| refused(claim, value));
+        for value in elements(json!([1, ["alice"], {}, true])) {
+            refused(claim, value);
+        }
     }
     for claim in ["scope", "scp"] {
-        elements(json!([1, ["a", 1], {}]))
-            .into_iter()
-            .for_each(|value| refused(claim, value));
+        for value in elements(json!([1, ["a", 1], {}])) {
+            refused(claim, value);
+        }
     }
     check(json!({"sub": null})).unwrap();
 }
@@ -219,7 +224,7 @@ fn a_claim_that_is_null_counts_as_absent() {
 fn required_claims_must_not_be_absent_or_null() {
     let mut rules = rules();
     rules.required_claims = vec!["sub".into(), "tenant".into()];
-    let with = |more| check_with(&rules, None, valid_claims(more)).map(|_| ());
+    let with = |more| check_by(&rules, more);
     assert_eq!(with(json!({})).unwrap_err(), missing("tenant"));
     with(json!({"tenant": "t1"})).unwrap();
     with(json!({"tenant": false})).unwrap();
@@ -234,7 +239,7 @@ fn required_claims_must_not_be_absent_or_null() {
 fn typ_compares_as_a_media_type() {
     let mut rules = rules();
     rules.types = vec!["at+jwt".into()];
-    let with = |typ| check_with(&rules, typ, valid_claims(json!({}))).map(|_| ());
+    let with = |typ| check_with(&rules, typ, valid_claims(json!({})));
     for typ in ["at+jwt", "AT+JWT", "application/at+jwt", "Application/AT+jwt"] {
         with(Some(typ)).unwrap();
     }
@@ -253,7 +258,7 @@ fn typ_compares_as_a_media_type() {
 /// A token with another purpose is not an access token, whatever its claims.
 #[test]
 fn a_typ_of_another_kind_of_token_is_refused_by_default() {
-    let with = |typ| check_with(&rules(), typ, valid_claims(json!({}))).map(|_| ());
+    let with = |typ| check_with(&rules(), typ, valid_claims(json!({})));
     for typ in [
         None,
         Some("JWT"),
@@ -272,7 +277,7 @@ fn a_typ_of_another_kind_of_token_is_refused_by_default() {
 #[test]
 fn a_claim_must_equal_the_string_in_the_rules() {
     let rules = rules().claim_equals("token_use", "access");
-    let with = |more| check_with(&rules, None, valid_claims(more)).map(|_| ());
+    let with = |more| check_by(&rules, more);
     with(json!({"token_use": "access"})).unwrap();
     assert_eq!(with(json!({})).unwrap_err(), missing("token_use"));
     for value in elements(json!(["id", "Access", "access ", "", ["access"], {"access": true}, true])) {
@@ -280,14 +285,7 @@ fn a_claim_must_equal_the_string_in_the_rules() {
         assert_eq!(refused, VerifyError::WrongClaim("token_use".into()), "{value}");
     }
     let either = rules.claim_one_of("type", ["userToken", "tenantToken"]);
-    let with = |kind: &str| {
-        check_with(
-            &either,
-            None,
-            valid_claims(json!({"token_use": "access", "type": kind})),
-        )
-        .map(|_| ())
-    };
+    let with = |kind: &str| check_by(&either, json!({"token_use": "access", "type": kind}));
     with("userToken").unwrap();
     with("tenantToken").unwrap();
     assert_eq!(with("other").unwrap_err(), VerifyError::WrongClaim("type".into()));
@@ -296,7 +294,7 @@ fn a_claim_must_equal_the_string_in_the_rules() {
 #[test]
 fn a_token_with_an_unsupported_binding_is_refused() {
     let jkt = json!({"jkt": "0ZcOCORZNYy-DWpqq30jZyJGHTN0d2HglBV3uiguA4I"});
-    let with = |rules: &Rules, cnf: Value| check_with(rules, None, valid_claims(json!({ "cnf": cnf })));
+    let with = |rules: &Rules, cnf: Value| check_by(rules, json!({ "cnf": cnf }));
     assert!(with(&rules(), jkt.clone()).unwrap().binding.unwrap().jkt().is_some());
     let certificate = json!({"x5t#S256": jkt["jkt"]});
     assert!(with(&rules(), certificate).unwrap().binding.is_some());
@@ -305,12 +303,7 @@ fn a_token_with_an_unsupported_binding_is_refused() {
         let elsewhere = with(&rules().danger_bound_as_bearer(), odd).unwrap();
         assert_eq!(elsewhere.binding, None);
     }
-    assert!(
-        check_with(&rules(), None, valid_claims(json!({})))
-            .unwrap()
-            .binding
-            .is_none()
-    );
+    assert!(check_by(&rules(), json!({})).unwrap().binding.is_none());
     let bound = rules().require_bound();
     with(&bound, jkt).unwrap();
     for unbound in [valid_claims(json!({})), valid_claims(json!({"cnf": null}))] {
@@ -321,21 +314,21 @@ fn a_token_with_an_unsupported_binding_is_refused() {
 #[test]
 fn another_claim_can_replace_the_audience() {
     let rules = rules().audience_claim("client_id");
-    let with = |more| check_with(&rules, None, valid_claims(more));
+    let with = |more| check_by(&rules, more);
     let claims = with(json!({"aud": null, "client_id": "api"})).unwrap();
     assert_eq!(texts(&claims.audiences), ["api"]);
     // `aud` is ignored.
     let other = with(json!({"client_id": "other"})).unwrap_err();
     assert_eq!(other, VerifyError::WrongAudience);
     assert_eq!(with(json!({})).unwrap_err(), missing("client_id"));
-    let refused = check_with(&rules, None, valid_claims(json!({"client_id": 7}))).unwrap_err();
+    let refused = check_by(&rules, json!({"client_id": 7})).unwrap_err();
     assert_eq!(refused, VerifyError::WrongClaim("client_id".into()));
 }
 
 #[test]
 fn a_second_place_of_the_subject_counts_for_revocations_only() {
     let rules = rules().also_subject("/oid");
-    let read = |more: Value| check_with(&rules, None, valid_claims(more)).unwrap();
+    let read = |more: Value| check_by(&rules, more).unwrap();
     let both = read(json!({"oid": "8eaef023"}));
     assert_eq!(both.subject.as_deref(), Some("alice"));
     assert_eq!(both.other_ids, [(ScopeKind::Subject, "8eaef023".into())]);
