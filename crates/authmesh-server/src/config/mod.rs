@@ -84,7 +84,7 @@ mod base {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use base::problem::{ConfigProblem, Location, Problems};
 pub(crate) use base::rules::backends::redis_url;

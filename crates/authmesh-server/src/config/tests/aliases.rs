@@ -21,7 +21,7 @@ fn with_snapshot(section: &str, path: &str) -> Setup {
 
 #[track_caller]
 fn assert_snapshot(setup: &Setup, env: &[(&str, &str)], expected: &str) -> LoadedConfig {
-    let loaded = setup.load(env).unwrap_or_else(|problems| panic!("{problems}"));
+    let loaded = setup.loaded(env);
     assert_eq!(loaded.config.marks.snapshot.as_deref(), Some(Path::new(expected)));
     assert_eq!(loaded.warnings, []);
     loaded
@@ -90,8 +90,7 @@ fn errors_use_the_name_that_the_user_wrote() {
         let relative = format!("{section}.snapshot is not the absolute path");
         with_snapshot(section, "relative").refuses(&format!("7: {relative}"));
         for (in_file, _) in NAMES {
-            let found = with_snapshot(in_file, "/file").problems(&[(variable, "relative")]);
-            assert_one(&found, &format!("{variable}: {relative}"));
+            with_snapshot(in_file, "/file").refuses_with(&[(variable, "relative")], &format!("{variable}: {relative}"));
         }
         let found = clustered("").problems(&[(variable, "/env # ours")]);
         assert_one(&found, &format!("{variable}: {section}.snapshot ends with a comment"));
@@ -104,12 +103,11 @@ fn errors_use_the_name_that_the_user_wrote() {
 #[test]
 fn suggestions_and_printed_files_use_the_preferred_name() {
     for variable in ["AUTHMESH_MARKS_SNAPSOHT", "AUTHMESH_MARKS", "AUTHMESH_SNAPSHOT"] {
-        let found = clustered("").problems(&[(variable, "/env")]);
-        assert_one(&found, "did you mean AUTHMESH_REVOCATIONS_SNAPSHOT?");
+        clustered("").refuses_with(&[(variable, "/env")], "did you mean AUTHMESH_REVOCATIONS_SNAPSHOT?");
     }
     clustered("snapshot = \"/file\"\n")
         .refuses("6: cluster.snapshot is not a setting: did you mean revocations.snapshot?");
-    let printed = with_snapshot("marks", "/file").load(&[]).unwrap().print();
+    let printed = with_snapshot("marks", "/file").loaded(&[]).print();
     for text in [printed, default_file()] {
         assert!(
             text.contains("\n[revocations]\n") && !text.contains("\n[marks]\n"),
@@ -122,8 +120,7 @@ fn suggestions_and_printed_files_use_the_preferred_name() {
 fn only_the_whole_section_name_is_an_alias() {
     file("[marksman]\nsnapshot = \"/file\"\n").refuses("4: marksman is not a setting");
     file("[cluster.marks]\nsnapshot = \"/file\"\n").refuses("4: cluster.marks is not a setting");
-    let found = file("").problems(&[("AUTHMESH_MARKSSNAPSHOT", "/env")]);
-    assert_one(&found, "is not a variable of authmesh");
+    file("").refuses_with(&[("AUTHMESH_MARKSSNAPSHOT", "/env")], "is not a variable of authmesh");
 }
 
 #[test]

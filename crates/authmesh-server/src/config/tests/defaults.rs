@@ -26,35 +26,22 @@ fn defaults_and_examples_are_valid() {
 fn table_matches_the_order_of_sections() {
     let mut seen = Vec::new();
     for setting in SETTINGS.iter() {
-        assert!(
-            SECTIONS.iter().any(|s| s.path == setting.section()),
-            "{} has no section",
-            setting.path
-        );
-        assert!(
-            setting.doc.ends_with('.'),
-            "{}: the description must be a sentence",
-            setting.path
-        );
-        if seen.last() != Some(&setting.section()) {
-            assert!(
-                !seen.contains(&setting.section()),
-                "{} is separate from the rest of its section",
-                setting.path
-            );
-            seen.push(setting.section());
+        let (path, section) = (setting.path, setting.section());
+        assert!(SECTIONS.iter().any(|s| s.path == section), "{path} has no section");
+        assert!(setting.doc.ends_with('.'), "{path}: the description must be a sentence");
+        if seen.last() != Some(&section) {
+            assert!(!seen.contains(&section), "{path} is apart from its section");
+            seen.push(section);
         }
         if let Some(group) = setting.group() {
-            assert!(GROUPS.iter().any(|g| g.name == group), "{}", setting.path);
+            assert!(GROUPS.iter().any(|g| g.name == group), "{path}");
         }
         if let Fallback::Required {
             unless: Some(switch), ..
         } = &setting.fallback
         {
-            assert!(
-                matches!(catalog::setting(switch).unwrap().kind, ValueKind::Bool),
-                "{switch}"
-            );
+            let switch = catalog::setting(switch).unwrap();
+            assert!(matches!(switch.kind, ValueKind::Bool), "{}", switch.path);
         }
     }
     let mut sections: Vec<&str> = SECTIONS.iter().map(|section| section.path).collect();
@@ -103,10 +90,8 @@ fn defaults_match_the_documentation() {
     assert!(config.possession.origins.is_empty() && config.possession.client_cert_header.is_none());
     assert_eq!(config.admin.listen.unwrap().to_string(), "127.0.0.1:8500");
     assert_eq!(config.admin.token, None);
-    assert_eq!(
-        (config.cache.verdict_bytes, config.cache.entry_bytes),
-        (64 << 20, 64 << 20)
-    );
+    assert_eq!(config.cache.verdict_bytes, 64 << 20);
+    assert_eq!(config.cache.entry_bytes, 64 << 20);
     assert_eq!(config.cache.max_token_bytes, 16 << 10);
     assert_eq!(config.cache.max_verdict_age, Duration::from_secs(300));
     let issuer = &config.issuers[0];
@@ -165,14 +150,12 @@ fn filled_default_file() -> String {
 #[test]
 fn default_file_lacks_only_an_issuer() {
     let found = Setup::new(default_file()).problems(&[]);
-    assert_eq!(found.len(), 2, "{found:?}");
-    assert!(found[0].contains("issuers[0].url is empty"), "{found:?}");
-    assert!(found[1].contains("issuers[0].audience is empty"), "{found:?}");
+    assert_each(&found, &["issuers[0].url is empty", "issuers[0].audience is empty"]);
 }
 
 #[test]
 fn default_file_contains_the_defaults() {
-    let loaded = Setup::new(filled_default_file()).load(&[]).unwrap();
+    let loaded = Setup::new(filled_default_file()).loaded(&[]);
     assert_eq!(format!("{:?}", loaded.config), format!("{:?}", load("").config));
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
 }
@@ -180,10 +163,8 @@ fn default_file_contains_the_defaults() {
 #[test]
 fn all_lines_of_the_default_file_can_be_enabled() {
     // Leave out presets, which replace the URL and allow the parameters of only one provider.
-    let (head, rest) = filled_default_file()
-        .split_once("[issuers.preset]\n")
-        .map(|(a, b)| (a.to_owned(), b.to_owned()))
-        .unwrap();
+    let filled = filled_default_file();
+    let (head, rest) = filled.split_once("[issuers.preset]\n").unwrap();
     let (presets, rest) = rest
         .split_once("\n# HTTP client settings for requests to the provider.\n")
         .unwrap();
@@ -202,16 +183,8 @@ fn all_lines_of_the_default_file_can_be_enabled() {
     }
     // Only the files named in the examples may be missing.
     let missing = Setup::new(&text).problems(&[]);
-    assert!(
-        missing
-            .iter()
-            .all(|line| line.contains("names a file that does not exist")),
-        "{missing:?}"
-    );
-    assert_eq!(
-        missing.len(),
-        SETTINGS.iter().filter(|s| matches!(s.kind, ValueKind::File)).count()
-    );
+    let files = SETTINGS.iter().filter(|s| matches!(s.kind, ValueKind::File)).count();
+    assert_each(&missing, &vec!["names a file that does not exist"; files]);
 
     let text: String = text
         .lines()
@@ -223,7 +196,7 @@ fn all_lines_of_the_default_file_can_be_enabled() {
         .map(|line| format!("{line}\n"))
         .collect();
     // Routes have their own audience list, which is empty by default.
-    let loaded = Setup::new(text).with("ring", "").load(&[]).unwrap();
+    let loaded = Setup::new(text).with("ring", "").loaded(&[]);
     assert_eq!(loaded.config.routes[0].path, "/admin");
     assert_eq!(loaded.config.server.cookie.as_deref(), Some("auth_token"));
     assert!(loaded.config.redis.is_some());
@@ -247,9 +220,7 @@ fn printed_configuration_loads_to_the_same_values() {
          [admin]\nlisten = \"\"\n[server]\nheaders.email = \"\"\n[log]\nformat = \"json\"\n",
     )
     .with("ca.pem", PEM);
-    let first = setup.load(&[("AUTHMESH_CACHE_VERDICT_BYTES", "3MiB")]).unwrap();
-    let again = Setup::new(first.print()).load(&[]).unwrap();
-    assert_eq!(format!("{:?}", first.config), format!("{:?}", again.config));
+    assert_print_loads_the_same(&setup.loaded(&[("AUTHMESH_CACHE_VERDICT_BYTES", "3MiB")]));
 }
 
 #[test]
@@ -258,7 +229,7 @@ fn printed_values_have_their_source() {
         ("AUTHMESH_SERVER_EXPLAIN", "false"),
         ("AUTHMESH_ADMIN_TOKEN", "a-long-admin-credential"),
     ];
-    let loaded = file("[server]\ndrain = \"7s\"\nexplain = true").load(&env).unwrap();
+    let loaded = file("[server]\ndrain = \"7s\"\nexplain = true").loaded(&env);
     let of = |setting: &str| loaded.effective.iter().find(|e| e.setting == setting).unwrap();
     assert!(matches!(of("issuers[0].url").source, Source::File { line: 2, .. }));
     assert!(matches!(of("server.drain").source, Source::File { line: 5, .. }));

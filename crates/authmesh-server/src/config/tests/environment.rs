@@ -10,6 +10,7 @@ use crate::config::settings::catalog::SETTINGS;
 /// A valid value that differs from the default, as a variable and as TOML.
 fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
     let quoted = |text: &str| (text.to_owned(), format!("\"{text}\""));
+    let list = |text: &str| (text.to_owned(), format!("[\"{}\"]", text.replace(", ", "\", \"")));
     // Twice the default fits the other defaults.
     let default = match setting.fallback {
         Fallback::Sdk(default) => default(),
@@ -39,40 +40,30 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
         }
         ValueKind::Secret { .. } => ("a-long-admin-credential".into(), "\"(redacted)\"".into()),
         ValueKind::Password => ("s3 crét".into(), "\"(redacted)\"".into()),
-        ValueKind::Text { .. } if setting.path.ends_with("url") || setting.path.ends_with("endpoint") => {
-            quoted("https://other.example.com")
-        }
-        ValueKind::Text { .. } if setting.path == "routes[].resource" => quoted("https://other.example.com"),
-        ValueKind::Text { .. } if setting.path == "tokens.database" => quoted("sqlite:///other.db"),
-        ValueKind::Text { .. } if setting.path == "issuers[].sign_out.body" => ("{}".into(), "\"{}\"".into()),
-        ValueKind::Text { .. } if setting.path == "tokens.issuer" => quoted("https://other.example.com"),
-        ValueKind::Text { .. } if setting.path == "routes[].path" => quoted("/other"),
-        ValueKind::Text { .. } if matches!(setting.path, "revocations.snapshot" | "audit.file") => quoted("/other"),
-        ValueKind::Text { .. } if setting.path == "cache.memory" => quoted("96MiB"),
-        ValueKind::Text { .. } => quoted("other"),
-        ValueKind::List { .. } if setting.path.ends_with("algorithms") => ("ES256".into(), "[\"ES256\"]".into()),
-        ValueKind::List { .. } if setting.path.ends_with("methods") => ("PUT, GET".into(), "[\"PUT\", \"GET\"]".into()),
-        ValueKind::List { .. } if setting.path == "redis.url" => ("rediss://b".into(), "[\"rediss://b\"]".into()),
-        ValueKind::List { .. } if setting.path == "gossip.seeds" => ("a:1, b:2".into(), "[\"a:1\", \"b:2\"]".into()),
-        ValueKind::List { .. } if setting.path == "possession.origins" => {
-            ("https://a, https://b".into(), "[\"https://a\", \"https://b\"]".into())
-        }
-        ValueKind::List { .. } if setting.path == "telemetry.attributes" => {
-            ("a=1, b=2".into(), "[\"a=1\", \"b=2\"]".into())
-        }
-        ValueKind::List { .. } if setting.path == "server.claim_headers" => {
-            ("roles=A, roles=B".into(), "[\"roles=A\", \"roles=B\"]".into())
-        }
+        ValueKind::Text { .. } => quoted(match setting.path {
+            path if path.ends_with("url") || path.ends_with("endpoint") => "https://other.example.com",
+            "routes[].resource" | "tokens.issuer" => "https://other.example.com",
+            "tokens.database" => "sqlite:///other.db",
+            "issuers[].sign_out.body" => "{}",
+            "routes[].path" | "revocations.snapshot" | "audit.file" => "/other",
+            "cache.memory" => "96MiB",
+            _ => "other",
+        }),
         ValueKind::List { .. } if setting.path.starts_with("issuers[].sign_out.") => {
             ("[\"POST https://a\"]".into(), "[\"POST https://a\"]".into())
         }
-        ValueKind::List { .. } if setting.path == "issuers[].claims" => {
-            ("a=/a, b=/b".into(), "[\"a=/a\", \"b=/b\"]".into())
-        }
-        ValueKind::List { .. } if setting.path == "routes[].claims" => {
-            ("roles=a, roles=b".into(), "[\"roles=a\", \"roles=b\"]".into())
-        }
-        ValueKind::List { .. } => ("one, two".into(), "[\"one\", \"two\"]".into()),
+        ValueKind::List { .. } => list(match setting.path {
+            path if path.ends_with("algorithms") => "ES256",
+            path if path.ends_with("methods") => "PUT, GET",
+            "redis.url" => "rediss://b",
+            "gossip.seeds" => "a:1, b:2",
+            "possession.origins" => "https://a, https://b",
+            "telemetry.attributes" => "a=1, b=2",
+            "server.claim_headers" => "roles=A, roles=B",
+            "issuers[].claims" => "a=/a, b=/b",
+            "routes[].claims" => "roles=a, roles=b",
+            _ => "one, two",
+        }),
     }
 }
 
@@ -108,7 +99,7 @@ fn variables_of_all_settings_override_the_file() {
                 _ => "a-long-admin-credential",
             },
         );
-        let file = setup.folder.path().join("content").display().to_string();
+        let file = setup.path("content");
         let (text, toml) = non_default_value(setting, &file);
         let name = setting.variable(0);
         // Settings of the upstream have an effect only if the issuer validates tokens.
@@ -141,20 +132,16 @@ fn variables_of_all_settings_override_the_file() {
                 ("AUTHMESH_GOSSIP_PROBE_PERIOD", "1m"),
                 ("AUTHMESH_GOSSIP_SUSPICION", "1m"),
             ]),
+            "logout.listen" => env.push(("AUTHMESH_ISSUERS_0_LOGOUT_CLIENT_IDS", "web")),
+            path if path.ends_with("http.connect_timeout") => env.push(("AUTHMESH_ISSUERS_0_HTTP_TOTAL_TIMEOUT", "1m")),
             _ => {}
-        }
-        if setting.path == "logout.listen" {
-            env.push(("AUTHMESH_ISSUERS_0_LOGOUT_CLIENT_IDS", "web"));
-        }
-        if setting.path.ends_with("http.connect_timeout") {
-            env.push(("AUTHMESH_ISSUERS_0_HTTP_TOTAL_TIMEOUT", "1m"));
         }
         let loaded = setup.load(&env).unwrap_or_else(|problems| panic!("{name}: {problems}"));
         let path = setting.numbered(0);
         let effective = loaded.effective.iter().find(|e| e.setting == path).unwrap();
         assert_eq!(effective.source, Source::Env(name.clone()), "{path}");
         assert_eq!(effective.value.as_deref(), Some(toml.as_str()), "{path}");
-        let plain = setup.load(base).unwrap();
+        let plain = setup.loaded(base);
         assert_ne!(
             format!("{:?}", loaded.config),
             format!("{:?}", plain.config),
@@ -186,7 +173,7 @@ fn variable_can_name_the_file() {
     let loaded = Config::load(None, vars(&[("AUTHMESH_CONFIG", &path)])).unwrap();
     assert_eq!(loaded.config.issuers[0].url, "https://login.example.com");
     // An argument takes precedence.
-    let loaded = setup.load(&[("AUTHMESH_CONFIG", "does-not-exist.toml")]).unwrap();
+    let loaded = setup.loaded(&[("AUTHMESH_CONFIG", "does-not-exist.toml")]);
     assert_eq!(loaded.config.issuers.len(), 1);
 }
 
@@ -198,7 +185,7 @@ fn variables_can_extend_and_add_sections() {
         ("AUTHMESH_ISSUERS_1_URL", "https://b"),
         ("AUTHMESH_ISSUERS_1_AUDIENCE", "b"),
     ];
-    let config = setup.load(&env).unwrap().config;
+    let config = setup.loaded(&env).config;
     assert_eq!((config.issuers.len(), config.issuers[0].leeway.as_secs()), (2, 0));
     assert_eq!(config.issuers[0].audience, ["orders-api"]);
 }
@@ -273,8 +260,8 @@ fn section_numbers_have_no_gaps_and_a_limit() {
 #[test]
 fn missing_settings_name_the_variable_of_their_section() {
     let setup = Setup::new(MINIMAL);
-    assert_one(
-        &setup.problems(&[("AUTHMESH_ISSUERS_1_AUDIENCE", "b")]),
+    setup.refuses_with(
+        &[("AUTHMESH_ISSUERS_1_AUDIENCE", "b")],
         "AUTHMESH_ISSUERS_1_AUDIENCE: issuers[1].url is missing: ",
     );
 }
@@ -283,27 +270,24 @@ fn missing_settings_name_the_variable_of_their_section() {
 fn variables_are_checked_like_the_file() {
     let setup = Setup::new(MINIMAL);
     for (name, value, part) in [
-        ("AUTHMESH_SERVER_EXPLAIN", "yes", "server.explain must be true or false"),
+        ("SERVER_EXPLAIN", "yes", "server.explain must be true or false"),
         (
-            "AUTHMESH_SERVER_MAX_CONNECTIONS",
+            "SERVER_MAX_CONNECTIONS",
             "many",
             "server.max_connections is a string: use a whole number",
         ),
+        ("SERVER_MAX_CONNECTIONS", "0", "server.max_connections is out of range"),
+        ("SERVER_DRAIN", "5", "server.drain has no unit: use \"5s\""),
+        ("ISSUERS_0_AUDIENCE", "a,,b", "issuers[0].audience[1] is empty"),
+        ("ADMIN_TOKEN", "short", "admin.token is shorter than 16 bytes"),
         (
-            "AUTHMESH_SERVER_MAX_CONNECTIONS",
-            "0",
-            "server.max_connections is out of range",
-        ),
-        ("AUTHMESH_SERVER_DRAIN", "5", "server.drain has no unit: use \"5s\""),
-        ("AUTHMESH_ISSUERS_0_AUDIENCE", "a,,b", "issuers[0].audience[1] is empty"),
-        ("AUTHMESH_ADMIN_TOKEN", "short", "admin.token is shorter than 16 bytes"),
-        (
-            "AUTHMESH_ADMIN_TOKEN",
+            "ADMIN_TOKEN",
             "has a space in its middle",
             "admin.token contains a space",
         ),
     ] {
-        assert_one(&setup.problems(&[(name, value)]), &format!("{name}: {part}"));
+        let name = format!("AUTHMESH_{name}");
+        setup.refuses_with(&[(&name, value)], &format!("{name}: {part}"));
     }
     let long = "x".repeat(65 * 1024);
     assert!(setup.problems(&[("AUTHMESH_CLUSTER_NAME", &long)])[0].contains("longer than 65536 bytes"));
@@ -312,16 +296,8 @@ fn variables_are_checked_like_the_file() {
 #[test]
 fn a_setting_in_lower_case_is_named() {
     for name in ["authmesh_cluster_when_blind", "Authmesh_Cluster_When_Blind"] {
-        let loaded = Setup::new(MINIMAL)
-            .load(&[(name, "deny"), ("authmesh_home", "/opt")])
-            .unwrap();
-        let [warning] = &*loaded.warnings else {
-            panic!("{:?}", loaded.warnings);
-        };
-        let warning = warning.to_string();
-        assert!(
-            warning.contains(name) && warning.contains("write AUTHMESH_CLUSTER_WHEN_BLIND"),
-            "{warning}"
-        );
+        let warnings = file("").warnings(&[(name, "deny"), ("authmesh_home", "/opt")]);
+        assert_one(&warnings, name);
+        assert_one(&warnings, "write AUTHMESH_CLUSTER_WHEN_BLIND");
     }
 }

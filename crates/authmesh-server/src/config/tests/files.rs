@@ -8,37 +8,25 @@ fn missing_and_special_files_are_explained() {
     let load = |path: &std::path::Path| Config::load(Some(path), vars(&[])).unwrap_err().to_string();
 
     let absent = load(&folder.path().join("absent.toml"));
-    assert!(
-        absent.contains("absent.toml: the configuration file does not exist. Use another"),
-        "{absent}"
-    );
+    let expected = "absent.toml: the configuration file does not exist. Use another";
+    assert!(absent.contains(expected), "{absent}");
     let below = load(&folder.path().join("absent/authmesh.toml"));
     assert!(below.contains("does not exist"), "{below}");
-    let directory = load(folder.path());
-    assert!(
-        directory.ends_with("the configuration file is a directory."),
-        "{directory}"
-    );
+    let found = load(folder.path());
+    assert!(found.ends_with("the configuration file is a directory."), "{found}");
     let device = load(std::path::Path::new("/dev/null"));
     assert!(device.ends_with("is not a regular file."), "{device}");
 }
 
 #[test]
 fn invalid_utf8_is_reported_with_its_line() {
-    let found = Setup::new(b"[server]\n# caf\xe9\n").problems(&[]);
-    assert_eq!(
-        found,
-        ["authmesh.toml:2: the configuration file is not UTF-8 text: save it as UTF-8."]
-    );
+    Setup::new(b"[server]\n# caf\xe9\n")
+        .refuses_exactly("2: the configuration file is not UTF-8 text: save it as UTF-8.");
 }
 
 #[test]
 fn large_files_are_refused() {
-    let found = Setup::new("#".repeat((1 << 20) + 1)).problems(&[]);
-    assert_eq!(
-        found,
-        ["authmesh.toml: the configuration file is larger than 1048576 bytes."]
-    );
+    Setup::new("#".repeat((1 << 20) + 1)).refuses_exactly(" the configuration file is larger than 1048576 bytes.");
 }
 
 #[test]
@@ -59,14 +47,14 @@ fn syntax_errors_have_a_position_but_no_content() {
 #[test]
 fn admin_credential_is_read_from_its_file() {
     let setup = file("[admin]\ntoken_file = \"token\"").with("token", "\n a-long-admin-credential \n");
-    let loaded = setup.load(&[]).unwrap();
+    let loaded = setup.loaded(&[]);
     let token = loaded.config.admin.token.as_ref().unwrap();
     assert_eq!(token.expose(), "a-long-admin-credential");
     assert!(!format!("{loaded:?}{}", loaded.print()).contains("a-long-admin"));
 
     // The variable takes precedence, with a warning.
     let env = [("AUTHMESH_ADMIN_TOKEN", "another-admin-credential")];
-    let loaded = setup.load(&env).unwrap();
+    let loaded = setup.loaded(&env);
     assert_eq!(loaded.config.admin.token.unwrap().expose(), "another-admin-credential");
     assert!(setup.warnings(&env)[0].starts_with("authmesh.toml:5: admin.token_file is ignored"));
 }
@@ -101,7 +89,7 @@ fn files_are_relative_to_the_configuration() {
         ]
     );
     let setup = Setup::new(format!("[cluster]\nkey_ring_file = \"ring\"\n{MINIMAL}")).with("ring", "");
-    let path = setup.load(&[]).unwrap().config.cluster.key_ring_file.unwrap();
+    let path = setup.loaded(&[]).config.cluster.key_ring_file.unwrap();
     assert_eq!(
         path,
         setup.folder.path().join("ring"),
@@ -114,9 +102,5 @@ fn special_files_do_not_block_the_start() {
     // The standard library cannot create named pipes, so this uses a socket, which is no regular file either.
     let setup = Setup::new(format!("[admin]\ntoken_file = \"socket\"\n{MINIMAL}"));
     let _socket = std::os::unix::net::UnixListener::bind(setup.folder.path().join("socket")).unwrap();
-    let found = setup.problems(&[]);
-    assert_eq!(
-        found,
-        ["authmesh.toml:2: admin.token_file names a file that is not a regular file."]
-    );
+    setup.refuses_exactly("2: admin.token_file names a file that is not a regular file.");
 }

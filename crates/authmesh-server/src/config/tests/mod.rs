@@ -54,6 +54,17 @@ impl Setup {
         Config::load(Some(&self.file()), vars(env))
     }
 
+    /// Loads a configuration that must be accepted.
+    #[track_caller]
+    fn loaded(&self, env: &[(&str, &str)]) -> LoadedConfig {
+        self.load(env).expect("the configuration must be accepted")
+    }
+
+    /// The path of a file in the folder.
+    fn path(&self, name: &str) -> String {
+        self.folder.path().join(name).display().to_string()
+    }
+
     /// The problems, one per line, without the folder.
     fn problems(&self, env: &[(&str, &str)]) -> Vec<String> {
         let problems = self.load(env).expect_err("the configuration must be refused");
@@ -68,9 +79,8 @@ impl Setup {
     /// The warnings, without the folder.
     fn warnings(&self, env: &[(&str, &str)]) -> Vec<String> {
         let folder = format!("{}/", self.folder.path().display());
-        let loaded = self.load(env).expect("the configuration must be accepted");
-        loaded
-            .warnings
+        let warnings = self.loaded(env).warnings;
+        warnings
             .iter()
             .map(|warning| warning.to_string().replace(&folder, ""))
             .collect()
@@ -80,6 +90,18 @@ impl Setup {
     #[track_caller]
     fn refuses(&self, expected: &str) {
         assert_one(&self.problems(&[]), &format!("authmesh.toml:{expected}"));
+    }
+
+    /// Like `refuses`, for the whole text of the problem.
+    #[track_caller]
+    fn refuses_exactly(&self, expected: &str) {
+        assert_eq!(self.problems(&[]), [format!("authmesh.toml:{expected}")]);
+    }
+
+    /// Checks that there is exactly one problem with these variables, and that it contains `part`.
+    #[track_caller]
+    fn refuses_with(&self, env: &[(&str, &str)], part: &str) {
+        assert_one(&self.problems(env), part);
     }
 
     /// Checks that there is exactly one warning, which begins with this line number and text.
@@ -106,16 +128,49 @@ fn clustered(more: &str) -> Setup {
 
 /// Loads the minimal file with `more` appended.
 fn load(more: &str) -> LoadedConfig {
-    file(more).load(&[]).unwrap_or_else(|problems| panic!("{problems}"))
+    file(more).loaded(&[])
+}
+
+/// A configuration from variables: one issuer, and `more`. The names lack the prefix `AUTHMESH_`.
+pub(crate) fn config_with(more: &[(&str, &str)]) -> Config {
+    let issuer = [
+        ("ISSUERS_0_URL", "https://login.example.com"),
+        ("ISSUERS_0_AUDIENCE", "orders-api"),
+    ];
+    let all = issuer.iter().chain(more);
+    let all = all.map(|(name, value)| (format!("AUTHMESH_{name}"), (*value).to_owned()));
+    Config::load(None, all).unwrap().config
+}
+
+/// Like `config_with`, with the setting of a key ring, which Redis and gossip need. Its file is gone afterwards.
+pub(crate) fn clustered_config_with(more: &[(&str, &str)]) -> Config {
+    let ring = tempfile::NamedTempFile::new().unwrap();
+    let mut all = vec![("CLUSTER_KEY_RING_FILE", ring.path().to_str().unwrap())];
+    all.extend_from_slice(more);
+    config_with(&all)
+}
+
+/// Checks that the printed configuration loads to the same values.
+#[track_caller]
+fn assert_print_loads_the_same(loaded: &LoadedConfig) {
+    let again = Setup::new(loaded.print()).loaded(&[]);
+    assert_eq!(format!("{:?}", loaded.config), format!("{:?}", again.config));
+}
+
+/// Checks that there is one problem for each of `parts`, in the same order, and that each contains its part.
+#[track_caller]
+fn assert_each(found: &[String], parts: &[&str]) {
+    let all_match = found.iter().zip(parts).all(|(line, part)| line.contains(part));
+    assert!(
+        found.len() == parts.len() && all_match,
+        "{found:#?}\nexpected: {parts:#?}"
+    );
 }
 
 /// Checks that there is exactly one problem or warning, and that it contains `part`.
 #[track_caller]
 fn assert_one(found: &[String], part: &str) {
-    assert!(
-        found.len() == 1 && found[0].contains(part),
-        "{found:#?}\nexpected: {part}"
-    );
+    assert_each(found, &[part]);
 }
 
 /// Asserts that a rule accepts `good`, and rejects each of `bad` with an error that contains the given string.

@@ -15,7 +15,7 @@ fn audience(given: &str) -> Result<Vec<String>, String> {
 #[test]
 fn empty_variables_count_as_not_set() {
     let setup = clustered("[redis]\nurl = \"redis://127.0.0.1\"");
-    let plain = setup.load(&[]).unwrap();
+    let plain = setup.loaded(&[]);
     let empties = ["", " ", "\"\"", "''\r", "\u{200b}"].into_iter().cycle();
     let settings = SETTINGS.iter().filter(|setting| !setting.is_off_when_empty());
     let all: Vec<(String, &str)> = (0..2)
@@ -35,12 +35,12 @@ fn an_empty_variable_opens_no_route() {
     let path = ("AUTHMESH_ROUTES_0_PATH", "/admin");
     for key in ["ROLES_ANY", "ROLES_ALL", "SCOPES", "SCOPES_ANY", "CLAIMS", "AUDIENCE"] {
         let name = format!("AUTHMESH_ROUTES_0_{key}");
-        assert_one(&file("").problems(&[path, (&name, "")]), &format!("{name}: "));
+        file("").refuses_with(&[path, (&name, "")], &format!("{name}: "));
         assert_eq!(file("").warnings(&[path, (&name, "[]")]), [""; 0]);
     }
     let blank = ("AUTHMESH_ROUTES_0_ROLES_ANY", "");
     let route = |more: &str| file(&format!("[[routes]]\npath = \"/admin\"\n{more}"));
-    assert_one(&route("").problems(&[blank]), blank.0);
+    route("").refuses_with(&[blank], blank.0);
     assert_one(&route("scopes = [\"read\"]").warnings(&[blank]), blank.0);
     for unaffected in ["roles_any = [\"admin\"]", "access = \"public\""] {
         assert_eq!(route(unaffected).warnings(&[blank]), [""; 0]);
@@ -56,12 +56,9 @@ fn empty_variables_disable_admin_api_and_headers() {
             ("AUTHMESH_ADMIN_LISTEN", empty),
             ("AUTHMESH_SERVER_HEADERS_EMAIL", empty),
         ];
-        let config = Setup::new(MINIMAL).load(&env).unwrap().config;
-        assert_eq!(
-            (config.admin.listen, config.server.headers.email),
-            (None, None),
-            "{empty:?}"
-        );
+        let config = file("").loaded(&env).config;
+        assert_eq!(config.admin.listen, None, "{empty:?}");
+        assert_eq!(config.server.headers.email, None, "{empty:?}");
         assert!(config.server.headers.subject.is_some());
     }
 }
@@ -77,13 +74,13 @@ fn variables_can_disable_features_of_the_file() {
         ("AUTHMESH_GOSSIP_BIND", "off"),
         ("AUTHMESH_LOGOUT_LISTEN", "off"),
     ];
-    let config = setup.load(&env).unwrap().config;
+    let config = setup.loaded(&env).config;
     assert!(config.redis.is_none() && config.gossip.is_none() && config.logout.listen.is_none());
 }
 
 #[test]
 fn unknown_empty_variables_give_a_warning() {
-    let warnings = Setup::new(MINIMAL).warnings(&[("AUTHMESH_SERVER_LITSEN", "")]);
+    let warnings = file("").warnings(&[("AUTHMESH_SERVER_LITSEN", "")]);
     assert_eq!(
         warnings,
         ["AUTHMESH_SERVER_LITSEN: is not a variable of authmesh: did you mean AUTHMESH_SERVER_LISTEN?"]
@@ -92,14 +89,11 @@ fn unknown_empty_variables_give_a_warning() {
 
 #[test]
 fn port_variables_suggest_the_listener() {
-    let found = Setup::new(MINIMAL).problems(&[("AUTHMESH_SERVER_PORT", "9000"), ("AUTHMESH_PORT", "9000")]);
+    let found = file("").problems(&[("AUTHMESH_SERVER_PORT", "9000"), ("AUTHMESH_PORT", "9000")]);
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(
-        found
-            .iter()
-            .all(|line| line.ends_with("did you mean AUTHMESH_SERVER_LISTEN?")),
-        "{found:?}"
-    );
+    for line in found {
+        assert!(line.ends_with("did you mean AUTHMESH_SERVER_LISTEN?"), "{line}");
+    }
 }
 
 #[test]
@@ -123,7 +117,7 @@ fn quotes_and_list_formats_are_accepted() {
     ] {
         assert_eq!(audience(given).unwrap(), ["a", "b"], "{given:?}");
     }
-    let setup = Setup::new(MINIMAL);
+    let setup = file("");
     let env = [
         ("AUTHMESH_SERVER_LISTEN", "\"127.0.0.1:1\""),
         ("AUTHMESH_SERVER_EXPLAIN", "\"true\""),
@@ -131,7 +125,7 @@ fn quotes_and_list_formats_are_accepted() {
         ("AUTHMESH_SERVER_DRAIN", "7s\r"),
         ("AUTHMESH_ADMIN_TOKEN", "\"a-long-admin-credential\"\n"),
     ];
-    let config = setup.load(&env).unwrap().config;
+    let config = setup.loaded(&env).config;
     assert_eq!((config.server.listen.port(), config.server.explain), (1, true));
     assert_eq!((config.server.max_connections, config.server.drain.as_secs()), (7, 7));
     assert_eq!(config.admin.token.unwrap().expose(), "a-long-admin-credential");
@@ -158,9 +152,7 @@ fn words_in_variables_may_be_in_upper_case() {
         ("SERVER_DRAIN", ["7S", "7s", "7000MS"], "server.drain", "\"7s\""),
     ] {
         for value in values {
-            let loaded = Setup::new(MINIMAL)
-                .load(&[(&format!("AUTHMESH_{name}"), value)])
-                .unwrap();
+            let loaded = file("").loaded(&[(&format!("AUTHMESH_{name}"), value)]);
             let found = loaded.effective.iter().find(|one| one.setting == setting).unwrap();
             assert_eq!(found.value.as_deref(), Some(expected), "{name}={value}");
         }
@@ -177,15 +169,15 @@ fn comments_in_variables_are_refused() {
         ("AUTHMESH_ADMIN_TOKEN", "a-long-admin-credential # jo's"),
         ("AUTHMESH_SERVER_COOKIE", " # none"),
     ] {
-        let found = Setup::new(MINIMAL).problems(&[(name, value)]);
+        let found = file("").problems(&[(name, value)]);
         assert_one(&found, "ends with a comment");
         assert!(found[0].starts_with(name) && !found[0].contains("ours"), "{found:?}");
     }
     assert_eq!(audience("[\"Orders # 1\"]").unwrap(), ["Orders # 1"]);
-    let word = Setup::new(MINIMAL).warnings(&[("AUTHMESH_ISSUERS_0_AUDIENCE", "a, b #ours")]);
+    let word = file("").warnings(&[("AUTHMESH_ISSUERS_0_AUDIENCE", "a, b #ours")]);
     assert_one(&word, "a word that begins with #");
     let redis = clustered("[redis]\nurl = \"redis://127.0.0.1\"\n");
-    let password = redis.load(&[("AUTHMESH_REDIS_PASSWORD", "s3 # cret")]).unwrap();
+    let password = redis.loaded(&[("AUTHMESH_REDIS_PASSWORD", "s3 # cret")]);
     assert_eq!(password.config.redis.unwrap().password.unwrap().expose(), "s3 # cret");
     assert!(password.warnings[0].to_string().contains("counts as part of the value"));
 }
@@ -194,10 +186,7 @@ fn comments_in_variables_are_refused() {
 fn a_file_without_operators_is_named() {
     for content in ["", "\n# nobody yet\n"] {
         let setup = file("[admin]\nlisten = \"127.0.0.1:8500\"\noperators_file = \"ops\"\n").with("ops", content);
-        assert_one(
-            &setup.warnings(&[]),
-            "authmesh.toml:6: admin.operators_file names a file without operators",
-        );
+        setup.warns("6: admin.operators_file names a file without operators");
     }
 }
 
@@ -226,7 +215,7 @@ fn values_that_could_never_match_are_refused() {
     // In a list, an audience may contain a space.
     assert_eq!(audience("[\"Orders API\"]").unwrap(), ["Orders API"]);
     let in_file = Setup::new("[[issuers]]\nurl = \"https://a\"\naudience = [\"Orders API\"]\n");
-    assert_eq!(in_file.load(&[]).unwrap().config.issuers[0].audience, ["Orders API"]);
+    assert_eq!(in_file.loaded(&[]).config.issuers[0].audience, ["Orders API"]);
     file("required_claims = \"sub email\"")
         .refuses("4: issuers[0].required_claims contains several claim names in one string");
     file("jwks_url = \"https://a/.well-known/openid-configuration\"")
@@ -269,8 +258,7 @@ fn files_may_have_any_common_encoding() {
         (utf16(&text), utf16(&format!("{credential}\r\n"))),
         (text.clone().into_bytes(), format!("\"{credential}\"").into_bytes()),
     ] {
-        let loaded = Setup::new(config).with("token", token).load(&[]);
-        let config = loaded.unwrap_or_else(|problems| panic!("{problems}")).config;
+        let config = Setup::new(config).with("token", token).loaded(&[]).config;
         assert_eq!(config.admin.token.unwrap().expose(), credential);
     }
 }
@@ -282,12 +270,12 @@ fn typographic_characters_are_explained() {
         ("\u{a0}drain = \"5s\"", "an invisible character"),
     ] {
         let found = file(&format!("[server]\n{line}\n")).problems(&[]);
-        assert!(
-            found
-                .iter()
-                .all(|found| found.starts_with("authmesh.toml:5:") && found.contains(part)),
-            "{found:?}"
-        );
+        for problem in found {
+            assert!(
+                problem.starts_with("authmesh.toml:5:") && problem.contains(part),
+                "{problem}"
+            );
+        }
     }
 }
 
@@ -305,16 +293,11 @@ fn invalid_certificate_files_are_refused() {
     ] {
         let setup = file("http.ca_file = \"ca\"\n[telemetry]\nca_file = \"ca\"");
         let found = setup.with("ca", content).problems(&[]);
-        assert_eq!(found.len(), 2, "{found:?}");
-        assert!(
-            found[0].starts_with("authmesh.toml:4: issuers[0].http.ca_file names a file "),
-            "{found:?}"
-        );
-        assert!(
-            found[1].starts_with("authmesh.toml:6: telemetry.ca_file names a file "),
-            "{found:?}"
-        );
-        assert!(found.iter().all(|line| line.contains(part)), "{found:?}");
+        assert_each(&found, &[part, part]);
+        for (line, setting) in found.iter().zip(["4: issuers[0].http.ca_file", "6: telemetry.ca_file"]) {
+            let start = format!("authmesh.toml:{setting} names a file ");
+            assert!(line.starts_with(&start), "{line}");
+        }
     }
     let one_line = PEM.replace('\n', "\\n");
     assert!(file("http.ca_file = \"ca\"").with("ca", one_line).load(&[]).is_ok());
@@ -326,7 +309,7 @@ fn redis_password_comes_from_a_variable_or_a_file() {
         clustered(&format!("[redis]\nurl = \"redis://127.0.0.1\"\n{more}")).with("password", password)
     };
     for given in ["s3 crét!", "\"s3 crét!\"", "s3 crét!\r\n"] {
-        let loaded = setup("", b"").load(&[("AUTHMESH_REDIS_PASSWORD", given)]).unwrap();
+        let loaded = setup("", b"").loaded(&[("AUTHMESH_REDIS_PASSWORD", given)]);
         assert!(!format!("{loaded:?}{}", loaded.print()).contains("s3 cr"));
         let password = loaded.config.redis.unwrap().password;
         assert_eq!(password.unwrap().expose(), "s3 crét!", "{given:?}");
@@ -342,7 +325,7 @@ fn redis_password_comes_from_a_variable_or_a_file() {
         (b"${REDIS_PASSWORD}", "is a placeholder"),
         (b"caf\xe9", "is not text"),
     ] {
-        assert_one(&setup(file, content).problems(&[]), part);
+        setup(file, content).refuses_with(&[], part);
     }
     assert!(setup(file, b"\xef\xbb\xbfs3cret\r\n").warnings(&[]).is_empty());
     assert!(setup(file, b"\"s3cret\"\n").warnings(&[])[0].contains("count as part of it"));

@@ -4,13 +4,9 @@ use super::*;
 
 #[test]
 fn missing_audience_is_explained() {
-    let found = file("\n[[issuers]]\nurl = \"https://b\"\naudience = \"\"").problems(&[]);
-    assert_eq!(
-        found,
-        [
-            "authmesh.toml:7: issuers[1].audience is empty: a token for any service would be accepted. Set your \
-          audience, or set danger.any_audience = true."
-        ]
+    file("\n[[issuers]]\nurl = \"https://b\"\naudience = \"\"").refuses_exactly(
+        "7: issuers[1].audience is empty: a token for any service would be accepted. Set your \
+          audience, or set danger.any_audience = true.",
     );
     // For a missing setting, the line is that of the section.
     file("\n[[issuers]]\nurl = \"https://b\"").refuses("5: issuers[1].audience is missing: ");
@@ -19,7 +15,7 @@ fn missing_audience_is_explained() {
 #[test]
 fn danger_option_allows_an_empty_audience() {
     let setup = Setup::new("[[issuers]]\nurl = \"https://a\"\n[danger]\nany_audience = true\n");
-    assert!(setup.load(&[]).unwrap().config.issuers[0].audience.is_empty());
+    assert!(setup.loaded(&[]).config.issuers[0].audience.is_empty());
     setup.warns("1: issuers[0].audience is empty, and danger.any_audience is on");
 }
 
@@ -29,23 +25,11 @@ fn problems_are_reported_in_the_order_of_the_file() {
                 [[routes]]\nmethods = [\"get\", 3]\n";
     let found = Setup::new(text).problems(&[("AUTHMESH_LOG_FORMAT", "xml")]);
     let lines: Vec<&str> = found.iter().map(|line| line.split(": ").next().unwrap()).collect();
-    let line = |n: u32| format!("authmesh.toml:{n}");
-    assert_eq!(
-        lines,
-        [
-            &line(2),
-            &line(3),
-            &line(4),
-            &line(6),
-            &line(7),
-            &line(8),
-            &line(9),
-            &line(10),
-            &line(10),
-            "AUTHMESH_LOG_FORMAT"
-        ],
-        "{found:#?}"
-    );
+    let mut expected = [2, 3, 4, 6, 7, 8, 9, 10, 10]
+        .map(|line| format!("authmesh.toml:{line}"))
+        .to_vec();
+    expected.push("AUTHMESH_LOG_FORMAT".into());
+    assert_eq!(lines, expected, "{found:#?}");
 }
 
 #[test]
@@ -75,16 +59,9 @@ fn wrong_types_are_explained() {
     file("[log]\nlevel = { a = 1 }").refuses("5: log.level is a section: use one of error, warn");
     file("typ = true").refuses("4: issuers[0].typ is true or false: use a list of media types");
     file("typ = [\"JWT\",\n[\"x\"]]").refuses("5: issuers[0].typ[1] is not a string: use media types");
-    let found = Setup::new("[issuers]\nurl = \"https://a\"\n").problems(&[]);
-    assert_eq!(
-        found,
-        ["authmesh.toml:1: issuers is a repeated section: use [[issuers]] with double brackets."]
-    );
-    let found = Setup::new("issuers = 3\n").problems(&[]);
-    assert_eq!(
-        found,
-        ["authmesh.toml:1: issuers is a number: use a section [[issuers]] for each."]
-    );
+    Setup::new("[issuers]\nurl = \"https://a\"\n")
+        .refuses_exactly("1: issuers is a repeated section: use [[issuers]] with double brackets.");
+    Setup::new("issuers = 3\n").refuses_exactly("1: issuers is a number: use a section [[issuers]] for each.");
 }
 
 #[test]
@@ -181,12 +158,8 @@ fn issuers_and_routes_are_limited() {
             .map(|i| format!("[[issuers]]\nurl = \"https://i{i}\"\naudience = \"x\"\n"))
             .collect()
     };
-    assert_eq!(Setup::new(issuers(512)).load(&[]).unwrap().config.issuers.len(), 512);
-    let found = Setup::new(issuers(513)).problems(&[]);
-    assert_eq!(
-        found,
-        ["authmesh.toml:1: issuers has 513 entries: at most 512 are allowed."]
-    );
+    assert_eq!(Setup::new(issuers(512)).loaded(&[]).config.issuers.len(), 512);
+    Setup::new(issuers(513)).refuses_exactly("1: issuers has 513 entries: at most 512 are allowed.");
     // Sections beyond the limit are not checked.
     let found = Setup::new(format!("{}[[issuers]]\nurl = 1\n", issuers(512))).problems(&[]);
     assert_eq!(found.len(), 1, "{found:?}");
@@ -224,10 +197,8 @@ fn listeners_are_checked() {
         found,
         ["authmesh.toml:7: admin.listen is the same port as server.listen: use a different port for the admin API."]
     );
-    assert_one(
-        &file("[server]\nlisten = \"127.0.0.1:1\"\n[admin]\nlisten = \"[::]:1\"\n").problems(&token),
-        "is the same port as server.listen",
-    );
+    file("[server]\nlisten = \"127.0.0.1:1\"\n[admin]\nlisten = \"[::]:1\"\n")
+        .refuses_with(&token, "is the same port as server.listen");
     // Without a credential, there is no admin listener.
     assert_one(&same.warnings(&[]), "the admin API is disabled");
     let both_free = file("[server]\nlisten = \"127.0.0.1:0\"\n[admin]\nlisten = \"127.0.0.1:0\"\n");
@@ -245,10 +216,8 @@ fn credentials_are_refused_in_the_file() {
         &found,
         "authmesh.toml:5: admin.token must not be in the configuration file",
     );
-    assert!(
-        found[0].contains("admin.token_file") && found[0].contains("AUTHMESH_ADMIN_TOKEN"),
-        "{found:?}"
-    );
+    assert_one(&found, "admin.token_file");
+    assert_one(&found, "AUTHMESH_ADMIN_TOKEN");
     assert!(!found[0].contains("hunter2"));
 }
 

@@ -208,10 +208,9 @@ fn issue_time_can_be_set() {
     };
     let token = issuer().issue_at(&claims, DevAlg::Es256, 1_000).unwrap();
     let claims = part(&token, 1);
-    assert_eq!(
-        (&claims["iat"], &claims["nbf"], &claims["exp"]),
-        (&1_000.into(), &1_000.into(), &1_000.into())
-    );
+    for name in ["iat", "nbf", "exp"] {
+        assert_eq!(claims[name], 1_000, "{name}");
+    }
 }
 
 #[tokio::test]
@@ -288,10 +287,8 @@ async fn rotation_replaces_all_keys() {
     }
     let set = jwks(&issuer).await;
     assert!(!verifies(&old_token, &set), "its key was removed");
-    assert!(verifies(
-        &issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap(),
-        &set
-    ));
+    let new_token = issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap();
+    assert!(verifies(&new_token, &set));
     assert_ne!(get(&issuer, "/jwks").await.headers[ETAG], old_set.headers[ETAG]);
 }
 
@@ -306,10 +303,8 @@ async fn key_set_supports_conditional_requests() {
         send(&issuer, request.body(Body::empty()).unwrap())
     };
     let unchanged = again().await;
-    assert_eq!(
-        (unchanged.status, unchanged.body.as_str()),
-        (StatusCode::NOT_MODIFIED, "")
-    );
+    assert_eq!(unchanged.status, StatusCode::NOT_MODIFIED);
+    assert_eq!(unchanged.body, "");
     assert_eq!(unchanged.headers[ETAG], first.headers[ETAG]);
     issuer.rotate().unwrap();
     assert_eq!(again().await.status, StatusCode::OK);
@@ -371,30 +366,18 @@ async fn a_refresh_token_works_until_its_user_is_ended() {
         send(&issuer, request.body(Body::from(body.to_owned())).unwrap())
     };
     let first: Value = serde_json::from_str(&post("/token", "sub=carol&roles=admin").await.body).unwrap();
-    let refresh = format!(
-        "grant_type=refresh_token&refresh_token={}",
-        first["refresh_token"].as_str().unwrap()
-    );
+    let token = first["refresh_token"].as_str().unwrap();
+    let refresh = format!("grant_type=refresh_token&refresh_token={token}");
     let next: Value = serde_json::from_str(&post("/token", &refresh).await.body).unwrap();
     assert_eq!(next["refresh_token"], first["refresh_token"]);
     assert_ne!(next["access_token"], first["access_token"]);
-    let end = |who: &str| format!("{{\"sub_id\":{{\"format\":\"opaque\",\"id\":\"{who}\"}}}}");
-    assert_eq!(
-        post("/global-token-revocation", &end("bob")).await.status,
-        StatusCode::NO_CONTENT
-    );
+    let revoke = async |body: &str| post("/global-token-revocation", body).await.status;
+    let user = |who: &str| format!("{{\"sub_id\":{{\"format\":\"opaque\",\"id\":\"{who}\"}}}}");
+    assert_eq!(revoke(&user("bob")).await, StatusCode::NO_CONTENT);
     assert_eq!(post("/token", &refresh).await.status, StatusCode::OK);
-    assert_eq!(
-        post("/global-token-revocation", &end("carol")).await.status,
-        StatusCode::NO_CONTENT
-    );
+    assert_eq!(revoke(&user("carol")).await, StatusCode::NO_CONTENT);
     let refused = post("/token", &refresh).await;
-    assert_eq!(
-        (refused.status, refused.body.as_str()),
-        (StatusCode::BAD_REQUEST, "{\"error\":\"invalid_grant\"}")
-    );
-    assert_eq!(
-        post("/global-token-revocation", "{}").await.status,
-        StatusCode::BAD_REQUEST
-    );
+    assert_eq!(refused.status, StatusCode::BAD_REQUEST);
+    assert_eq!(refused.body, "{\"error\":\"invalid_grant\"}");
+    assert_eq!(revoke("{}").await, StatusCode::BAD_REQUEST);
 }

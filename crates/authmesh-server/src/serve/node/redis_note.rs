@@ -192,24 +192,18 @@ fn host_and_port(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::tests::clustered_config_with as config;
 
     const NOW: Unix = 1_800_000_000;
-
-    fn config(more: &[(&str, &str)]) -> Config {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let base = [
-            ("ISSUERS_0_URL", "https://login.example.com"),
-            ("ISSUERS_0_AUDIENCE", "orders-api"),
-            ("CLUSTER_KEY_RING_FILE", file.path().to_str().unwrap()),
-        ];
-        let all = base.iter().chain(more);
-        let all = all.map(|(name, value)| (format!("AUTHMESH_{name}"), (*value).to_owned()));
-        Config::load(None, all).unwrap().config
-    }
 
     fn former(folder: &Path, ring: u8, more: &[(&str, &str)]) -> Option<RedisNote> {
         let ring = KeyRing::new([ring; 32], [[99; 32]]).unwrap();
         RedisNote::in_folder(&config(more), Some(&ring), folder)
+    }
+
+    /// The note of a node with the first key ring and these Redis servers.
+    fn note(folder: &Path, url: &str) -> RedisNote {
+        former(folder, 1, &[("REDIS_URL", url)]).unwrap()
     }
 
     #[test]
@@ -221,12 +215,7 @@ mod tests {
                 .unwrap()
                 .servers_with_revocations(NOW)
         };
-        let first = former(
-            folder.path(),
-            1,
-            &[("REDIS_URL", "redis://Old.example.com,redis://two.example.com:7000")],
-        );
-        let first = first.unwrap();
+        let first = note(folder.path(), "redis://Old.example.com,redis://two.example.com:7000");
         assert_eq!(at("redis://new.example.com", &[]), None, "there is no note");
         first.write(Some(NOW + 10)).unwrap();
 
@@ -254,7 +243,7 @@ mod tests {
             None,
             "another key ring is another cluster"
         );
-        let later = former(folder.path(), 1, &[("REDIS_URL", "redis://new.example.com")]).unwrap();
+        let later = note(folder.path(), "redis://new.example.com");
         assert_eq!(
             later.servers_with_revocations(NOW + 10),
             None,
@@ -265,8 +254,8 @@ mod tests {
     #[test]
     fn a_note_ends_with_the_revocations_of_its_servers() {
         let folder = tempfile::tempdir().unwrap();
-        let old = former(folder.path(), 1, &[("REDIS_URL", "redis://old.example.com")]).unwrap();
-        let new = former(folder.path(), 1, &[("REDIS_URL", "redis://new.example.com")]).unwrap();
+        let old = note(folder.path(), "redis://old.example.com");
+        let new = note(folder.path(), "redis://new.example.com");
         old.write(Some(NOW + 10)).unwrap();
         new.write(None).unwrap();
         assert!(
@@ -281,7 +270,7 @@ mod tests {
     #[test]
     fn a_damaged_or_forgotten_note_is_no_obstacle() {
         let folder = tempfile::tempdir().unwrap();
-        let node = former(folder.path(), 1, &[("REDIS_URL", "redis://new.example.com")]).unwrap();
+        let node = note(folder.path(), "redis://new.example.com");
         fs::write(&node.path, "{\"cluster\":").unwrap();
         assert_eq!(node.servers_with_revocations(NOW), None);
         let forgotten = folder.path().join("redis-0123456789abcdef.json");
@@ -295,7 +284,7 @@ mod tests {
     #[test]
     fn a_snapshot_or_the_operator_overrules_a_note() {
         let folder = tempfile::tempdir().unwrap();
-        let node = former(folder.path(), 1, &[("REDIS_URL", "redis://old.example.com")]).unwrap();
+        let node = note(folder.path(), "redis://old.example.com");
         node.write(Some(Unix::MAX)).unwrap();
         let marks = folder.path().join("marks");
         let on_disk = [("MARKS_SNAPSHOT", marks.to_str().unwrap())];

@@ -215,26 +215,17 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-
-    fn config(more: &[(&str, &str)]) -> Config {
-        let base = [
-            ("ISSUERS_0_URL", "https://login.example.com"),
-            ("ISSUERS_0_AUDIENCE", "orders-api"),
-        ];
-        let all = base.iter().chain(more);
-        let all = all.map(|(name, value)| (format!("AUTHMESH_{name}"), (*value).to_owned()));
-        Config::load(None, all).unwrap().config
-    }
+    use crate::config::tests::config_with;
 
     #[test]
     fn a_single_node_uses_the_folder_that_it_has() {
         let folder = tempfile::tempdir().unwrap();
-        let mut first = config(&[]);
+        let mut first = config_with(&[]);
         apply_defaults_in(&mut first, Some(folder.path())).unwrap();
         assert_eq!(first.marks.snapshot, Some(folder.path().join("marks")));
         let ring = first.cluster.key_ring_file.unwrap();
         let text = fs::read(&ring).unwrap();
-        let mut second = config(&[]);
+        let mut second = config_with(&[]);
         apply_defaults_in(&mut second, Some(folder.path())).unwrap();
         assert_eq!(second.cluster.key_ring_file, Some(ring.clone()));
         assert_eq!(
@@ -251,7 +242,7 @@ mod tests {
         fs::create_dir(&broken).unwrap();
         fs::write(broken.join("key-ring.toml"), "garbage").unwrap();
         for place in [None, Some(folder.path().join("missing")), Some(broken)] {
-            let mut config = config(&[]);
+            let mut config = config_with(&[]);
             apply_defaults_in(&mut config, place.as_deref()).unwrap();
             assert_eq!(
                 (config.marks.snapshot, config.cluster.key_ring_file),
@@ -265,7 +256,7 @@ mod tests {
     fn a_node_without_a_credential_creates_one() {
         let folder = tempfile::tempdir().unwrap();
         let credential = |more: &[(&str, &str)]| {
-            let mut config = config(more);
+            let mut config = config_with(more);
             let is_own = use_generated_credential(&mut config, folder.path());
             (is_own, config.admin.token)
         };
@@ -297,7 +288,7 @@ mod tests {
             (("REDIS_URL", "redis://127.0.0.1:6379"), own.as_path()),
             (("LOG_LEVEL", "info"), own.as_path()),
         ] {
-            let mut config = config(&[("CLUSTER_KEY_RING_FILE", ring.to_str().unwrap()), more]);
+            let mut config = config_with(&[("CLUSTER_KEY_RING_FILE", ring.to_str().unwrap()), more]);
             apply_defaults_in(&mut config, Some(folder.path())).unwrap();
             assert_eq!(config.marks.snapshot.as_deref(), Some(snapshot), "{more:?}");
             assert_eq!(config.cluster.key_ring_file.as_deref(), Some(&*ring));

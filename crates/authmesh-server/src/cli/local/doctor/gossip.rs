@@ -159,19 +159,11 @@ async fn local_address(bind: SocketAddr, seeds: &[SocketAddr]) -> Option<IpAddr>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::tests::clustered_config_with;
 
     /// The findings for these settings, as pairs of level and text.
     async fn findings(settings: &[(&str, &str)]) -> Vec<(String, String)> {
-        let ring = tempfile::NamedTempFile::new().unwrap();
-        let path = ring.path().display().to_string();
-        let base = [
-            ("ISSUERS_0_URL", "https://login.example.com"),
-            ("ISSUERS_0_AUDIENCE", "orders-api"),
-            ("CLUSTER_KEY_RING_FILE", path.as_str()),
-        ];
-        let environment = base.iter().chain(settings);
-        let environment = environment.map(|(name, value)| (format!("AUTHMESH_{name}"), (*value).to_owned()));
-        let config = Config::load(None, environment).unwrap().config;
+        let config = clustered_config_with(settings);
         let mut report = Findings::default();
         check(&config, &mut report).await;
         let report = report.json();
@@ -185,10 +177,10 @@ mod tests {
             .collect()
     }
 
-    fn has_finding(findings: &[(String, String)], level: &str, what: &str) -> bool {
-        findings
-            .iter()
-            .any(|(found, text)| found == level && text.contains(what))
+    #[track_caller]
+    fn assert_finding(findings: &[(String, String)], level: &str, what: &str) {
+        let matches = |(found, text): &(String, String)| found == level && text.contains(what);
+        assert!(findings.iter().any(matches), "{findings:?}");
     }
 
     #[tokio::test]
@@ -199,17 +191,11 @@ mod tests {
             ("GOSSIP_EXPECT", "3"),
         ])
         .await;
-        assert!(
-            has_finding(&found, "ok", "bind 127.0.0.1:7946: an address of this machine"),
-            "{found:?}"
-        );
-        assert!(has_finding(&found, "ok", "seed 127.0.0.1:7946: 1 address"), "{found:?}");
-        assert!(has_finding(&found, "ok", "seed localhost:7947: "), "{found:?}");
-        assert!(has_finding(&found, "ok", "advertises 127.0.0.1:7946"), "{found:?}");
-        assert!(
-            has_finding(&found, "info", "forms when 3 nodes have discovered each other"),
-            "{found:?}"
-        );
+        assert_finding(&found, "ok", "bind 127.0.0.1:7946: an address of this machine");
+        assert_finding(&found, "ok", "seed 127.0.0.1:7946: 1 address");
+        assert_finding(&found, "ok", "seed localhost:7947: ");
+        assert_finding(&found, "ok", "advertises 127.0.0.1:7946");
+        assert_finding(&found, "info", "forms when 3 nodes have discovered each other");
         assert!(
             found.iter().all(|(level, _)| level == "ok" || level == "info"),
             "{found:?}"
@@ -225,11 +211,8 @@ mod tests {
             ("GOSSIP_EXPECT", "3"),
         ])
         .await;
-        assert!(has_finding(&found, "fail", "bind 192.0.2.1:7946: "), "{found:?}");
-        assert!(
-            has_finding(&found, "fail", "cannot look up seed unknown.invalid:7946"),
-            "{found:?}"
-        );
+        assert_finding(&found, "fail", "bind 192.0.2.1:7946: ");
+        assert_finding(&found, "fail", "cannot look up seed unknown.invalid:7946");
 
         let found = findings(&[
             ("GOSSIP_BIND", "127.0.0.1:7946"),
@@ -237,10 +220,7 @@ mod tests {
             ("GOSSIP_EXPECT", "3"),
         ])
         .await;
-        assert!(
-            has_finding(&found, "fail", "127.0.0.1:7946, which is a loopback address"),
-            "{found:?}"
-        );
+        assert_finding(&found, "fail", "127.0.0.1:7946, which is a loopback address");
 
         let found = findings(&[
             ("GOSSIP_BIND", "0.0.0.0:7946"),
@@ -249,28 +229,19 @@ mod tests {
             ("GOSSIP_SEEDS", "unknown.invalid:7946"),
         ])
         .await;
-        assert!(
-            has_finding(
-                &found,
-                "warn",
-                "advertise 192.0.2.1:7946: not an address of this machine"
-            ),
-            "{found:?}"
+        assert_finding(
+            &found,
+            "warn",
+            "advertise 192.0.2.1:7946: not an address of this machine",
         );
-        assert!(has_finding(&found, "warn", "seed unknown.invalid:7946"), "{found:?}");
-        assert!(
-            has_finding(&found, "ok", "can detect a Redis that withholds"),
-            "{found:?}"
-        );
+        assert_finding(&found, "warn", "seed unknown.invalid:7946");
+        assert_finding(&found, "ok", "can detect a Redis that withholds");
     }
 
     #[tokio::test]
     async fn missing_gossip_is_mentioned() {
         let found = findings(&[("REDIS_URL", "redis://127.0.0.1")]).await;
-        assert!(
-            has_finding(&found, "info", "cannot detect a Redis that withholds revocations"),
-            "{found:?}"
-        );
+        assert_finding(&found, "info", "cannot detect a Redis that withholds revocations");
         assert_eq!(findings(&[]).await, []);
     }
 }

@@ -6,17 +6,11 @@ use crate::config::tests::*;
 fn claims_have_names_and_places() {
     let text = "claims = [\"tenant=/org_id\", \"roles=/https:~1~1shop.example~1roles\"]\n";
     let loaded = load(text);
-    let names: Vec<&str> = loaded.config.issuers[0]
-        .claims
-        .iter()
-        .map(|(name, _)| name.as_str())
-        .collect();
+    let claims = &loaded.config.issuers[0].claims;
+    let names: Vec<&str> = claims.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["tenant", "roles"]);
-    let by_variable = file("").load(&[("AUTHMESH_ISSUERS_0_CLAIMS", "tenant=/org_id,roles=/groups")]);
-    assert_eq!(
-        by_variable.unwrap().config.issuers[0].claims[1],
-        ("roles".into(), "/groups".into())
-    );
+    let loaded = file("").loaded(&[("AUTHMESH_ISSUERS_0_CLAIMS", "tenant=/org_id,roles=/groups")]);
+    assert_eq!(loaded.config.issuers[0].claims[1], ("roles".into(), "/groups".into()));
     for (text, problem) in [
         ("\"tenant\"", "4: issuers[0].claims[0] has no \"=\""),
         ("\"tenant=org_id\"", "4: issuers[0].claims[0] has an invalid path"),
@@ -30,14 +24,9 @@ fn claims_have_names_and_places() {
 
 #[test]
 fn headers_and_routes_use_names_that_an_issuer_has() {
-    let server = |headers: &str| {
-        file(&format!(
-            "claims = \"tenant=/org\"\n[server]\nclaim_headers = {headers}"
-        ))
-    };
-    let names = server("[\"tenant\", \"roles=X-Auth-Request-Groups\"]")
-        .load(&[])
-        .unwrap();
+    let issuer = "claims = \"tenant=/org\"\n";
+    let server = |headers: &str| file(&format!("{issuer}[server]\nclaim_headers = {headers}"));
+    let names = server("[\"tenant\", \"roles=X-Auth-Request-Groups\"]").loaded(&[]);
     let names = names.config.server.identity_headers();
     assert_eq!(names[7..], ["X-Auth-Tenant", "X-Auth-Request-Groups"]);
     for (headers, problem) in [
@@ -59,12 +48,8 @@ fn headers_and_routes_use_names_that_an_issuer_has() {
     ] {
         server(headers).refuses(problem);
     }
-    let route = |claims: &str| {
-        file(&format!(
-            "claims = \"tenant=/org\"\n[[routes]]\npath = \"/\"\nclaims = {claims}"
-        ))
-    };
-    route("[\"tenant=Acme, Inc.\", \"roles=admin\"]").load(&[]).unwrap();
+    let route = |claims: &str| file(&format!("{issuer}[[routes]]\npath = \"/\"\nclaims = {claims}"));
+    route("[\"tenant=Acme, Inc.\", \"roles=admin\"]").loaded(&[]);
     route("\"plan=5\"").refuses("7: routes[0].claims[0] uses a name that no issuer has");
     for odd in ["\"tenant\"", "\"tenant=\"", "\"=acme\""] {
         route(odd).refuses("7: routes[0].claims[0] is not a claim with a value");

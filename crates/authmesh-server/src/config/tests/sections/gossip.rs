@@ -15,7 +15,7 @@ fn gossip_settings_are_read() {
         "bind = \"0.0.0.0:7946\"\nadvertise = \"10.0.0.7:0\"\nseeds = [\"authmesh.prod.svc:7946\", \"10.0.0.8:7946\"]\n\
          expect = 3\nprobe_period = \"2s\"\nprobe_rtt = \"500ms\"\nsuspicion = \"8s\"\n",
     );
-    let loaded = setup.load(&[]).unwrap_or_else(|problems| panic!("{problems}"));
+    let loaded = setup.loaded(&[]);
     let gossip = loaded.config.gossip.as_ref().unwrap();
     assert_eq!(gossip.bind.to_string(), "0.0.0.0:7946");
     assert_eq!(gossip.advertise.unwrap().to_string(), "10.0.0.7:0");
@@ -25,15 +25,13 @@ fn gossip_settings_are_read() {
     assert_eq!(gossip.probe_rtt, Duration::from_millis(500));
     assert_eq!(gossip.suspicion, Duration::from_secs(8));
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
-
-    let again = Setup::new(loaded.print()).load(&[]).unwrap_or_else(|p| panic!("{p}"));
-    assert_eq!(format!("{:?}", loaded.config), format!("{:?}", again.config));
+    assert_print_loads_the_same(&loaded);
 }
 
 #[test]
 fn gossip_defaults_match_the_adapter() {
     let setup = clustered("[redis]\nurl = \"redis://127.0.0.1\"\n[gossip]\nbind = \"0.0.0.0:7946\"");
-    let gossip = setup.load(&[]).unwrap().config.gossip.unwrap();
+    let gossip = setup.loaded(&[]).config.gossip.unwrap();
     let adapter = authmesh_gossip::GossipConfig::default();
     assert_eq!(
         (gossip.probe_period, gossip.probe_rtt, gossip.suspicion),
@@ -45,9 +43,9 @@ fn gossip_defaults_match_the_adapter() {
 
 #[test]
 fn gossip_can_be_configured_by_variables() {
-    let setup = Setup::new(MINIMAL).with("ring", "");
-    let ring = setup.folder.path().join("ring").display().to_string();
-    let loaded = setup.load(&[
+    let setup = file("").with("ring", "");
+    let ring = setup.path("ring");
+    let loaded = setup.loaded(&[
         ("AUTHMESH_CLUSTER_KEY_RING_FILE", &ring),
         ("AUTHMESH_GOSSIP_BIND", "[::]:7946"),
         ("AUTHMESH_GOSSIP_ADVERTISE", "10.0.0.7:7946"),
@@ -57,12 +55,9 @@ fn gossip_can_be_configured_by_variables() {
         ("AUTHMESH_GOSSIP_PROBE_RTT", "50ms"),
         ("AUTHMESH_GOSSIP_SUSPICION", "100ms"),
     ]);
-    let gossip = loaded.unwrap_or_else(|problems| panic!("{problems}")).config.gossip;
-    let gossip = gossip.unwrap();
-    assert_eq!(
-        (gossip.bind.to_string().as_str(), gossip.expect),
-        ("[::]:7946", Some(5))
-    );
+    let gossip = loaded.config.gossip.unwrap();
+    assert_eq!(gossip.bind.to_string(), "[::]:7946");
+    assert_eq!(gossip.expect, Some(5));
     assert_eq!(gossip.seeds, ["a:1", "b:2"]);
     assert_eq!(gossip.advertise.unwrap().to_string(), "10.0.0.7:7946");
     assert_eq!(gossip.probe_period, Duration::from_millis(100));
@@ -93,7 +88,7 @@ fn gossip_settings_without_effect_are_refused() {
     setup("seeds = \"a:1\"").refuses("7: gossip.seeds is set, but gossip is disabled");
     setup("bind = \"\"\nadvertise = \"10.0.0.7:7946\"").refuses("8: gossip.advertise is set, but gossip is disabled");
     // Disabled gossip and explicit defaults are fine.
-    assert!(setup("bind = \"\"\n").load(&[]).unwrap().config.gossip.is_none());
+    assert!(setup("bind = \"\"\n").loaded(&[]).config.gossip.is_none());
     assert!(setup("seeds = []\nsuspicion = \"3s\"\n").load(&[]).is_ok());
 }
 

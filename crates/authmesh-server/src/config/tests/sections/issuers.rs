@@ -51,8 +51,8 @@ fn contradicting_key_settings_are_refused() {
         .refuses("6: issuers[0].keys.reserve must be less than unknown_kid_burst");
     file("[issuers.keys]\ndeadline = \"0s\"").refuses("5: issuers[0].keys.deadline is less than the minimum, 1ms");
     let env = [("AUTHMESH_ISSUERS_0_KEYS_MIN_INTERVAL", "1m")];
-    assert_one(
-        &file("").problems(&env),
+    file("").refuses_with(
+        &env,
         "AUTHMESH_ISSUERS_0_KEYS_MIN_INTERVAL: issuers[0].keys.min_interval is longer than",
     );
 }
@@ -67,7 +67,7 @@ fn preset_parameters_match_the_settings() {
             known.insert(parameter.name.to_owned());
             text.push_str(&format!("{} = \"{}\"\n", parameter.name, parameter.example));
         }
-        let loaded = super::issuers::preset(&text).load(&[]).unwrap();
+        let loaded = super::issuers::preset(&text).loaded(&[]);
         let issuer = &loaded.config.issuers[0];
         let provider = issuer.preset.as_ref().unwrap().provider(&issuer.audience).unwrap();
         assert_eq!(issuer.url, provider.issuer, "{name}");
@@ -75,9 +75,7 @@ fn preset_parameters_match_the_settings() {
         assert_eq!(issuer.required_claims, provider.rules.required_claims, "{name}");
         assert_eq!(issuer.max_token_lifetime, provider.rules.max_token_lifetime, "{name}");
         assert_eq!(issuer.algorithms.len(), provider.rules.algorithms.len(), "{name}");
-        // The printed configuration loads to the same values.
-        let again = Setup::new(loaded.print()).load(&[]).unwrap_or_else(|p| panic!("{p}"));
-        assert_eq!(format!("{:?}", loaded.config), format!("{:?}", again.config), "{name}");
+        assert_print_loads_the_same(&loaded);
     }
     let settings: BTreeSet<String> = parameters().map(str::to_owned).collect();
     assert_eq!(settings, known);
@@ -86,9 +84,7 @@ fn preset_parameters_match_the_settings() {
 #[test]
 fn explicit_settings_override_the_preset() {
     let setup = preset("leeway = \"5s\"\nalgorithms = \"RS256\"\n[issuers.preset]\nname = \"auth0\"\n");
-    let loaded = setup
-        .load(&[("AUTHMESH_ISSUERS_0_PRESET_TENANT", "acme.eu.auth0.com")])
-        .unwrap();
+    let loaded = setup.loaded(&[("AUTHMESH_ISSUERS_0_PRESET_TENANT", "acme.eu.auth0.com")]);
     let issuer = &loaded.config.issuers[0];
     assert_eq!(issuer.url, "https://acme.eu.auth0.com/");
     assert_eq!((issuer.leeway, issuer.algorithms.len()), (Duration::from_secs(5), 1));
@@ -102,7 +98,7 @@ fn explicit_settings_override_the_preset() {
         ("AUTHMESH_ISSUERS_0_PRESET_NAME", "google"),
         ("AUTHMESH_ISSUERS_0_AUDIENCE", "client"),
     ];
-    let loaded = Setup::new("").load(&env).unwrap();
+    let loaded = Setup::new("").loaded(&env);
     assert_eq!(loaded.config.issuers[0].url, "https://accounts.google.com");
 }
 
@@ -120,27 +116,20 @@ fn preset_problems_are_reported_once() {
     assert_one(&found, "authmesh.toml:5: issuers[0].preset.tenant must be a host name");
     assert!(!found[0].contains("secret-place"), "{found:?}");
     let found = preset("[issuers.preset]\nname = \"auth0\"\nteant = \"x\"\n").problems(&[]);
-    assert!(
-        found[0].contains("tenant is missing: the preset auth0 needs it"),
-        "{found:#?}"
-    );
-    assert!(
-        found[1].contains("preset.teant is not a setting: did you mean \"tenant\""),
-        "{found:#?}"
-    );
+    let missing = "tenant is missing: the preset auth0 needs it";
+    let unknown = "preset.teant is not a setting: did you mean \"tenant\"";
+    assert!(found[0].contains(missing) && found[1].contains(unknown), "{found:#?}");
     file("[issuers.preset]\ntenant = \"a.b\"")
         .refuses("5: issuers[0].preset.tenant is a parameter of a preset, but there is no preset");
 }
 
 #[test]
 fn upstream_defaults_match_the_sdk() {
-    let loaded = file(INTROSPECTION).load(&[SECRET]).unwrap();
+    let loaded = file(INTROSPECTION).loaded(&[SECRET]);
     let upstream = loaded.config.issuers[0].upstream.as_ref().unwrap();
     assert!(!upstream.signed && upstream.opaque && upstream.endpoint.is_none());
-    assert_eq!(
-        (upstream.client_id.as_deref(), upstream.auth_method),
-        (Some("orders"), AuthMethod::Basic)
-    );
+    assert_eq!(upstream.client_id.as_deref(), Some("orders"));
+    assert_eq!(upstream.auth_method, AuthMethod::Basic);
     assert_eq!(upstream.client_secret.as_ref().unwrap().expose(), SECRET.1);
     let mut sdk = UpstreamRules::new(Rules::danger_any_audience());
     // No token is accepted until the server sets the rules for tokens.
@@ -152,12 +141,10 @@ fn upstream_defaults_match_the_sdk() {
     let more =
         format!("{INTROSPECTION}lifetime = \"1m\"\nstale_for = \"0s\"\ncalls = 3\nclient_secret_file = \"secret\"\n");
     let setup = file(&more).with("secret", "short\n");
-    let upstream = setup.load(&[]).unwrap().config.issuers.remove(0).upstream.unwrap();
+    let upstream = setup.loaded(&[]).config.issuers.remove(0).upstream.unwrap();
     assert_eq!(upstream.client_secret.unwrap().expose(), "short");
-    assert_eq!(
-        (upstream.rules.lifetime, upstream.rules.calls),
-        (Duration::from_secs(60), 3)
-    );
+    assert_eq!(upstream.rules.lifetime, Duration::from_secs(60));
+    assert_eq!(upstream.rules.calls, 3);
     assert_eq!(upstream.rules.stale_for, Duration::ZERO);
 }
 
@@ -167,8 +154,8 @@ fn introspection_requires_a_client_credential() {
     let includes = |found: &[String], part: &str| {
         assert!(found.iter().any(|line| line.contains(part)), "{found:?}");
     };
-    assert_one(
-        &asked("").problems(&[]),
+    asked("").refuses_with(
+        &[],
         "issuers[0].upstream.client_secret_file is missing, and so is private_key_file",
     );
     let found = file("validate = \"introspection\"").problems(&[SECRET]);
@@ -202,11 +189,8 @@ fn introspection_without_a_client_needs_a_token_or_a_known_endpoint() {
         ))
     };
     assert_eq!(hydra(", admin = \"https://b\"").warnings(&[]), [""; 0]);
-    assert_one(&hydra("").problems(&[]), "or set preset.admin");
-    assert_one(
-        &hydra(", admin = \"http://b\"").problems(&[]),
-        "preset.admin is plain HTTP",
-    );
+    hydra("").refuses_with(&[], "or set preset.admin");
+    hydra(", admin = \"http://b\"").refuses_with(&[], "preset.admin is plain HTTP");
 }
 
 #[test]
@@ -234,18 +218,15 @@ fn contradicting_upstream_settings_are_refused() {
         ("stale_for = \"2h\"", "stale_for is more than the maximum, 1h"),
         ("lifetime = \"0s\"", "lifetime is less than the minimum, 1ms"),
     ] {
-        let found = file(&format!("{INTROSPECTION}{more}")).problems(&[SECRET]);
-        assert_one(&found, &format!("authmesh.toml:7: issuers[0].upstream.{expected}"));
+        file(&format!("{INTROSPECTION}{more}"))
+            .refuses_with(&[SECRET], &format!("authmesh.toml:7: issuers[0].upstream.{expected}"));
     }
     let two = format!(
         "{INTROSPECTION}[[issuers]]\nurl = \"https://b\"\naudience = \"x\"\nvalidate = \"introspection\"\n[issuers.upstream]\nclient_id = \"b\"\n"
     );
     let env = [SECRET, ("AUTHMESH_ISSUERS_1_UPSTREAM_CLIENT_SECRET", "b")];
-    assert_one(
-        &file(&two).problems(&env),
-        "issuers[1].upstream.opaque is also on for issuers[0]",
-    );
-    file(&format!("{two}opaque = false\n")).load(&env).unwrap();
+    file(&two).refuses_with(&env, "issuers[1].upstream.opaque is also on for issuers[0]");
+    file(&format!("{two}opaque = false\n")).loaded(&env);
 }
 
 #[test]
@@ -258,7 +239,7 @@ fn settings_without_effect_give_a_warning() {
          tokens",
     );
     let text = "[[issuers]]\nurl = \"https://a\"\nvalidate = \"userinfo\"\n[danger]\nany_audience = true\nwithout_issued_at = true\n";
-    let loaded = Setup::new(text).load(&[]).unwrap();
+    let loaded = Setup::new(text).loaded(&[]);
     assert!(loaded.config.issuers[0].upstream.is_some());
     let mut warnings = loaded.warnings.iter();
     assert!(warnings.all(|warning| !warning.setting.ends_with("validate")));
@@ -266,22 +247,13 @@ fn settings_without_effect_give_a_warning() {
 
 #[test]
 fn a_recheck_needs_signatures_and_the_credentials_of_its_endpoint() {
-    let loaded = file("recheck = \"userinfo\"").load(&[]).unwrap();
+    let loaded = file("recheck = \"userinfo\"").loaded(&[]);
     assert!(loaded.config.issuers[0].upstream.is_some());
-    assert!(
-        loaded
-            .warnings
-            .iter()
-            .all(|warning| !warning.setting.starts_with("issuers"))
-    );
-    assert_one(
-        &file("recheck = \"introspection\"").problems(&[SECRET]),
-        "4: issuers[0].upstream.client_id is missing",
-    );
-    assert_one(
-        &file("recheck = \"userinfo\"\nvalidate = \"userinfo\"").problems(&[]),
-        "4: issuers[0].recheck requires validate = \"signature\"",
-    );
+    let mut warnings = loaded.warnings.iter();
+    assert!(warnings.all(|warning| !warning.setting.starts_with("issuers")));
+    file("recheck = \"introspection\"").refuses_with(&[SECRET], "4: issuers[0].upstream.client_id is missing");
+    file("recheck = \"userinfo\"\nvalidate = \"userinfo\"")
+        .refuses_with(&[], "4: issuers[0].recheck requires validate = \"signature\"");
 }
 
 #[test]

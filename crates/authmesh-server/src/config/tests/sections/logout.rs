@@ -17,10 +17,8 @@ fn logout_is_disabled_by_default() {
 
 #[test]
 fn logout_can_be_enabled_by_file_and_variables() {
-    let config = load(&format!(
-        "{CLIENTS}require_typ = true\n[logout]\nlisten = \"127.0.0.1:1\"\n"
-    ))
-    .config;
+    let text = format!("{CLIENTS}require_typ = true\n[logout]\nlisten = \"127.0.0.1:1\"\n");
+    let config = load(&text).config;
     assert_eq!(config.logout.listen.unwrap().to_string(), "127.0.0.1:1");
     assert_eq!(config.issuers[0].logout.client_ids, ["web", "app"]);
     assert!(config.issuers[0].logout.require_typ);
@@ -31,7 +29,7 @@ fn logout_can_be_enabled_by_file_and_variables() {
         ("AUTHMESH_ISSUERS_0_LOGOUT_CLIENT_IDS", "web"),
         ("AUTHMESH_ISSUERS_0_LOGOUT_REQUIRE_EXP", "false"),
     ];
-    let loaded = Setup::new(MINIMAL).load(&env).unwrap();
+    let loaded = file("").loaded(&env);
     assert_eq!(loaded.config.logout.listen.unwrap().port(), 2);
     assert_eq!(loaded.config.logout.burst, 7);
     assert_eq!(loaded.config.issuers[0].logout.client_ids, ["web"]);
@@ -62,20 +60,16 @@ fn logout_listener_needs_its_own_port() {
     let with = |listen: &str| format!("{CLIENTS}[logout]\nlisten = \"{listen}\"\n");
     for (listen, other) in [("0.0.0.0:8400", "server.listen"), ("127.0.0.1:8500", "admin.listen")] {
         let token = [("AUTHMESH_ADMIN_TOKEN", "0123456789abcdef")];
-        assert_one(
-            &file(&with(listen)).problems(&token),
+        file(&with(listen)).refuses_with(
+            &token,
             &format!("authmesh.toml:7: logout.listen is the same port as {other}"),
         );
     }
     // Without a credential, the admin API is disabled.
     load(&with("127.0.0.1:8500"));
     for port in ["\"0\"", "8600", "\"x\""] {
-        assert_eq!(
-            file(&format!("{CLIENTS}[logout]\nlisten = {port}\n"))
-                .problems(&[])
-                .len(),
-            1
-        );
+        let found = file(&format!("{CLIENTS}[logout]\nlisten = {port}\n")).problems(&[]);
+        assert_eq!(found.len(), 1, "{found:?}");
     }
 }
 

@@ -19,17 +19,15 @@ fn redis_settings_are_read() {
          connect_timeout = \"2s\"\nresponse_timeout = \"300ms\"\nlog_entries = 512\n\
          [danger]\nany_eviction_policy = true\n",
     );
-    let loaded = setup.load(&[]).unwrap_or_else(|problems| panic!("{problems}"));
+    let loaded = setup.loaded(&[]);
     let file = |name: &str| Some(setup.folder.path().join(name));
     let redis = loaded.config.redis.as_ref().unwrap();
     assert_eq!(redis.url, ["rediss://a:6379", "rediss://b:6380"]);
     assert_eq!(redis.username.as_deref(), Some("node"));
     assert_eq!(redis.password_file, file("password"));
     assert_eq!(redis.ca_file, file("pem"));
-    assert_eq!(
-        (&redis.client_cert_file, &redis.client_key_file),
-        (&file("pem"), &file("pem"))
-    );
+    assert_eq!(redis.client_cert_file, file("pem"));
+    assert_eq!(redis.client_key_file, file("pem"));
     assert_eq!(redis.prefix, "prod.auth");
     assert_eq!(redis.connect_timeout, Duration::from_secs(2));
     assert_eq!(redis.response_timeout, Duration::from_millis(300));
@@ -37,14 +35,12 @@ fn redis_settings_are_read() {
     assert!(loaded.config.danger.any_eviction_policy);
 
     assert!(!loaded.print().contains("s3cret"), "{}", loaded.print());
-    let again = Setup::new(loaded.print()).load(&[]).unwrap_or_else(|p| panic!("{p}"));
-    assert_eq!(format!("{:?}", loaded.config), format!("{:?}", again.config));
+    assert_print_loads_the_same(&loaded);
 }
 
 #[test]
 fn redis_defaults() {
-    let redis = setup("url = \"redis://127.0.0.1\"\n").load(&[]).unwrap().config.redis;
-    let redis = redis.unwrap();
+    let redis = setup("url = \"redis://127.0.0.1\"\n").loaded(&[]).config.redis.unwrap();
     assert_eq!((&redis.username, &redis.password_file), (&None, &None));
     assert_eq!((&redis.ca_file, &redis.client_cert_file), (&None, &None));
     assert_eq!(redis.prefix, "authmesh");
@@ -55,13 +51,9 @@ fn redis_defaults() {
 
 #[test]
 fn redis_can_be_configured_by_variables() {
-    let setup = Setup::new(MINIMAL)
-        .with("ring", "")
-        .with("password", "s3cret")
-        .with("pem", PEM);
-    let path = |name: &str| setup.folder.path().join(name).display().to_string();
-    let (ring, password, pem) = (path("ring"), path("password"), path("pem"));
-    let loaded = setup.load(&[
+    let setup = file("").with("ring", "").with("password", "s3cret").with("pem", PEM);
+    let [ring, password, pem] = ["ring", "password", "pem"].map(|name| setup.path(name));
+    let LoadedConfig { config, .. } = setup.loaded(&[
         ("AUTHMESH_CLUSTER_KEY_RING_FILE", &ring),
         ("AUTHMESH_REDIS_URL", "rediss://a, rediss://b"),
         ("AUTHMESH_REDIS_USERNAME", "node"),
@@ -75,7 +67,6 @@ fn redis_can_be_configured_by_variables() {
         ("AUTHMESH_REDIS_LOG_ENTRIES", "200"),
         ("AUTHMESH_DANGER_ANY_EVICTION_POLICY", "true"),
     ]);
-    let config = loaded.unwrap_or_else(|problems| panic!("{problems}")).config;
     let redis = config.redis.unwrap();
     assert_eq!(redis.url, ["rediss://a", "rediss://b"]);
     assert!(redis.username.is_some() && redis.password_file.is_some() && redis.ca_file.is_some());

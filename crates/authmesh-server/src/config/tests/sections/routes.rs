@@ -2,11 +2,16 @@
 
 use crate::config::tests::*;
 
+/// A file with a route for `/`, and `more` from line 6.
+fn route(more: &str) -> Setup {
+    file(&format!("[[routes]]\npath = \"/\"\n{more}"))
+}
+
 #[test]
 fn routes_are_checked() {
     file("[[routes]]\nhost = \"a\"").refuses("4: routes[0].path is missing: set the prefix");
     file("[[routes]]\npath = \"admin\"").refuses("5: routes[0].path does not begin with \"/\"");
-    file("[[routes]]\npath = \"/\"\naccess = \"publik\"")
+    route("access = \"publik\"")
         .refuses("6: routes[0].access is not one of authenticated, public. Did you mean \"public\"?");
     for setting in [
         "scopes = [\"a\"]",
@@ -17,17 +22,17 @@ fn routes_are_checked() {
         "when_blind = \"deny\"",
     ] {
         let key = setting.split(' ').next().unwrap();
-        file(&format!("[[routes]]\npath = \"/\"\naccess = \"public\"\n{setting}"))
+        route(&format!("access = \"public\"\n{setting}"))
             .refuses(&format!("7: routes[0].{key} has no effect on a public route"));
     }
-    file("[[routes]]\npath = \"/\"\nsensitive = true\nwhen_blind = \"serve 1m\"")
+    route("sensitive = true\nwhen_blind = \"serve 1m\"")
         .refuses("7: routes[0].when_blind contradicts sensitive = true");
-    file("[[routes]]\npath = \"/\"\nwhen_blind = \"serve 5\"")
+    route("when_blind = \"serve 5\"")
         .refuses("6: routes[0].when_blind has a duration after \"serve\" that has no unit");
-    file("[[routes]]\npath = \"/\"\nwhen_blind = \"serve 169h\"")
+    route("when_blind = \"serve 169h\"")
         .refuses("6: routes[0].when_blind has a duration after \"serve\" that is more than the maximum, 168h");
-    file("[[routes]]\npath = \"/\"\nwhen_blind = \"allow\"").refuses("6: routes[0].when_blind is neither");
-    file("[[routes]]\npath = \"/\"\naudience = [\"orders-api\", \"x\"]")
+    route("when_blind = \"allow\"").refuses("6: routes[0].when_blind is neither");
+    route("audience = [\"orders-api\", \"x\"]")
         .refuses("6: routes[0].audience[1] is not in the audience of any issuer");
     let both = load("[[routes]]\npath = \"/\"\nsensitive = true\nwhen_blind = \"deny\"\naudience = \"orders-api\"\n");
     assert!(both.config.routes[0].sensitive);
@@ -49,10 +54,10 @@ fn shares_are_numbers_with_or_without_quotes() {
         assert_eq!(loaded.config.telemetry.sample, Some(share), "{given}");
     }
     for given in ["1.1", "2", "-0.1", "nan", "inf", "\"10 %\"", "\"NaN\"", "\"\""] {
-        file(&format!("[[routes]]\npath = \"/\"\nshare = {given}"))
+        route(&format!("share = {given}"))
             .refuses("6: routes[0].share is not a number from 0 to 1: write it as in 0.1");
     }
-    file("[[routes]]\npath = \"/\"\nshare = true").refuses("6: routes[0].share is true or false: use a number");
+    route("share = true").refuses("6: routes[0].share is true or false: use a number");
 }
 
 #[test]
@@ -92,31 +97,16 @@ fn routes_that_can_never_match_are_refused() {
 
 #[test]
 fn conditions_of_other_matchers_are_refused() {
-    for (line, expected) in [
-        ("path = \"/users/:id\"", "5: routes[0].path is a pattern"),
-        ("path = \"/(a|b)\"", "5: routes[0].path is a pattern"),
-        (
-            "path = \"/\"\nhost = \".example.com\"",
-            "6: routes[0].host stands for several hosts",
-        ),
-        (
-            "path = \"/\"\nhost = \"_\"",
-            "6: routes[0].host is not a real host name",
-        ),
-        (
-            "path = \"/\"\nmethods = \"GET|POST\"",
-            "6: routes[0].methods[0] has several methods in one string",
-        ),
-        (
-            "path = \"/\"\nmethods = [\"GETS\"]",
-            "6: routes[0].methods[0] is not a known HTTP method",
-        ),
-    ] {
-        file(&format!("[[routes]]\n{line}")).refuses(expected);
+    for path in ["/users/:id", "/(a|b)"] {
+        file(&format!("[[routes]]\npath = \"{path}\"")).refuses("5: routes[0].path is a pattern");
     }
+    route("host = \".example.com\"").refuses("6: routes[0].host stands for several hosts");
+    route("host = \"_\"").refuses("6: routes[0].host is not a real host name");
+    route("methods = \"GET|POST\"").refuses("6: routes[0].methods[0] has several methods in one string");
+    route("methods = [\"GETS\"]").refuses("6: routes[0].methods[0] is not a known HTTP method");
 }
 
 #[test]
 fn max_age_without_effect_gives_a_warning() {
-    file("[[routes]]\npath = \"/\"\nmax_age = \"6m\"").warns("6: routes[0].max_age has no effect");
+    route("max_age = \"6m\"").warns("6: routes[0].max_age has no effect");
 }

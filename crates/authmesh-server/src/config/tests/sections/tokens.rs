@@ -19,7 +19,7 @@ fn token_records_can_replace_issuers() {
     ))
     .with("ring", "keys")
     .with("password", "s3cret of pg\n");
-    let loaded = setup.load(&[]).unwrap_or_else(|problems| panic!("{problems}"));
+    let loaded = setup.loaded(&[]);
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
     let tokens = loaded.config.tokens.as_ref().unwrap();
     // Each connection reads the file, which may have another password by then.
@@ -33,27 +33,13 @@ fn token_records_can_replace_issuers() {
 
 #[test]
 fn contradictions_are_refused() {
-    for (more, expected) in [
-        (
-            "listen = \"127.0.0.1:8400\"\n",
-            "9: tokens.listen is the same port as server.listen",
-        ),
-        (
-            "prefix = \"Acme\"\n",
-            "9: tokens.prefix may contain only lower-case letters",
-        ),
-        ("algorithm = \"HS256\"\n", "9: tokens.algorithm"),
-        (
-            "[cluster]\nkey_ring_file = \"ring\"\n",
-            "6: tokens.key_ring_file has the same keys as cluster.key_ring_file",
-        ),
-        (
-            "[[issuers]]\nurl = \"https://auth.example.com\"\naudience = \"a\"\n",
-            "7: tokens.issuer is also issuers[1].url",
-        ),
-    ] {
-        setup(more).refuses(expected);
-    }
+    setup("listen = \"127.0.0.1:8400\"\n").refuses("9: tokens.listen is the same port as server.listen");
+    setup("prefix = \"Acme\"\n").refuses("9: tokens.prefix may contain only lower-case letters");
+    setup("algorithm = \"HS256\"\n").refuses("9: tokens.algorithm");
+    setup("[cluster]\nkey_ring_file = \"ring\"\n")
+        .refuses("6: tokens.key_ring_file has the same keys as cluster.key_ring_file");
+    setup("[[issuers]]\nurl = \"https://auth.example.com\"\naudience = \"a\"\n")
+        .refuses("7: tokens.issuer is also issuers[1].url");
     file("[tokens]\nissuer = \"https://auth.example.com\"\n")
         .refuses("5: tokens.issuer is set, but tokens.database is not");
     let found = file("[tokens]\ndatabase = \"sqlite:///t.db\"\n").problems(&[]);
