@@ -1,10 +1,8 @@
 //! `public_addresses_only`: addresses that the client refuses.
 
-use crate::provider::{Provider, assert_error, json, local};
-use authmesh::ports::{KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use crate::provider::{KEYS, Provider, assert_error, fetch_keys, json, local};
+use authmesh::ports::{Fetched, UpstreamError, UpstreamFault};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
-
-const KEYS: &str = r#"{"keys":[]}"#;
 
 fn strict() -> HttpClientBuilder {
     HttpClient::builder()
@@ -16,11 +14,8 @@ fn port(provider: &Provider) -> &str {
     provider.url.rsplit(':').next().unwrap()
 }
 
-async fn fetch(url: &str, http: HttpClientBuilder) -> Result<(), UpstreamError> {
-    HttpKeySource::jwks_url(url, &http.build().unwrap())?
-        .fetch(KeyFetch::default())
-        .await
-        .map(|_| ())
+async fn fetch(url: &str, http: HttpClientBuilder) -> Result<Fetched, UpstreamError> {
+    fetch_keys(&HttpKeySource::jwks_url(url, &http.build().unwrap())?).await
 }
 
 #[tokio::test]
@@ -51,9 +46,9 @@ async fn a_name_with_a_private_address_is_refused() {
     // The strict client does not reuse the open connection of the other one.
     let lax = local().build().unwrap();
     let source = |http: &HttpClient| HttpKeySource::jwks_url(&url, http).unwrap();
-    source(&lax).fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source(&lax)).await.unwrap();
     let strict = lax.only_public_addresses().unwrap();
-    source(&strict).fetch(KeyFetch::default()).await.unwrap_err();
+    fetch_keys(&source(&strict)).await.unwrap_err();
     assert_eq!(provider.connections(), 2);
 }
 
@@ -71,7 +66,7 @@ async fn a_discovery_document_cannot_name_a_private_address() {
     let issuer = format!("http://login.example.com:{}", port(&provider));
     let http = strict().resolve("login.example.com", address).build().unwrap();
     let source = HttpKeySource::discover(&issuer, &http).unwrap();
-    let error = source.fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source).await.unwrap_err();
     assert_error(&error, UpstreamFault::Answer, &["loopback"]);
     assert_eq!(provider.paths(), ["/.well-known/openid-configuration"]);
 }

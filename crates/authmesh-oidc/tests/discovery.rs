@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::provider::{OPENID, Provider, Reply, Request, assert_error, json, json_with, local, status};
+use crate::provider::{
+    KEYS, OPENID, Provider, Reply, Request, assert_error, fetch_keys, json, json_with, local, status,
+};
 use authmesh::ports::{FetchedBody, KeyFetch, KeySource, UpstreamFault};
 use authmesh_oidc::HttpKeySource;
 
 const OAUTH: &str = "/.well-known/oauth-authorization-server";
 const METADATA: &str = r#"{"issuer":"{base}","jwks_uri":"{base}/jwks"}"#;
-const KEYS: &str = r#"{"keys":[]}"#;
 
 fn source(issuer: &str) -> HttpKeySource {
     HttpKeySource::discover(issuer, &local().build().unwrap()).unwrap()
@@ -18,7 +19,7 @@ fn source(issuer: &str) -> HttpKeySource {
 
 /// Checks that a new source refuses the provider's responses, with an error that contains `word`.
 async fn refuses(provider: &Provider, word: &str) {
-    let error = source(&provider.url).fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source(&provider.url)).await.unwrap_err();
     assert_error(&error, UpstreamFault::Answer, &[word]);
 }
 
@@ -48,7 +49,7 @@ async fn the_keys_of_an_issuer_are_found() {
     let provider = Provider::start(good).await;
     let source = source(&provider.url);
     assert!(provider.paths().is_empty(), "nothing is sent before the first fetch");
-    let fetched = source.fetch(KeyFetch::default()).await.unwrap();
+    let fetched = fetch_keys(&source).await.unwrap();
     assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
     assert_eq!(provider.paths(), [OPENID, "/jwks"]);
 }
@@ -57,16 +58,16 @@ async fn the_keys_of_an_issuer_are_found() {
 async fn the_address_of_the_keys_is_remembered_for_an_hour() {
     let provider = Provider::start(good).await;
     let source = source(&provider.url);
-    source.fetch(KeyFetch::default()).await.unwrap();
-    source.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source).await.unwrap();
+    fetch_keys(&source).await.unwrap();
     assert_eq!(provider.paths(), [OPENID, "/jwks", "/jwks"]);
 
     advance(3_500).await;
-    source.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source).await.unwrap();
     assert_eq!(provider.paths().len(), 4, "no discovery within the hour");
 
     advance(100).await;
-    source.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source).await.unwrap();
     assert_eq!(provider.paths()[4..], [OPENID, "/jwks"]);
 }
 
@@ -107,8 +108,8 @@ async fn a_fetch_past_caches_looks_for_a_new_address() {
 async fn with_zero_every_fetch_runs_discovery() {
     let provider = Provider::start(good).await;
     let source = source(&provider.url).rediscover_after(Duration::ZERO);
-    source.fetch(KeyFetch::default()).await.unwrap();
-    source.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source).await.unwrap();
+    fetch_keys(&source).await.unwrap();
     assert_eq!(provider.paths(), [OPENID, "/jwks", OPENID, "/jwks"]);
 }
 
@@ -122,10 +123,8 @@ async fn the_rfc_8414_address_is_used_only_after_404() {
         _ => status("404 Not Found", ""),
     })
     .await;
-    source(&format!("{}/tenant", provider.url))
-        .fetch(KeyFetch::default())
-        .await
-        .unwrap();
+    let tenant = source(&format!("{}/tenant", provider.url));
+    fetch_keys(&tenant).await.unwrap();
     assert_eq!(
         provider.paths(),
         [
@@ -170,7 +169,7 @@ async fn a_trailing_slash_in_the_issuer_does_not_matter() {
     .await;
     for issuer in ["tenant/", "tenant"] {
         let source = source(&format!("{}/{issuer}", provider.url));
-        source.fetch(KeyFetch::default()).await.unwrap();
+        fetch_keys(&source).await.unwrap();
     }
 }
 
@@ -187,7 +186,7 @@ async fn a_redirected_or_oversized_document_is_refused() {
 #[tokio::test]
 async fn retry_after_on_discovery_is_passed_on() {
     let provider = Provider::start(|_| status("503 Service Unavailable", "Retry-After: 9\r\n")).await;
-    let error = source(&provider.url).fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source(&provider.url)).await.unwrap_err();
     assert_eq!(error.retry_after, Some(Duration::from_secs(9)));
 }
 
@@ -212,7 +211,7 @@ async fn moving(gone: &'static str) -> (Provider, Arc<AtomicUsize>) {
 async fn a_moved_key_set_is_found_at_once() {
     let (provider, moved) = moving("410 Gone").await;
     let source = source(&provider.url);
-    source.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source).await.unwrap();
     moved.store(1, Ordering::SeqCst);
     source.fetch(conditional()).await.unwrap();
     assert_eq!(provider.paths()[2..], ["/jwks", OPENID, "/moved"]);
@@ -232,10 +231,8 @@ async fn a_moved_key_set_is_found_at_once() {
 
     source.fetch(conditional()).await.unwrap();
     let last = provider.requests().pop().unwrap();
-    assert_eq!(
-        (last.path.as_str(), last.header("if-none-match")),
-        ("/moved", Some("\"v1\""))
-    );
+    assert_eq!(last.path, "/moved");
+    assert_eq!(last.header("if-none-match"), Some("\"v1\""));
 }
 
 #[tokio::test]
@@ -243,20 +240,19 @@ async fn rate_limits_and_server_errors_cause_no_discovery() {
     for line in ["429 Too Many Requests", "500 Internal Server Error"] {
         let (provider, moved) = moving(line).await;
         let source = source(&provider.url);
-        source.fetch(KeyFetch::default()).await.unwrap();
+        fetch_keys(&source).await.unwrap();
         moved.store(1, Ordering::SeqCst);
-        source.fetch(KeyFetch::default()).await.unwrap_err();
+        fetch_keys(&source).await.unwrap_err();
         assert_eq!(provider.paths()[2..], ["/jwks"], "{line}");
     }
 }
 
 #[tokio::test]
 async fn one_fetch_never_sends_more_than_four_requests() {
-    let calls = Arc::new(AtomicUsize::new(0));
-    let seen = Arc::clone(&calls);
+    let calls = AtomicUsize::new(0);
     // Names another address each time, at the second well-known path, and serves keys only once.
     let provider = Provider::start(move |request| {
-        let call = seen.fetch_add(1, Ordering::SeqCst);
+        let call = calls.fetch_add(1, Ordering::SeqCst);
         match request.path.as_str() {
             OAUTH => json(&format!(r#"{{"issuer":"{{base}}","jwks_uri":"{{base}}/jwks{call}"}}"#)),
             "/jwks1" if call == 2 => json(KEYS),
@@ -265,8 +261,8 @@ async fn one_fetch_never_sends_more_than_four_requests() {
     })
     .await;
     let source = source(&provider.url);
-    source.fetch(KeyFetch::default()).await.unwrap();
-    source.fetch(KeyFetch::default()).await.unwrap_err();
+    fetch_keys(&source).await.unwrap();
+    fetch_keys(&source).await.unwrap_err();
     assert_eq!(provider.paths()[3..], ["/jwks1", OPENID, OAUTH, "/jwks5"]);
 }
 
@@ -278,26 +274,25 @@ async fn a_fetch_runs_discovery_once_for_a_wrong_address() {
     })
     .await;
     let source = source(&provider.url);
-    let error = source.fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source).await.unwrap_err();
     assert!(error.what.contains("404"), "{}", error.what);
     assert_eq!(provider.paths(), [OPENID, "/jwks"]);
-    source.fetch(KeyFetch::default()).await.unwrap_err();
+    fetch_keys(&source).await.unwrap_err();
     assert_eq!(provider.paths()[2..], [OPENID, "/jwks"], "the address was forgotten");
 }
 
 #[tokio::test]
 async fn an_address_that_discovery_confirms_is_not_retried() {
-    let calls = Arc::new(AtomicUsize::new(0));
-    let seen = Arc::clone(&calls);
+    let calls = AtomicUsize::new(0);
     let provider = Provider::start(move |request| match request.path.as_str() {
         OPENID => json(METADATA),
-        _ if seen.fetch_add(1, Ordering::SeqCst) == 0 => json(KEYS),
+        _ if calls.fetch_add(1, Ordering::SeqCst) == 0 => json(KEYS),
         _ => status("403 Forbidden", ""),
     })
     .await;
     let source = source(&provider.url);
-    source.fetch(KeyFetch::default()).await.unwrap();
-    let error = source.fetch(KeyFetch::default()).await.unwrap_err();
+    fetch_keys(&source).await.unwrap();
+    let error = fetch_keys(&source).await.unwrap_err();
     assert!(error.what.contains("403"), "{}", error.what);
     assert_eq!(provider.paths()[2..], ["/jwks", OPENID]);
 }

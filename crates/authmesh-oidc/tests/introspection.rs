@@ -52,6 +52,20 @@ async fn active(source: &Introspection) -> ActiveToken {
     }
 }
 
+/// Asks about the token in so many concurrent tasks.
+async fn ask_at_once(source: &Arc<Introspection>, tasks: usize) -> Vec<Result<TokenState, UpstreamError>> {
+    let mut all = tokio::task::JoinSet::new();
+    for _ in 0..tasks {
+        let source = Arc::clone(source);
+        all.spawn(async move { ask(&source).await });
+    }
+    all.join_all().await
+}
+
+fn is_active(answer: &Result<TokenState, UpstreamError>) -> bool {
+    matches!(answer, Ok(TokenState::Active(_)))
+}
+
 /// The error for a provider that always sends this reply.
 async fn error(reply: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> UpstreamError {
     let provider = Provider::start(reply).await;
@@ -68,10 +82,8 @@ async fn the_request_is_a_form_with_basic_authentication() {
     assert_eq!(token.claims, br#"{"active":true,"sub":"alice"}"#);
 
     let request = provider.requests().remove(0);
-    assert_eq!(
-        (request.method.as_str(), request.path.as_str()),
-        ("POST", "/introspect?key=hidden")
-    );
+    assert_eq!(request.method, "POST");
+    assert_eq!(request.path, "/introspect?key=hidden");
     assert_eq!(request.field("token").as_deref(), Some(TOKEN));
     assert_eq!(request.field("token_type_hint").as_deref(), Some("access_token"));
     assert_eq!(
@@ -94,11 +106,8 @@ async fn a_null_member_counts_as_absent() {
         ..ActiveToken::default()
     };
     assert!(token == expected, "{}", String::from_utf8_lossy(&token.claims));
-    assert_error(
-        &error(|_| json(r#"{"active":null}"#)).await,
-        Answer,
-        &["no member \"active\""],
-    );
+    let refused = error(|_| json(r#"{"active":null}"#)).await;
+    assert_error(&refused, Answer, &["no member \"active\""]);
 }
 
 #[tokio::test]
@@ -300,20 +309,14 @@ async fn retry_after_is_passed_on() {
 
 #[tokio::test]
 async fn an_endless_response_is_abandoned() {
-    let provider = Provider::start(|_| {
-        Reply::ThenFlood(
-            "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned(),
-        )
-    })
-    .await;
+    let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let provider = Provider::start(move |_| Reply::ThenFlood(head.to_owned())).await;
     let error = ask(&at(&provider, basic(), local())).await.unwrap_err();
     assert_error(&error, Answer, &["HttpClientBuilder::token_answer_limit"]);
     assert!(matches!(provider.flood().await, Flood::Stopped(_)));
 
-    let drip = Provider::start(|_| {
-        Reply::ThenDrip("HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 9999\r\n\r\n".to_owned())
-    })
-    .await;
+    let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 9999\r\n\r\n";
+    let drip = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
     let patient = local().request_timeout(Duration::from_millis(300));
     let error = ask(&at(&drip, basic(), patient)).await.unwrap_err();
     assert_error(&error, Timeout, &["no complete response"]);
@@ -324,10 +327,8 @@ async fn no_store_counts_only_if_configured() {
     let provider = Provider::start(|_| json_with("Cache-Control: no-store\r\n", r#"{"active":true}"#)).await;
     let source = at(&provider, basic(), local());
     assert_eq!(active(&source).await.max_age, None);
-    assert_eq!(
-        active(&source.honour_no_store(true)).await.max_age,
-        Some(Duration::ZERO)
-    );
+    let honouring = source.honour_no_store(true);
+    assert_eq!(active(&honouring).await.max_age, Some(Duration::ZERO));
 }
 
 #[tokio::test]
@@ -345,12 +346,7 @@ async fn many_requests_share_one_discovery() {
     })
     .await;
     let source = Arc::new(discovered(&provider));
-    let mut all = tokio::task::JoinSet::new();
-    for _ in 0..16 {
-        let source = Arc::clone(&source);
-        all.spawn(async move { active(&source).await });
-    }
-    all.join_all().await;
+    assert!(ask_at_once(&source, 16).await.iter().all(is_active));
     let count = |path: &str| provider.paths().iter().filter(|asked| *asked == path).count();
     assert_eq!((count(OPENID), count("/old")), (1, 16));
 
@@ -365,12 +361,7 @@ async fn many_requests_share_one_discovery() {
 async fn many_requests_share_a_failed_discovery() {
     let provider = Provider::start(|_| status("500 Internal Server Error", "")).await;
     let source = Arc::new(discovered(&provider));
-    let mut all = tokio::task::JoinSet::new();
-    for _ in 0..16 {
-        let source = Arc::clone(&source);
-        all.spawn(async move { ask(&source).await.unwrap_err() });
-    }
-    all.join_all().await;
+    assert!(ask_at_once(&source, 16).await.iter().all(Result::is_err));
     assert_eq!(provider.paths(), [OPENID]);
     ask(&source).await.unwrap_err();
     assert_eq!(provider.paths().len(), 2, "a later request tries again");
@@ -378,10 +369,9 @@ async fn many_requests_share_a_failed_discovery() {
 
 #[tokio::test]
 async fn while_discovery_fails_the_known_endpoint_is_used() {
-    let calls = Arc::new(AtomicUsize::new(0));
-    let seen = Arc::clone(&calls);
+    let calls = AtomicUsize::new(0);
     let provider = Provider::start(move |request| match request.path.as_str() {
-        OPENID if seen.fetch_add(1, Ordering::SeqCst) == 0 => {
+        OPENID if calls.fetch_add(1, Ordering::SeqCst) == 0 => {
             json(r#"{"issuer":"{base}","introspection_endpoint":"{base}/introspect"}"#)
         }
         OPENID => Reply::ThenClose(String::new()),
@@ -411,12 +401,7 @@ async fn a_request_whose_connection_closes_is_repeated_on_a_new_one() {
     .await;
     let source = Arc::new(at(&provider, basic(), local()));
     // Concurrent requests fill the pool, so that a repetition from the pool would meet another used connection.
-    let mut requests = tokio::task::JoinSet::new();
-    for _ in 0..4 {
-        let source = Arc::clone(&source);
-        requests.spawn(async move { active(&source).await });
-    }
-    requests.join_all().await;
+    assert!(ask_at_once(&source, 4).await.iter().all(is_active));
     for _ in 0..4 {
         active(&source).await;
     }
@@ -430,20 +415,15 @@ async fn a_request_whose_connection_closes_is_repeated_on_a_new_one() {
 #[test]
 fn an_identity_contains_endpoint_and_client_but_no_secret() {
     let http = HttpClient::new().unwrap();
+    let url = "https://a.example/i";
     let at = |url: &str, auth| Introspection::at(url, auth, &http).unwrap();
     let all = [
-        at("https://a.example/i", basic()),
+        at(url, basic()),
         at("https://a.example/i?key=secret", basic()),
         at("https://a.example/i?key=other", basic()),
-        at(
-            "https://a.example/i",
-            ClientAuth::client_secret_post("orders", "hunter2").unwrap(),
-        ),
-        at(
-            "https://a.example/i",
-            ClientAuth::client_secret_basic("billing", "hunter2").unwrap(),
-        ),
-        Introspection::discover("https://a.example/i", basic(), &http).unwrap(),
+        at(url, ClientAuth::client_secret_post("orders", "hunter2").unwrap()),
+        at(url, ClientAuth::client_secret_basic("billing", "hunter2").unwrap()),
+        Introspection::discover(url, basic(), &http).unwrap(),
     ];
     let names: std::collections::BTreeSet<_> = all.iter().map(TokenSource::identity).collect();
     assert_eq!(names.len(), all.len(), "{names:?}");
@@ -454,10 +434,7 @@ fn an_identity_contains_endpoint_and_client_but_no_secret() {
             "{shown}"
         );
     }
-    let again = at(
-        "https://a.example/i",
-        ClientAuth::client_secret_basic("orders", "rotated").unwrap(),
-    );
+    let again = at(url, ClientAuth::client_secret_basic("orders", "rotated").unwrap());
     assert_eq!(
         again.identity(),
         all[0].identity(),

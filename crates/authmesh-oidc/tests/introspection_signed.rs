@@ -73,7 +73,8 @@ fn response(header: Value, claims: Value) -> String {
 #[tokio::test]
 async fn a_signed_response_is_accepted() {
     let world = World::new().await;
-    let TokenState::Active(token) = world.ask(response(json!({}), json!({}))).await.unwrap() else {
+    let good = response(json!({}), json!({}));
+    let TokenState::Active(token) = world.ask(good.as_str()).await.unwrap() else {
         panic!("inactive");
     };
     assert_eq!(token.subject.as_deref(), Some("alice"));
@@ -81,16 +82,11 @@ async fn a_signed_response_is_accepted() {
     assert_eq!(claims, json!({"active": true, "sub": "alice", "exp": NOW + 60}));
 
     let listed = json!({"aud": ["other", "orders"], "token_introspection": {"active": false}});
-    assert_eq!(
-        world.ask(response(json!({}), listed)).await.unwrap(),
-        TokenState::Inactive
-    );
+    let state = world.ask(response(json!({}), listed)).await.unwrap();
+    assert_eq!(state, TokenState::Inactive);
     let rs256 = json!({"alg": "RS256", "kid": "rsa", "typ": "application/token-introspection+jwt"});
     world.ask(response(rs256, json!({}))).await.unwrap();
-    world
-        .ask(format!("{}\n", response(json!({}), json!({}))))
-        .await
-        .unwrap();
+    world.ask(format!("{good}\n")).await.unwrap();
     assert_eq!(world.keys.fetches(), 1);
 }
 

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use crate::provider::{Flood, Provider, Reply, answer, assert_error, json, json_with, local, status};
+use crate::provider::{Flood, KEYS, Provider, Reply, answer, assert_error, fetch_keys, json, json_with, local, status};
 use authmesh::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
 use authmesh::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
@@ -11,8 +11,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-
-const KEYS: &str = r#"{"keys":[]}"#;
 
 fn source(provider: &Provider, http: HttpClientBuilder) -> HttpKeySource {
     HttpKeySource::jwks_url(&format!("{}/jwks?tenant=hidden", provider.url), &http.build().unwrap()).unwrap()
@@ -24,20 +22,15 @@ async fn fetch(provider: &Provider, request: KeyFetch) -> Result<Fetched, Upstre
 
 /// Fetches, and expects an error that does not contain the URL's query.
 async fn error(provider: &Provider, http: HttpClientBuilder) -> UpstreamError {
-    let error = source(provider, http).fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source(provider, http)).await.unwrap_err();
     assert!(!error.what.contains("hidden"), "{}", error.what);
     error
 }
 
 #[tokio::test]
 async fn a_document_comes_with_entity_tag_max_age_and_date() {
-    let provider = Provider::start(|_| {
-        json_with(
-            "ETag: \"v1\"\r\nCache-Control: public, max-age=300\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n",
-            KEYS,
-        )
-    })
-    .await;
+    let headers = "ETag: \"v1\"\r\nCache-Control: public, max-age=300\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
+    let provider = Provider::start(move |_| json_with(headers, KEYS)).await;
     let fetched = fetch(&provider, KeyFetch::default()).await.unwrap();
     assert_eq!(
         fetched,
@@ -89,10 +82,10 @@ async fn requests_for_keys_carry_the_present_token_of_a_file() {
     let keys = source(&provider, local().key_token_file(&path));
     for token in ["one.t.k", "two.t.k"] {
         std::fs::write(&path, format!("{token}\n")).unwrap();
-        keys.fetch(KeyFetch::default()).await.unwrap();
+        fetch_keys(&keys).await.unwrap();
     }
     std::fs::remove_file(&path).unwrap();
-    keys.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&keys).await.unwrap();
     let sent: Vec<_> = provider
         .requests()
         .iter()
@@ -101,7 +94,7 @@ async fn requests_for_keys_carry_the_present_token_of_a_file() {
     assert_eq!(sent, ["Bearer one.t.k", "Bearer two.t.k", "Bearer two.t.k"]);
 
     let without = source(&provider, local().key_token_file(&path));
-    let error = without.fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&without).await.unwrap_err();
     assert_eq!(error.fault, Configuration);
 }
 
@@ -144,11 +137,8 @@ async fn a_body_with_a_content_length_over_the_limit_is_not_read() {
 async fn an_endless_body_is_read_only_up_to_the_limit() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
     let provider = Provider::start(move |_| Reply::ThenFlood(head.to_owned())).await;
-    assert_error(
-        &error(&provider, local()).await,
-        Answer,
-        &["HttpClientBuilder::key_set_limit"],
-    );
+    let refused = error(&provider, local()).await;
+    assert_error(&refused, Answer, &["HttpClientBuilder::key_set_limit"]);
     let Flood::Stopped(sent) = provider.flood().await else {
         panic!("the client read everything");
     };
@@ -157,23 +147,20 @@ async fn an_endless_body_is_read_only_up_to_the_limit() {
 
 #[tokio::test]
 async fn the_body_limit_is_exact() {
-    let provider = Provider::start(|_| json(KEYS)).await;
-    let exact = source(&provider, local().key_set_limit(KEYS.len()));
-    assert!(exact.fetch(KeyFetch::default()).await.is_ok());
-    let refused = error(&provider, local().key_set_limit(KEYS.len() - 1)).await;
-    assert_error(&refused, Answer, &["the limit is 10"]);
-
     let chunked = format!(
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{}\r\n7\r\n{}\r\n0\r\n\r\n",
         &KEYS[..4],
         &KEYS[4..]
     );
-    let provider = Provider::start(move |_| Reply::Whole(chunked.clone())).await;
-    let exact = source(&provider, local().key_set_limit(KEYS.len()));
-    let fetched = exact.fetch(KeyFetch::default()).await.unwrap();
-    assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
-    let refused = error(&provider, local().key_set_limit(KEYS.len() - 1)).await;
-    assert_error(&refused, Answer, &["the limit is 10"]);
+    let with_length = Provider::start(|_| json(KEYS)).await;
+    let in_chunks = Provider::start(move |_| Reply::Whole(chunked.clone())).await;
+    for provider in [with_length, in_chunks] {
+        let exact = source(&provider, local().key_set_limit(KEYS.len()));
+        let fetched = fetch_keys(&exact).await.unwrap();
+        assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
+        let refused = error(&provider, local().key_set_limit(KEYS.len() - 1)).await;
+        assert_error(&refused, Answer, &["the limit is 10"]);
+    }
 }
 
 #[tokio::test]
@@ -242,7 +229,7 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
         let response = [head.into_bytes(), body].concat();
         let provider = Provider::start(move |_| Reply::Bytes(response.clone())).await;
         let source = source(&provider, local().key_set_limit(limit));
-        source.fetch(KeyFetch::default()).await
+        fetch_keys(&source).await
     };
     // With Content-Encoding, and as a plain file.
     for headers in ["Content-Encoding: gzip\r\n", "Content-Type: application/gzip\r\n"] {
@@ -260,11 +247,8 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
 
     let mut damaged = packed(KEYS.as_bytes());
     damaged.truncate(damaged.len() - 9);
-    assert_error(
-        &ask("", damaged, 1_000).await.unwrap_err(),
-        Answer,
-        &["a damaged gzip file"],
-    );
+    let error = ask("", damaged, 1_000).await.unwrap_err();
+    assert_error(&error, Answer, &["a damaged gzip file"]);
 }
 
 #[tokio::test]
@@ -307,7 +291,7 @@ async fn a_refused_connection_is_unreachable() {
     let url = format!("http://{}/jwks?hidden", listener.local_addr().unwrap());
     drop(listener);
     let source = HttpKeySource::jwks_url(&url, &local().build().unwrap()).unwrap();
-    let error = source.fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source).await.unwrap_err();
     assert_error(&error, Unreachable, &["refused"]);
     assert!(!error.what.contains("hidden"), "{}", error.what);
 }
@@ -325,7 +309,7 @@ async fn a_server_without_tls_is_unreachable_over_https() {
         rest
     });
     let source = HttpKeySource::jwks_url(&url, &local().system_roots(false).build().unwrap()).unwrap();
-    let error = source.fetch(KeyFetch::default()).await.unwrap_err();
+    let error = fetch_keys(&source).await.unwrap_err();
     assert_error(&error, Unreachable, &["no connection"]);
     let sent = server.await.unwrap();
     assert!(
@@ -353,7 +337,7 @@ async fn connections_are_kept_and_shared_between_sources() {
     let http = local().build().unwrap();
     for round in 0..10 {
         let source = HttpKeySource::jwks_url(&format!("{}/{round}", provider.url), &http).unwrap();
-        source.fetch(KeyFetch::default()).await.unwrap();
+        fetch_keys(&source).await.unwrap();
         // A separate task returns the connection to the pool. Let it run.
         tokio::task::yield_now().await;
     }

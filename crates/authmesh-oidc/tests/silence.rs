@@ -3,35 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{KeyFetch, KeySource, UpstreamFault};
+use authmesh::ports::UpstreamFault;
 use authmesh_oidc::HttpKeySource;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Barrier, watch};
 use tokio::task::JoinSet;
 
-use crate::provider::local;
+use crate::provider::{KEYS_RESPONSE, fetch_keys, local, read_head};
 
 /// So many requests are answered at once, so that the client has as many connections.
 const CONNECTIONS: usize = 8;
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{\"keys\":[]}";
 
 async fn serve(mut client: TcpStream, mut moved: watch::Receiver<bool>, together: Arc<Barrier>) {
     let is_new = *moved.borrow_and_update();
-    let mut head = Vec::new();
-    while let Ok(byte) = client.read_u8().await {
-        head.push(byte);
-        if !head.ends_with(b"\r\n\r\n") {
-            continue;
-        }
-        head.clear();
+    while let Ok(Some(_)) = read_head(&mut client).await {
         if moved.has_changed().unwrap_or(true) {
             return std::future::pending().await;
         }
         if !is_new {
             together.wait().await;
         }
-        client.write_all(ANSWER).await.unwrap();
+        client.write_all(KEYS_RESPONSE).await.unwrap();
     }
 }
 
@@ -52,12 +45,12 @@ async fn after_one_silent_connection_no_old_one_is_used() {
     let mut fetches = JoinSet::new();
     for _ in 0..CONNECTIONS {
         let source = Arc::clone(&source);
-        fetches.spawn(async move { source.fetch(KeyFetch::default()).await.is_ok() });
+        fetches.spawn(async move { fetch_keys(&source).await.is_ok() });
     }
     assert_eq!(fetches.join_all().await, [true; CONNECTIONS]);
 
     moved.send_replace(true);
-    let lost = source.fetch(KeyFetch::default()).await.unwrap_err();
+    let lost = fetch_keys(&source).await.unwrap_err();
     assert_eq!(lost.fault, UpstreamFault::Timeout, "{}", lost.what);
-    source.fetch(KeyFetch::default()).await.unwrap();
+    fetch_keys(&source).await.unwrap();
 }

@@ -3,15 +3,15 @@
 //! `tests/tls/` contains a root certificate for this test, whose private key no longer exists, and a certificate for
 //! 127.0.0.1 that it signed. Both are valid from 2020 to 2120. The server's key is public and protects nothing.
 
-use authmesh::ports::{FetchedBody, KeyFetch, KeySource, UpstreamFault};
+use authmesh::ports::FetchedBody;
+use authmesh::ports::UpstreamFault::Unreachable;
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-use crate::provider::{assert_error, read_head, tls};
+use crate::provider::{KEYS, KEYS_RESPONSE, assert_error, fetch_keys, read_head, tls};
 
 const ROOT: &str = include_str!("tls/root.pem");
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{\"keys\":[]}";
 
 /// Starts a server that answers one request. Returns its URL.
 async fn provider() -> String {
@@ -25,7 +25,7 @@ async fn provider() -> String {
             return;
         };
         read_head(&mut stream).await.unwrap();
-        stream.write_all(ANSWER).await.unwrap();
+        stream.write_all(KEYS_RESPONSE).await.unwrap();
         stream.flush().await.unwrap();
     });
     format!("https://{address}/jwks?hidden")
@@ -39,11 +39,8 @@ fn source(url: &str, http: HttpClientBuilder) -> HttpKeySource {
 async fn an_extra_root_works_with_and_without_system_roots() {
     for system in [true, false] {
         let http = HttpClient::builder().extra_roots_pem(ROOT).system_roots(system);
-        let fetched = source(&provider().await, http)
-            .fetch(KeyFetch::default())
-            .await
-            .unwrap();
-        assert_eq!(fetched.body, FetchedBody::Document(br#"{"keys":[]}"#.to_vec()));
+        let fetched = fetch_keys(&source(&provider().await, http)).await.unwrap();
+        assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
     }
 }
 
@@ -51,15 +48,8 @@ async fn an_extra_root_works_with_and_without_system_roots() {
 async fn a_certificate_of_an_unknown_authority_is_refused() {
     // Use no system roots, so that the test does not depend on the machine.
     let nothing = HttpClient::builder().danger_allow_http(true).system_roots(false);
-    let error = source(&provider().await, nothing)
-        .fetch(KeyFetch::default())
-        .await
-        .unwrap_err();
-    assert_error(
-        &error,
-        UpstreamFault::Unreachable,
-        &["certificate", "unknown authority"],
-    );
+    let error = fetch_keys(&source(&provider().await, nothing)).await.unwrap_err();
+    assert_error(&error, Unreachable, &["certificate", "unknown authority"]);
     assert!(!error.what.contains("hidden"), "{}", error.what);
 }
 
@@ -69,7 +59,7 @@ async fn roots_can_be_replaced() {
     let http = http.environment_proxy(false).build().unwrap();
     let fetch = async || {
         let source = HttpKeySource::jwks_url(&provider().await, &http).unwrap();
-        source.fetch(KeyFetch::default()).await
+        fetch_keys(&source).await
     };
     fetch().await.unwrap_err();
     http.clone().set_extra_roots_pem(ROOT).unwrap();
@@ -82,6 +72,6 @@ async fn roots_can_be_replaced() {
 async fn a_certificate_for_another_name_is_refused() {
     let url = provider().await.replace("127.0.0.1", "localhost");
     let http = HttpClient::builder().extra_roots_pem(ROOT).system_roots(false);
-    let error = source(&url, http).fetch(KeyFetch::default()).await.unwrap_err();
-    assert_error(&error, UpstreamFault::Unreachable, &["not valid for name"]);
+    let error = fetch_keys(&source(&url, http)).await.unwrap_err();
+    assert_error(&error, Unreachable, &["not valid for name"]);
 }

@@ -1,10 +1,9 @@
 //! The userinfo endpoint.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::provider::{OPENID, Provider, Reply, Request, answer, json, json_with, local, status};
+use crate::provider::{OPENID, Provider, Reply, Request, answer, assert_error, json, json_with, local, status};
 use authmesh::ports::{ActiveToken, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh_oidc::UserInfo;
 
@@ -29,18 +28,13 @@ async fn ask(reply: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Resul
 
 #[tokio::test]
 async fn the_request_uses_the_token_and_returns_the_subject() {
-    let provider = Provider::start(|_| {
-        json_with(
-            "Cache-Control: max-age=9\r\n",
-            r#"{"email":"a@example.com","sub":"alice"}"#,
-        )
-    })
-    .await;
+    let body = r#"{"email":"a@example.com","sub":"alice"}"#;
+    let provider = Provider::start(move |_| json_with("Cache-Control: max-age=9\r\n", body)).await;
     let source = source(&provider);
     let expected = ActiveToken {
         subject: Some("alice".to_owned()),
         max_age: Some(Duration::from_secs(9)),
-        claims: br#"{"email":"a@example.com","sub":"alice"}"#.to_vec(),
+        claims: body.into(),
         ..ActiveToken::default()
     };
     assert_eq!(source.ask(TOKEN).await.unwrap(), TokenState::Active(Box::new(expected)));
@@ -64,19 +58,15 @@ async fn only_a_401_with_a_known_code_makes_a_token_inactive() {
     let hydra = "WWW-Authenticate: Bearer error=\"request_unauthorized\"\r\n";
     let state = ask(move |_| status("401 Unauthorized", hydra)).await;
     assert_eq!(state.unwrap(), TokenState::Inactive);
+    let invalid_request = "WWW-Authenticate: Bearer error=\"invalid_request\"\r\n";
+    let insufficient_scope = "WWW-Authenticate: Bearer error=\"insufficient_scope\"\r\n";
     for (line, headers) in [
         ("401 Unauthorized", ""),
         ("401 Unauthorized", "WWW-Authenticate: Bearer\r\n"),
-        (
-            "401 Unauthorized",
-            "WWW-Authenticate: Bearer error=\"invalid_request\"\r\n",
-        ),
+        ("401 Unauthorized", invalid_request),
         ("401 Unauthorized", "WWW-Authenticate: DPoP error=\"invalid_token\"\r\n"),
         ("403 Forbidden", challenge),
-        (
-            "403 Forbidden",
-            "WWW-Authenticate: Bearer error=\"insufficient_scope\"\r\n",
-        ),
+        ("403 Forbidden", insufficient_scope),
         ("400 Bad Request", challenge),
         ("500 Internal Server Error", challenge),
     ] {
@@ -102,8 +92,7 @@ async fn a_response_without_a_subject_is_an_error() {
         ("", "not JSON"),
     ] {
         let error = ask(move |_| json(body)).await.unwrap_err();
-        assert_eq!(error.fault, UpstreamFault::Answer);
-        assert!(error.what.contains(word), "{body}: {}", error.what);
+        assert_error(&error, UpstreamFault::Answer, &[word]);
     }
     let html = ask(|_| answer("200 OK", "text/html", "", "<form>")).await.unwrap_err();
     assert!(html.what.contains("HTML page"), "{}", html.what);
@@ -117,14 +106,13 @@ async fn a_response_without_a_subject_is_an_error() {
 
 #[tokio::test]
 async fn a_moved_endpoint_is_discovered_again() {
-    let calls = Arc::new(AtomicUsize::new(0));
-    let seen = Arc::clone(&calls);
+    let calls = AtomicUsize::new(0);
     let provider = Provider::start(move |request| match request.path.as_str() {
-        OPENID if seen.fetch_add(1, Ordering::SeqCst) == 0 => {
+        OPENID if calls.fetch_add(1, Ordering::SeqCst) == 0 => {
             json(r#"{"issuer":"{base}","userinfo_endpoint":"{base}/old"}"#)
         }
         OPENID => json(r#"{"issuer":"{base}","userinfo_endpoint":"{base}/new"}"#),
-        "/old" if seen.fetch_add(1, Ordering::SeqCst) == 1 => json(r#"{"sub":"alice"}"#),
+        "/old" if calls.fetch_add(1, Ordering::SeqCst) == 1 => json(r#"{"sub":"alice"}"#),
         "/new" => json(r#"{"sub":"alice"}"#),
         _ => status("410 Gone", ""),
     })

@@ -111,6 +111,10 @@ mod tests {
         }
     }
 
+    fn is_inactive(answer: Value) -> bool {
+        read(answer).unwrap() == TokenState::Inactive
+    }
+
     #[test]
     fn all_standard_members_are_read() {
         let token = active(json!({
@@ -119,14 +123,10 @@ mod tests {
             "username": "al", "token_type": "Bearer",
         }));
         assert_eq!(token.issuer.as_deref(), Some("https://a.example"));
-        assert_eq!(
-            (token.subject.as_deref(), token.client.as_deref()),
-            (Some("alice"), Some("app"))
-        );
-        assert_eq!(
-            (token.session.as_deref(), token.jwt_id.as_deref()),
-            (Some("s1"), Some("j1"))
-        );
+        assert_eq!(token.subject.as_deref(), Some("alice"));
+        assert_eq!(token.client.as_deref(), Some("app"));
+        assert_eq!(token.session.as_deref(), Some("s1"));
+        assert_eq!(token.jwt_id.as_deref(), Some("j1"));
         assert_eq!(token.audiences.unwrap(), ["api", "other"]);
         assert_eq!(token.scopes, ["read", "write"]);
         assert_eq!((token.issued_at, token.not_before), (Some(NOW - 10), Some(NOW - 9)));
@@ -138,14 +138,11 @@ mod tests {
 
     #[test]
     fn absent_members_stay_absent() {
-        let token = active(json!({"active": true}));
-        assert_eq!(
-            token,
-            ActiveToken {
-                claims: br#"{"active":true}"#.to_vec(),
-                ..ActiveToken::default()
-            }
-        );
+        let expected = ActiveToken {
+            claims: br#"{"active":true}"#.to_vec(),
+            ..ActiveToken::default()
+        };
+        assert_eq!(active(json!({"active": true})), expected);
     }
 
     #[test]
@@ -158,7 +155,7 @@ mod tests {
         assert_eq!(active(odd), active(plain));
         // An expired time as text.
         let over = json!({"active": true, "exp": NOW.to_string()});
-        assert_eq!(read(over).unwrap(), TokenState::Inactive);
+        assert!(is_inactive(over));
     }
 
     #[test]
@@ -173,25 +170,15 @@ mod tests {
             assert!(read(answer.clone()).unwrap_err().contains(word), "{answer}");
         }
         // For an inactive token, section 2.2 allows no other members, so their types do not matter.
-        assert_eq!(
-            read(json!({"active": false, "exp": "x"})).unwrap(),
-            TokenState::Inactive
-        );
+        assert!(is_inactive(json!({"active": false, "exp": "x"})));
     }
 
     #[test]
     fn an_expired_token_is_inactive() {
         for exp in [0, NOW - 1, NOW] {
-            assert_eq!(
-                read(json!({"active": true, "exp": exp})).unwrap(),
-                TokenState::Inactive,
-                "{exp}"
-            );
+            assert!(is_inactive(json!({"active": true, "exp": exp})), "{exp}");
         }
-        assert_eq!(
-            read(json!({"active": true, "exp": NOW as f64 + 0.9})).unwrap(),
-            TokenState::Inactive
-        );
+        assert!(is_inactive(json!({"active": true, "exp": NOW as f64 + 0.9})));
         active(json!({"active": true, "exp": NOW + 1}));
     }
 

@@ -67,20 +67,14 @@ fn describe(name: &str) -> String {
         let default = parameter.default?;
         Some(format!("`{}` (default: `{default}`)", parameter.name))
     });
+    let claims = preset.claims().map(|(name, place)| format!("`{name}={place}`"));
+    let sources = preset.docs().map(|url| format!("[{}]({url})", page_name(url)));
     let rows = [
         ("issuer", format!("`{}`", preset.issuer_template())),
         ("`audience`", preset.audience_is().to_owned()),
         ("optional parameters", list(optional.collect())),
         ("tokens must have", list(exact.chain(required).collect())),
-        (
-            "named claims",
-            list(
-                preset
-                    .claims()
-                    .map(|(name, place)| format!("`{name}={place}`"))
-                    .collect(),
-            ),
-        ),
+        ("named claims", list(claims.collect())),
         ("why these checks", preset.why().to_owned()),
         ("note", preset.note().to_owned()),
         (
@@ -89,15 +83,7 @@ fn describe(name: &str) -> String {
                 format!("To terminate sessions, authmesh needs {needs}")
             }),
         ),
-        (
-            "sources",
-            list(
-                preset
-                    .docs()
-                    .map(|url| format!("[{}]({url})", page_name(url)))
-                    .collect(),
-            ),
-        ),
+        ("sources", list(sources.collect())),
     ];
     for (what, text) in rows.into_iter().filter(|(_, text)| !text.is_empty()) {
         section.push_str(&format!("| {what} | {} |\n", text.replace('|', "\\|")));
@@ -132,6 +118,7 @@ fn reference_of_presets_is_up_to_date() {
 
 #[test]
 fn errors_name_the_parameter_and_an_example() {
+    let acme = || auth0("acme.eu.auth0.com").unwrap();
     let error = Preset::named("azure").unwrap_err();
     assert!(error.to_string().contains("entra, "), "{error}");
     let error = auth0("https://acme.auth0.com/").unwrap_err();
@@ -143,24 +130,14 @@ fn errors_name_the_parameter_and_an_example() {
         matches!(&error, PresetError::Missing { parameter, .. } if parameter == "tenant"),
         "{error}"
     );
-    for none in [
-        auth0("acme.eu.auth0.com").unwrap(),
-        auth0("acme.eu.auth0.com").unwrap().audience(""),
-    ] {
+    for none in [acme(), acme().audience("")] {
         let error = none.build().unwrap_err();
         assert!(error.to_string().contains("the identifier of your API"), "{error}");
     }
-    let any = auth0("acme.eu.auth0.com")
-        .unwrap()
-        .danger_any_audience()
-        .build()
-        .unwrap();
+    let any = acme().danger_any_audience().build().unwrap();
     assert_eq!(any.rules.audiences(), None);
-    let error = cognito("us-east-1", "eu-central-1_AbCdEf123")
-        .unwrap()
-        .audience("app")
-        .build()
-        .unwrap_err();
+    let other_region = cognito("us-east-1", "eu-central-1_AbCdEf123").unwrap();
+    let error = other_region.audience("app").build().unwrap_err();
     assert!(error.to_string().contains("begins with us-east-1_"), "{error}");
     for tenant in ["common", "organizations", "consumers", "contoso.onmicrosoft.com"] {
         entra(tenant).unwrap_err();
@@ -201,11 +178,8 @@ fn a_template_matches_only_the_issuers_of_tenants() {
     assert!(one.provider(other).is_none(), "a parameter that was set stays fixed");
     assert!(template.provider(other).is_some());
 
-    let error = auth0("acme.eu.auth0.com")
-        .unwrap()
-        .audience("api")
-        .template()
-        .unwrap_err();
+    let one_tenant = auth0("acme.eu.auth0.com").unwrap();
+    let error = one_tenant.audience("api").template().unwrap_err();
     assert!(matches!(error, PresetError::NotMultiTenant { .. }));
     let error = entra_any_tenant().unwrap().template().unwrap_err();
     assert!(matches!(error, PresetError::NoAudience { .. }));

@@ -256,14 +256,8 @@ async fn clerk() {
         ["missing_claim", {"sid": null, "aud": "hasura", "exp": NOW + 600}],
         ["wrong_issuer", {"iss": "https://other.clerk.accounts.dev"}],
     ]);
-    check(
-        "clerk",
-        preset,
-        &["https://clerk.example.com/.well-known/jwks.json"],
-        &[good],
-        mistakes,
-    )
-    .await;
+    let asked = ["https://clerk.example.com/.well-known/jwks.json"];
+    check("clerk", preset, &asked, &[good], mistakes).await;
 }
 
 #[tokio::test]
@@ -283,14 +277,8 @@ async fn frontegg() {
         ["wrong_audience", {"aud": "another-environment"}],
         ["wrong_issuer", {"iss": "https://other.frontegg.com"}],
     ]);
-    check(
-        "frontegg",
-        preset,
-        &["https://acme.frontegg.com/.well-known/jwks.json"],
-        &[good, machine],
-        mistakes,
-    )
-    .await;
+    let asked = ["https://acme.frontegg.com/.well-known/jwks.json"];
+    check("frontegg", preset, &asked, &[good, machine], mistakes).await;
 }
 
 #[tokio::test]

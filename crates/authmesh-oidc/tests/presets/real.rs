@@ -2,25 +2,16 @@
 
 use std::sync::Arc;
 
-use authmesh::clock::ManualClock;
 use authmesh::ports::{TokenSource as _, TokenState};
-use authmesh::proto::time::{Moment, Now};
 use authmesh::{AuthMesh, UpstreamRules};
 use authmesh_oidc::ClientAuth;
 use authmesh_oidc::presets::{self, Preset};
 
 use super::stand_in::StandIn;
 use crate::provider::recording::{HYDRA, KEYCLOAKS, KUBERNETES, Recording};
-use crate::provider::{Provider, local};
+use crate::provider::{Provider, clock_at, local};
 
 const ISSUER: &str = "https://login.example.com";
-
-fn clock(recording: Recording) -> Arc<ManualClock> {
-    Arc::new(ManualClock::new(Now {
-        boot: Moment::from_nanos(1_000_000_000),
-        wall: recording.time(),
-    }))
-}
 
 /// Starts a node at the time of the recording. It accepts logout tokens for `client`.
 async fn start(recording: Recording, preset: Preset, client: &str) -> (AuthMesh, StandIn) {
@@ -28,7 +19,7 @@ async fn start(recording: Recording, preset: Preset, client: &str) -> (AuthMesh,
     let stand_in = StandIn::start(&format!("real/{}", recording.0)).await;
     let keys = Arc::new(provider.key_source(&stand_in.client(false)).unwrap());
     let builder = AuthMesh::builder()
-        .clock(clock(recording))
+        .clock(clock_at(recording.time()))
         .logout(&provider.issuer, provider.logout_rules([client]))
         .issuer(provider.issuer, keys, provider.rules);
     (builder.start().await.unwrap(), stand_in)
@@ -85,26 +76,21 @@ async fn hydra() {
 async fn hydra_introspects_at_its_admin_port_without_credentials() {
     let admin = Provider::start(|request| HYDRA.reply(&request.field("token").unwrap())).await;
     let preset = presets::hydra(ISSUER).unwrap().audience("orders-api");
-    let provider = preset
-        .with("admin", format!("{}/", admin.url))
-        .unwrap()
-        .build()
-        .unwrap();
+    let preset = preset.with("admin", format!("{}/", admin.url)).unwrap();
+    let provider = preset.build().unwrap();
     let source = provider.introspection(ClientAuth::none(), &local().build().unwrap());
-    let source = Arc::new(source.unwrap().clock(clock(HYDRA)));
-    assert!(matches!(
-        source.ask("introspection_inactive").await,
-        Ok(TokenState::Inactive)
-    ));
+    let source = Arc::new(source.unwrap().clock(clock_at(HYDRA.time())));
+    let state = source.ask("introspection_inactive").await.unwrap();
+    assert_eq!(state, TokenState::Inactive);
     let request = admin.requests().remove(0);
     assert_eq!(format!("POST {}", request.path), HYDRA.request("introspection_active"));
-    assert_eq!(
-        (request.header("authorization"), request.field("client_id")),
-        (None, None)
-    );
+    assert_eq!(request.header("authorization"), None);
+    assert_eq!(request.field("client_id"), None);
 
     let rules = UpstreamRules::new(provider.rules.opaque(true));
-    let builder = AuthMesh::builder().clock(clock(HYDRA)).upstream(ISSUER, source, rules);
+    let builder = AuthMesh::builder()
+        .clock(clock_at(HYDRA.time()))
+        .upstream(ISSUER, source, rules);
     let verifier = builder.start().await.unwrap().verifier();
     verifier.verify("introspection_active").await.unwrap();
     for token in ["introspection_without_audience", "introspection_refresh_token"] {

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use authmesh::AuthMesh;
-use authmesh::clock::ManualClock;
-use authmesh::proto::time::{Moment, Now};
 use authmesh_oidc::presets::{self, Preset};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 use super::stand_in::{StandIn, recorded};
+use crate::provider::clock_at;
 
 const KEYCLOAKS: [&str; 2] = ["keycloak-26.4.0", "keycloak-26.7.3"];
 const HYDRA: &str = "hydra-2.3.0";
@@ -29,10 +28,7 @@ impl Replay {
         let tokens: Value = serde_json::from_str(&recorded(&folder, "tokens.json").unwrap()).unwrap();
         let stand_in = StandIn::start(&folder).await;
         let provider = preset.build().unwrap();
-        let mut builder = AuthMesh::builder().clock(Arc::new(ManualClock::new(Now {
-            boot: Moment::from_nanos(1_000_000_000),
-            wall: tokens["recorded_at"].as_u64().unwrap(),
-        })));
+        let mut builder = AuthMesh::builder().clock(clock_at(tokens["recorded_at"].as_u64().unwrap()));
         if let Some(access) = tokens["access"].as_str().map(claims)
             && let Some(client) = access["azp"].as_str().or(access["client_id"].as_str())
         {

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh::clock::ManualClock;
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh::ports::{Fetched, KeyFetch, KeySource as _, UpstreamError, UpstreamFault};
 use authmesh::proto::time::{Moment, Now};
-use authmesh_oidc::{ClientAuth, HttpClient, HttpClientBuilder};
+use authmesh_oidc::{ClientAuth, HttpClient, HttpClientBuilder, HttpKeySource};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -23,13 +23,25 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// The path of the discovery document.
 pub(crate) const OPENID: &str = "/.well-known/openid-configuration";
 
+/// A key set without keys.
+pub(crate) const KEYS: &str = r#"{"keys":[]}"#;
+
+/// A whole response with [`KEYS`].
+pub(crate) const KEYS_RESPONSE: &[u8] =
+    b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{\"keys\":[]}";
+
 /// The time of [`clock`], in seconds since the Unix epoch.
 pub(crate) const NOW: u64 = 1_800_000_000;
 
 pub(crate) fn clock() -> Arc<ManualClock> {
+    clock_at(NOW)
+}
+
+/// A clock at a time in seconds since the Unix epoch.
+pub(crate) fn clock_at(wall: u64) -> Arc<ManualClock> {
     Arc::new(ManualClock::new(Now {
         boot: Moment::from_nanos(1_000_000_000),
-        wall: NOW,
+        wall,
     }))
 }
 
@@ -41,6 +53,11 @@ pub(crate) fn local() -> HttpClientBuilder {
 /// The credentials of the service under test.
 pub(crate) fn basic() -> ClientAuth {
     ClientAuth::client_secret_basic("orders", "hunter2").unwrap()
+}
+
+/// Fetches the keys of a source, without an entity tag.
+pub(crate) async fn fetch_keys(source: &HttpKeySource) -> Result<Fetched, UpstreamError> {
+    source.fetch(KeyFetch::default()).await
 }
 
 /// Checks the fault of an error, and that its text contains all these words.

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use authmesh_oidc::SignedOut;
-use authmesh_oidc::presets::{self, Preset};
+use authmesh_oidc::{SignOut, SignedOut, presets};
 use serde_json::{Value, json};
 
 use super::{code, for_preset, json_error};
@@ -37,10 +36,6 @@ impl Sessions {
 fn query<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
     let mut pairs = request.path.split_once('?')?.1.split('&');
     pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
-}
-
-fn keycloak_preset() -> Preset {
-    presets::keycloak("sso.example.com", "acme").unwrap()
 }
 
 /// Responds as Keycloak did. The logout of a user leaves offline sessions in place.
@@ -86,7 +81,7 @@ async fn keycloak_ends_online_and_offline_sessions() {
         let online = Sessions::new(["both", "kept", "laptop", "tablet"]);
         let offline = Sessions::new(["both", "kept", "phone", "watch"]);
         let provider = keycloak(recording, &online, &offline).await;
-        let sign_out = for_preset(keycloak_preset(), &provider);
+        let sign_out = for_preset(presets::keycloak("sso.example.com", "acme").unwrap(), &provider);
         let remaining = || format!("{} / {}", online.ids().join(" "), offline.ids().join(" "));
 
         for session in ["phone", "laptop", "both"] {
@@ -107,8 +102,8 @@ async fn keycloak_ends_online_and_offline_sessions() {
     }
 }
 
-fn clerk_preset() -> Preset {
-    presets::clerk("clerk.example.com").unwrap()
+fn at_clerk(provider: &Provider) -> SignOut {
+    for_preset(presets::clerk("clerk.example.com").unwrap(), provider)
 }
 
 /// A page of Clerk's list. Source: docs/sdks/sessions/README.md in clerk/clerk-sdk-python.
@@ -136,11 +131,9 @@ async fn clerk_ends_the_sessions_of_all_pages() {
         None => code(422),
     })
     .await;
-    let sign_out = for_preset(clerk_preset(), &provider);
-    assert_eq!(
-        sign_out.end_other_sessions("ann", "s0101").await.unwrap(),
-        SignedOut::Ended
-    );
+    let sign_out = at_clerk(&provider);
+    let result = sign_out.end_other_sessions("ann", "s0101").await;
+    assert_eq!(result.unwrap(), SignedOut::Ended);
     assert_eq!(sessions.ids(), ["s0101"]);
     assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignedOut::Ended);
     assert_eq!(sessions.ids(), [""; 0]);
@@ -170,10 +163,8 @@ async fn workos_ends_the_live_sessions_of_all_pages() {
     let sign_out = for_preset(presets::workos("client_1").unwrap(), &provider);
     assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignedOut::Ended);
     assert_eq!(live.ids(), [""; 0]);
-    let revocations = provider
-        .requests()
-        .into_iter()
-        .filter(|request| request.method == "POST");
+    let requests = provider.requests();
+    let revocations = requests.iter().filter(|request| request.method == "POST");
     assert_eq!(revocations.count(), 3);
 }
 
@@ -194,7 +185,7 @@ async fn a_session_that_is_not_confirmed_must_leave_the_list() {
             None => clerk_page(request, &state.ids()),
         })
         .await;
-        let result = for_preset(clerk_preset(), &provider).end_subject("ann").await;
+        let result = at_clerk(&provider).end_subject("ann").await;
         assert_eq!(result.is_err(), stays_listed, "{result:?}");
         assert_eq!(sessions.ids().len(), usize::from(stays_listed), "the others have ended");
     }
@@ -222,10 +213,7 @@ async fn endless_pages_and_endless_new_sessions_are_failures() {
         None => clerk_page(request, &[listings.fetch_add(1, Ordering::Relaxed).to_string()]),
     })
     .await;
-    let error = for_preset(clerk_preset(), &provider)
-        .end_subject("ann")
-        .await
-        .unwrap_err();
+    let error = at_clerk(&provider).end_subject("ann").await.unwrap_err();
     assert!(error.what.contains("new sessions in each of 4 attempts"), "{error}");
 }
 
@@ -240,10 +228,7 @@ async fn a_response_that_is_no_list_is_a_failure() {
     ] {
         let body = body.to_owned();
         let provider = Provider::start(move |_| answer("200 OK", "text/plain", "", &body)).await;
-        let error = for_preset(clerk_preset(), &provider)
-            .end_subject("ann")
-            .await
-            .unwrap_err();
+        let error = at_clerk(&provider).end_subject("ann").await.unwrap_err();
         assert!(error.what.contains(problem) && !error.what.contains("ann"), "{error}");
     }
 }

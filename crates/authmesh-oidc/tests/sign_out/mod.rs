@@ -75,11 +75,8 @@ async fn a_user_is_ended_with_an_access_token_that_is_used_again() {
             ("POST".into(), "/users/nobody/logout".into(), bearer),
         ]
     );
-    let token = provider
-        .requests()
-        .into_iter()
-        .find(|request| request.path == "/token")
-        .unwrap();
+    let requests = provider.requests();
+    let token = requests.iter().find(|request| request.path == "/token").unwrap();
     let fields = ["grant_type", "scope", "audience"].map(|name| token.field(name).unwrap());
     assert_eq!(fields, ["client_credentials", "manage", "https://api.example"]);
 }
@@ -93,17 +90,13 @@ async fn a_request_is_repeated_once_and_after_401_with_a_new_access_token() {
         (500, 500, false),
         (403, 204, false),
     ] {
-        let tries = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&tries);
-        let provider = provider(move |_| code([first, second][counted.fetch_add(1, Ordering::Relaxed).min(1)])).await;
+        let calls = AtomicUsize::new(0);
+        let provider = provider(move |_| code([first, second][calls.fetch_add(1, Ordering::Relaxed).min(1)])).await;
         let result = client(&provider).end_subject("secret-name").await;
         assert_eq!(result.is_ok(), expected, "{first}: {result:?}");
         if let Err(error) = result {
-            assert!(
-                error.what.contains("/users/{subject}/logout") && !error.what.contains("secret-name"),
-                "{}",
-                error.what
-            );
+            assert!(error.what.contains("/users/{subject}/logout"), "{error}");
+            assert!(!error.what.contains("secret-name"), "{error}");
             assert_eq!(error.fault == UpstreamFault::Configuration, first == 403);
         }
         let last = ends(&provider).pop().unwrap().2;
@@ -178,12 +171,9 @@ async fn hydra_ends_logins_and_consents_at_its_admin_port() {
 /// Microsoft Graph responds with 411 otherwise: <https://github.com/sreeise/graph-rs-sdk/issues/524>.
 #[tokio::test]
 async fn a_post_without_a_body_states_its_length() {
-    let provider = provider(|request| {
-        code(if request.header("content-length") == Some("0") {
-            200
-        } else {
-            411
-        })
+    let provider = provider(|request| match request.header("content-length") {
+        Some("0") => code(200),
+        _ => code(411),
     })
     .await;
     assert_eq!(client(&provider).end_subject("ann").await.unwrap(), SignedOut::Ended);
