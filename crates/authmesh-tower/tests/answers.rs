@@ -99,9 +99,8 @@ async fn a_scope_with_a_space_never_looks_like_two() {
 #[tokio::test]
 async fn debug_output_hides_identity_headers() {
     let world = World::new().await;
-    let headers = world
-        .identity(&json!({"sub": "alice", "email": "alice@example.com"}))
-        .await;
+    let claims = json!({"sub": "alice", "email": "alice@example.com"});
+    let headers = world.identity(&claims).await;
     assert!(
         !format!("{headers:?}").contains("alice"),
         "a log of the headers would name the holder"

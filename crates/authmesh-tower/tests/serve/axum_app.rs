@@ -60,7 +60,7 @@ async fn a_revoked_token_is_refused() {
     let server = world.serve(Router::new().route("/", get(who))).await;
     let token = world.token(json!({}));
     assert_eq!(server.get("/", &token).await.status, 200);
-    world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    world.revoke_alice().await;
     let reply = server.get("/", &token).await;
     assert_eq!((reply.status, &*reply.problem()), (401, "revoked"));
 }
@@ -213,16 +213,14 @@ async fn a_revocation_during_a_request_takes_effect() {
         assert_eq!(scope.verified, 1, "the token was not verified again");
         request.auth().unwrap_err().problem().to_owned()
     };
-    let revoke = {
-        let mesh = world.mesh.clone();
-        axum::middleware::from_fn(move |request: Request, next: axum::middleware::Next| {
-            let mesh = mesh.clone();
-            async move {
-                mesh.revoke(Subject::new(ISSUER, "bob")).await.unwrap();
-                next.run(request).await
-            }
-        })
-    };
+    let mesh = world.mesh.clone();
+    let revoke = axum::middleware::from_fn(move |request: Request, next: axum::middleware::Next| {
+        let mesh = mesh.clone();
+        async move {
+            mesh.revoke(Subject::new(ISSUER, "bob")).await.unwrap();
+            next.run(request).await
+        }
+    });
     let app = Router::new()
         .route("/", get(handler))
         .route("/extractor", get(who).layer(revoke.clone()))
@@ -258,13 +256,9 @@ async fn another_token_in_the_same_request_is_another_caller() {
 #[tokio::test]
 async fn an_inner_layer_uses_the_token_that_the_outer_one_found() {
     let world = World::new().await;
-    let read = RoutePolicy::authenticated().scopes_all(["orders:read"]);
-    let inner = world.mesh.layer().policy(read).unwrap();
+    let inner = world.requiring("orders:read");
     let by_cookie = TokenSource::header().or_cookie("session");
-    let app = Router::new()
-        .route("/", get(who).layer(inner))
-        .layer(world.mesh.layer().token_source(by_cookie));
-    let server = Server::start(app).await;
+    let server = Server::behind(world.mesh.layer().token_source(by_cookie), get(who).layer(inner)).await;
     let cookie = |token: String| format!("session={token}");
     let reader = cookie(world.token(json!({"scope": "orders:read"})));
     assert_eq!(server.ask("GET /", &[("cookie", &reader)]).await.body, "alice");
@@ -280,28 +274,20 @@ async fn the_token_may_be_in_the_cookie_or_the_query() {
     let source = TokenSource::header()
         .or_cookie("session")
         .danger_or_query("access_token");
-    let app = Router::new()
-        .route("/", get(who))
-        .layer(world.mesh.layer().token_source(source));
-    let server = Server::start(app).await;
+    let server = Server::behind(world.mesh.layer().token_source(source), get(who)).await;
     let token = world.token(json!({}));
     let (cookie, query) = (format!("a=b; session={token}"), format!("GET /?access_token={token}"));
     let reply = server.ask("GET /", &[("cookie", &cookie)]).await;
     assert_eq!((&*reply.body, reply.header("cache-control")), ("alice", None));
     let reply = server.ask(&query, &[]).await;
-    assert_eq!(
-        (&*reply.body, reply.header("cache-control")),
-        ("alice", Some("no-store"))
-    );
+    assert_eq!(reply.body, "alice");
+    assert_eq!(reply.header("cache-control"), Some("no-store"));
 }
 
 #[tokio::test]
 async fn explain_adds_headers_to_the_response() {
     let world = World::new().await;
-    let app = Router::new()
-        .route("/", post(who))
-        .layer(world.mesh.layer().explain(true));
-    let server = Server::start(app).await;
+    let server = Server::behind(world.mesh.layer().explain(true), post(who)).await;
     let bearer = format!("Bearer {}", world.token(json!({})));
     for outcome in ["verified", "hit"] {
         let reply = server.ask("POST /", &[("authorization", &bearer)]).await;
@@ -316,10 +302,8 @@ async fn map_rejection_applies_to_layer_and_extractors() {
         let body = rejection.problem().to_owned().into();
         http::Response::builder().status(418).body(body).unwrap()
     };
-    let app = Router::new()
-        .route("/", get(async |_: RequireScope<Read>| "in"))
-        .layer(world.mesh.layer().map_rejection(teapot));
-    let server = Server::start(app).await;
+    let layer = world.mesh.layer().map_rejection(teapot);
+    let server = Server::behind(layer, get(async |_: RequireScope<Read>| "in")).await;
     let by_layer = server.get("/", &world.forged()).await;
     assert_eq!((by_layer.status, &*by_layer.body), (418, "bad-signature"));
     let by_extractor = server.get("/", &world.token(json!({}))).await;
@@ -330,14 +314,12 @@ async fn map_rejection_applies_to_layer_and_extractors() {
 #[tokio::test]
 async fn guarded_uses_the_layer_in_the_state() {
     let world = World::new().await;
-    let read = RoutePolicy::authenticated().scopes_all(["orders:read"]);
-    let layer = world.mesh.layer().policy(read).unwrap();
     let app = Router::new()
         .route(
             "/",
             get(async |Guarded(auth): Guarded<Auth>, State(_): State<AuthLayer>| auth.subject().unwrap().to_owned()),
         )
-        .with_state(layer);
+        .with_state(world.requiring("orders:read"));
     let server = Server::start(app).await;
     let reader = world.token(json!({"scope": "orders:read"}));
     assert_eq!(server.get("/", &reader).await.body, "alice");

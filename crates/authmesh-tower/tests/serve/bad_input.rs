@@ -6,6 +6,7 @@ use authmesh_tower::{Protect as _, RoutePolicy, TokenSource};
 use axum::Router;
 use axum::routing::{get, post};
 use serde_json::json;
+use tokio::io::AsyncReadExt as _;
 
 use crate::serve::world::{Server, World};
 
@@ -16,10 +17,7 @@ async fn ambiguous_credentials_are_refused_with_a_reason() {
         .or_cookie("session")
         .or_websocket()
         .danger_or_query("access_token");
-    let app = Router::new()
-        .route("/", get(async |_: Auth| "in"))
-        .layer(world.mesh.layer().token_source(source));
-    let server = Server::start(app).await;
+    let server = Server::behind(world.mesh.layer().token_source(source), get(async |_: Auth| "in")).await;
     authmesh_tests::guesses::check(server.address, &world.token(json!({}))).await;
 }
 
@@ -34,14 +32,12 @@ async fn a_panic_in_a_handler_does_not_affect_other_requests() {
         .route("/", get(async |_: Auth| "in"));
     let server = world.serve(app).await;
     let token = world.token(json!({}));
+    let bearer = format!("Bearer {token}");
     for _ in 0..3 {
-        let mut stream = server
-            .send("GET /panic", &[("authorization", &format!("Bearer {token}"))])
-            .await;
+        let mut stream = server.send("GET /panic", &[("authorization", &bearer)]).await;
         let mut bytes = Vec::new();
         // The connection ends without a response.
-        let read = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut bytes);
-        let _ = soon("the connection ends", read).await;
+        let _ = soon("the connection ends", stream.read_to_end(&mut bytes)).await;
         assert!(bytes.is_empty());
         assert_eq!(server.get("/", &token).await.body, "in");
     }
@@ -61,7 +57,7 @@ async fn a_missing_body_does_not_delay_the_response() {
             .send("POST /", &[&long[..], &[("authorization", authorization)]].concat())
             .await;
         let mut head = [0; 12];
-        let read = tokio::io::AsyncReadExt::read_exact(&mut stream, &mut head);
+        let read = stream.read_exact(&mut head);
         soon("a response before the body", read).await.unwrap();
         assert_eq!(&head[9..], status.as_bytes());
     }
@@ -89,11 +85,7 @@ async fn an_extractor_without_a_layer_refuses_everything() {
 async fn the_order_of_nested_layers_does_not_matter() {
     let world = World::new().await;
     let plain = || world.mesh.layer();
-    let strict = || {
-        plain()
-            .policy(RoutePolicy::authenticated().scopes_all(["orders:write"]))
-            .unwrap()
-    };
+    let strict = || world.requiring("orders:write");
     let open = || plain().policy(RoutePolicy::public()).unwrap();
     let lax = || plain().optional().unwrap();
     let handler = || get(async |_: Auth| "in");

@@ -67,11 +67,8 @@ async fn refuses(server: &Server, line: &str, token: &str, proofs: &[&str]) {
 }
 
 fn layer(world: &World) -> AuthLayer {
-    world
-        .mesh
-        .layer()
-        .origins([ORIGIN, "https://other.example.com"])
-        .unwrap()
+    let origins = [ORIGIN, "https://other.example.com"];
+    world.mesh.layer().origins(origins).unwrap()
 }
 
 #[tokio::test]
@@ -103,14 +100,10 @@ async fn a_bound_token_is_accepted_only_with_a_valid_proof() {
         let bearer = server.get("/orders", &token).await;
         assert_eq!((bearer.status, &*bearer.problem()), (401, "bound"));
         let challenge = bearer.header("www-authenticate").unwrap();
-        assert!(
-            challenge.starts_with("DPoP realm=\"authmesh\", error=\"invalid_token\""),
-            "{challenge}"
-        );
-        assert!(
-            challenge.contains("algs=\"") && challenge.contains("ES256"),
-            "{challenge}"
-        );
+        let start = "DPoP realm=\"authmesh\", error=\"invalid_token\"";
+        assert!(challenge.starts_with(start), "{challenge}");
+        assert!(challenge.contains("algs=\""), "{challenge}");
+        assert!(challenge.contains("ES256"), "{challenge}");
     }
     let unbound = world.token(json!({}));
     let proof = client.proof(&unbound, "GET", &uri, json!({}));
@@ -177,12 +170,8 @@ async fn a_required_nonce_is_issued_and_cannot_be_bypassed() {
     for _ in 0..2 {
         let reply = ask(json!({})).await;
         assert_eq!((reply.status, &*reply.problem()), (401, "use-dpop-nonce"));
-        assert!(
-            reply
-                .header("www-authenticate")
-                .unwrap()
-                .contains("error=\"use_dpop_nonce\"")
-        );
+        let challenge = reply.header("www-authenticate").unwrap();
+        assert!(challenge.contains("error=\"use_dpop_nonce\""), "{challenge}");
         let nonce = reply.header("dpop-nonce").unwrap();
         let reply = ask(json!({ "nonce": nonce })).await;
         assert_eq!((reply.status, &*reply.body), (200, "in"));
@@ -206,10 +195,8 @@ async fn the_certificate_comes_from_tls_or_a_trusted_header() {
     let server = Server::start(route().layer(world.mesh.layer())).await;
     for _ in 0..2 {
         assert_eq!(server.get("/", &token).await.problem(), "certificate-mismatch");
-        assert_eq!(
-            server.ask("GET /", &with_header).await.problem(),
-            "certificate-mismatch"
-        );
+        let reply = server.ask("GET /", &with_header).await;
+        assert_eq!(reply.problem(), "certificate-mismatch");
     }
     let trusting = world.mesh.layer().client_cert_header("client-cert".parse().unwrap());
     let server = Server::start(route().layer(trusting.clone())).await;

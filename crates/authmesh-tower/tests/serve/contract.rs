@@ -11,7 +11,7 @@ use authmesh::clock::SystemClock;
 use authmesh::ports::{Clock, Now};
 use authmesh_testkit::{DEADLINE, TestIssuer, soon};
 use authmesh_tower::axum::Auth;
-use authmesh_tower::{Protect as _, RequestScope, RoutePolicy, TokenSource};
+use authmesh_tower::{Protect as _, RequestScope, TokenSource};
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -61,18 +61,12 @@ fn request(bearer: &str) -> http::Request<String> {
 async fn only_a_ready_service_is_called() {
     let world = World::new().await;
     let mut service = world.mesh.layer().layer(Strict::default());
-    let token = world.token(json!({}));
+    let (token, forged) = (world.token(json!({})), world.forged());
     // The first token is verified, the others come from the cache. Refusals do not call the service.
     for _ in 0..3 {
         let response = service.ready().await.unwrap().call(request(&token)).await.unwrap();
         assert_eq!(response.status(), 200);
-        let refused = service
-            .ready()
-            .await
-            .unwrap()
-            .call(request(&world.forged()))
-            .await
-            .unwrap();
+        let refused = service.ready().await.unwrap().call(request(&forged)).await.unwrap();
         assert_eq!(refused.status(), 401);
     }
     let counts = world.mesh.stats().counts;
@@ -120,8 +114,7 @@ async fn a_cache_hit_reads_the_clock_once() {
 #[tokio::test]
 async fn the_policy_of_a_single_layer_applies_to_cache_hits() {
     let world = World::new().await;
-    let policy = RoutePolicy::authenticated().scopes_all(["orders:write"]);
-    let service = world.mesh.layer().policy(policy).unwrap().layer(Strict::default());
+    let service = world.requiring("orders:write").layer(Strict::default());
     for (scope, status) in [("orders:read", 403), ("orders:write", 200)] {
         let token = world.token(json!({ "scope": scope }));
         for lookup in ["miss", "hit"] {
@@ -138,16 +131,10 @@ async fn debug_output_behind_the_layer_hides_the_token() {
     let token = world.token(json!({}));
     let source = TokenSource::header().or_cookie("session").or_websocket();
     let show = async |request: Request| {
-        format!(
-            "{:?} {:?}",
-            request.headers(),
-            request.extensions().get::<RequestScope>()
-        )
+        let scope = request.extensions().get::<RequestScope>();
+        format!("{:?} {scope:?}", request.headers())
     };
-    let app = Router::new()
-        .route("/", get(show))
-        .layer(world.mesh.layer().token_source(source));
-    let server = Server::start(app).await;
+    let server = Server::behind(world.mesh.layer().token_source(source), get(show)).await;
     for (name, value) in [
         ("authorization", format!("Bearer {token}")),
         ("cookie", format!("session={token}")),
@@ -155,11 +142,8 @@ async fn debug_output_behind_the_layer_hides_the_token() {
     ] {
         let reply = server.ask("GET /", &[(name, &value)]).await;
         assert_eq!(reply.status, 200);
-        assert!(
-            reply.body.contains("Sensitive") && !reply.body.contains(&token),
-            "{}",
-            reply.body
-        );
+        let shown = reply.body;
+        assert!(shown.contains("Sensitive") && !shown.contains(&token), "{shown}");
     }
 }
 

@@ -4,12 +4,12 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use authmesh::Subject;
-use authmesh_testkit::{ISSUER, TestIssuer, soon};
-use authmesh_tower::{AuthExt as _, AuthLayer, Protect as _, Rejection, RoutePolicy};
+use authmesh_testkit::{TestIssuer, soon};
+use authmesh_tower::{AuthExt as _, AuthLayer, Protect as _, Rejection};
 use http::uri::PathAndQuery;
 use serde_json::json;
 use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::service::LayerExt as _;
 use tonic::transport::server::TcpIncoming;
@@ -64,11 +64,8 @@ fn status(rejection: &Rejection) -> Status {
 
 async fn who(request: Request<String>) -> Result<Response<String>, Status> {
     let answer = request.extensions().auth().map_err(|rejection| status(&rejection))?;
-    Ok(Response::new(format!(
-        "{} says {}",
-        answer.verdict.subject().unwrap(),
-        request.get_ref()
-    )))
+    let subject = answer.verdict.subject().unwrap();
+    Ok(Response::new(format!("{subject} says {}", request.get_ref())))
 }
 
 type Messages = Pin<Box<dyn tokio_stream::Stream<Item = Result<String, Status>> + Send>>;
@@ -79,15 +76,10 @@ async fn watch(request: Request<String>) -> Result<Response<Messages>, Status> {
     let (messages, stream) = tokio::sync::mpsc::channel(1);
     tokio::spawn(async move {
         messages.send(Ok("first".to_owned())).await.unwrap();
-        let ended = answer.revoked().await;
-        messages
-            .send(Err(Status::unauthenticated(ended.to_string())))
-            .await
-            .unwrap();
+        let ended = Status::unauthenticated(answer.revoked().await.to_string());
+        messages.send(Err(ended)).await.unwrap();
     });
-    Ok(Response::new(Box::pin(tokio_stream::wrappers::ReceiverStream::new(
-        stream,
-    ))))
+    Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
 }
 
 /// What `tonic-build` would write.
@@ -184,18 +176,14 @@ fn with(token: &str) -> Request<String> {
 
 /// The code and the problem type.
 fn details(status: &Status) -> (Code, &str) {
-    let problem = status
-        .metadata()
-        .get("authmesh-problem")
-        .map(|value| value.to_str().unwrap());
-    (status.code(), problem.unwrap_or_default())
+    let problem = status.metadata().get("authmesh-problem").unwrap();
+    (status.code(), problem.to_str().unwrap())
 }
 
 #[tokio::test]
 async fn a_refusal_is_a_grpc_status() {
     let world = World::new().await;
-    let policy = RoutePolicy::authenticated().scopes_all(["orders:read"]);
-    let client = Client::of(world.mesh.layer().policy(policy).unwrap()).await;
+    let client = Client::of(world.requiring("orders:read")).await;
     let good = world.token(json!({"scope": "orders:read"}));
     for _ in 0..2 {
         assert_eq!(client.who(with(&good)).await.unwrap(), "alice says hello");
@@ -215,7 +203,7 @@ async fn a_refusal_is_a_grpc_status() {
     let two = client.who(two).await.unwrap_err();
     assert_eq!(details(&two), (Code::Unauthenticated, "invalid-request"));
 
-    world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    world.revoke_alice().await;
     let revoked = client.who(with(&good)).await.unwrap_err();
     assert_eq!(details(&revoked), (Code::Unauthenticated, "revoked"));
 }
@@ -241,7 +229,7 @@ async fn a_stream_ends_with_its_token() {
     let token = world.token(json!({}));
     let mut stream = client.watch(&token).await.unwrap();
     assert_eq!(soon("a message", stream.next()).await.unwrap().unwrap(), "first");
-    world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    world.revoke_alice().await;
     let end = soon("the end", stream.next()).await.unwrap().unwrap_err();
     let revoked = "the subject was revoked";
     assert_eq!((end.code(), end.message()), (Code::Unauthenticated, revoked));

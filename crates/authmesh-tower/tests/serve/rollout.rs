@@ -1,17 +1,15 @@
 //! Gradual rollout and shadow mode, on a real node.
 
-use authmesh::Subject;
 use authmesh_testkit::ISSUER;
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{AuthLayer, Protect as _};
-use axum::Router;
 use axum::routing::get;
 use serde_json::json;
 
 use crate::serve::world::{Server, World};
 
 async fn served(layer: &AuthLayer) -> Server {
-    Server::start(Router::new().route("/", get(async |_: Auth| "in")).layer(layer.clone())).await
+    Server::behind(layer.clone(), get(async |_: Auth| "in")).await
 }
 
 #[tokio::test]
@@ -53,7 +51,7 @@ async fn in_shadow_mode_the_direct_answer_counts() {
     // The cache was empty for the first.
     assert_eq!((stats.compared, stats.differed), (4, 0));
 
-    world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    world.revoke_alice().await;
     assert_eq!(server.get("/", &token).await.problem(), "revoked");
     assert_eq!(server.get("/", &world.forged()).await.status, 401);
     assert_eq!(layer.guard().rollout().unwrap().differed, 0);

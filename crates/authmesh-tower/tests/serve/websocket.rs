@@ -1,29 +1,30 @@
 //! WebSockets with the token in a sub-protocol.
 
-use authmesh::Subject;
-use authmesh_testkit::{ISSUER, soon};
+use authmesh_testkit::soon;
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{Protect as _, TokenSource};
-use axum::Router;
 use axum::extract::ws::WebSocketUpgrade;
-use axum::routing::any;
+use axum::routing::{MethodRouter, any};
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use crate::serve::world::{Server, World};
 
-const KEY: (&str, &str) = ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==");
+async fn serve(world: &World, handler: MethodRouter) -> Server {
+    let source = TokenSource::header().or_websocket();
+    Server::behind(world.mesh.layer().token_source(source), handler).await
+}
 
-async fn open(server: &Server, path: &str, protocols: &str) -> (String, TcpStream) {
-    let upgrade = [
+async fn open(server: &Server, protocols: &str) -> (String, TcpStream) {
+    let headers = [
         ("connection", "upgrade"),
         ("upgrade", "websocket"),
         ("sec-websocket-version", "13"),
-        KEY,
+        ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
+        ("sec-websocket-protocol", protocols),
     ];
-    let headers = [&upgrade[..], &[("sec-websocket-protocol", protocols)]].concat();
-    let mut stream = server.send(&format!("GET {path}"), &headers).await;
+    let mut stream = server.send("GET /", &headers).await;
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(soon("the head of the response", stream.read_u8()).await.unwrap());
@@ -42,26 +43,23 @@ async fn a_socket_closes_when_its_token_is_revoked() {
             socket.send(ended.code().into()).await.unwrap();
         })
     };
-    let app = Router::new()
-        .route("/feed", any(feed))
-        .layer(world.mesh.layer().token_source(TokenSource::header().or_websocket()));
-    let server = Server::start(app).await;
+    let server = serve(&world, any(feed)).await;
     let token = world.token(json!({}));
 
-    let (head, mut socket) = open(&server, "/feed", &format!("bearer, {token}, feed.v1")).await;
+    let (head, mut socket) = open(&server, &format!("bearer, {token}, feed.v1")).await;
     assert!(head.starts_with("http/1.1 101 "), "{head}");
     assert!(head.contains("sec-websocket-protocol: feed.v1\r\n"), "{head}");
     let mut frame = [0; 13];
     soon("the first frame", socket.read_exact(&mut frame)).await.unwrap();
     assert_eq!(&frame[2..], b"hello alice");
-    world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    world.revoke_alice().await;
     let mut rest = Vec::new();
     soon("the socket closes", socket.read_to_end(&mut rest)).await.unwrap();
     assert!(rest.windows(7).any(|part| part == b"revoked"), "{rest:?}");
 
-    let (head, _) = open(&server, "/feed", &format!("bearer, {token}, feed.v1")).await;
+    let (head, _) = open(&server, &format!("bearer, {token}, feed.v1")).await;
     assert!(head.starts_with("http/1.1 401 "), "{head}");
-    let (head, _) = open(&server, "/feed", "feed.v1").await;
+    let (head, _) = open(&server, "feed.v1").await;
     assert!(head.starts_with("http/1.1 401 "), "{head}");
 }
 
@@ -73,11 +71,7 @@ async fn the_token_is_never_the_chosen_protocol() {
         let token = offered.split(", ").nth(1).unwrap().to_owned();
         (http::StatusCode::OK, [("sec-websocket-protocol", token)])
     };
-    let source = TokenSource::header().or_websocket();
-    let app = Router::new()
-        .route("/", any(careless))
-        .layer(world.mesh.layer().token_source(source));
-    let server = Server::start(app).await;
+    let server = serve(&world, any(careless)).await;
     let protocols = format!("bearer, {}", world.token(json!({})));
     for _ in 0..2 {
         let reply = server.ask("GET /", &[("sec-websocket-protocol", &protocols)]).await;

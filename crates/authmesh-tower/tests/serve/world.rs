@@ -1,10 +1,11 @@
 //! A mesh, its issuer, and a client that sends requests unchanged.
 
-use authmesh::AuthMesh;
-use authmesh_testkit::{TestIssuer, forge};
+use authmesh::{AuthMesh, Subject};
+use authmesh_testkit::{ISSUER, TestIssuer, forge};
 use authmesh_tests::guesses;
 pub(crate) use authmesh_tests::guesses::Reply;
-use authmesh_tower::Protect as _;
+use authmesh_tower::{AuthLayer, Protect as _, RoutePolicy};
+use axum::routing::MethodRouter;
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -28,6 +29,17 @@ impl World {
     /// Serves an app behind the node's layer.
     pub(crate) async fn serve(&self, app: axum::Router) -> Server {
         Server::start(app.layer(self.mesh.layer())).await
+    }
+
+    /// A layer that requires this scope.
+    pub(crate) fn requiring(&self, scope: &'static str) -> AuthLayer {
+        let policy = RoutePolicy::authenticated().scopes_all([scope]);
+        self.mesh.layer().policy(policy).unwrap()
+    }
+
+    /// Revokes all tokens of alice.
+    pub(crate) async fn revoke_alice(&self) {
+        self.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     }
 
     /// A valid token for alice. `more` adds and replaces claims.
@@ -60,6 +72,11 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let task = tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
         Self { address, task }
+    }
+
+    /// Serves one handler at `/`, behind a layer.
+    pub(crate) async fn behind(layer: AuthLayer, handler: MethodRouter) -> Self {
+        Self::start(axum::Router::new().route("/", handler).layer(layer)).await
     }
 
     /// Sends a request and returns the connection, without reading the response.
