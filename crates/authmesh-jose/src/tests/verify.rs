@@ -225,39 +225,22 @@ fn debug_shows_no_part_of_a_token() {
 }
 
 /// Every bit of every part, one at a time.
-fn no_flipped_bit_verifies(algorithm: Algorithm) {
+#[test]
+fn no_flipped_bit_verifies() {
     let keys = everyone();
-    let token = token(algorithm);
-    assert!(verify_jws(&token, &keys, AlgorithmSet::ALL).is_ok());
-    let mut bytes = token.into_bytes();
-    for at in 0..bytes.len() {
-        for bit in 0..8 {
-            bytes[at] ^= 1 << bit;
-            let flipped = verify_jws(&bytes, &keys, AlgorithmSet::ALL);
-            assert!(flipped.is_err(), "{algorithm}: bit {bit} of byte {at}");
-            bytes[at] ^= 1 << bit;
+    for algorithm in [Algorithm::EdDSA, Algorithm::ES256, Algorithm::RS256, Algorithm::PS256] {
+        let token = token(algorithm);
+        assert!(verify_jws(&token, &keys, AlgorithmSet::ALL).is_ok());
+        let mut bytes = token.into_bytes();
+        for at in 0..bytes.len() {
+            for bit in 0..8 {
+                bytes[at] ^= 1 << bit;
+                let flipped = verify_jws(&bytes, &keys, AlgorithmSet::ALL);
+                assert!(flipped.is_err(), "{algorithm}: bit {bit} of byte {at}");
+                bytes[at] ^= 1 << bit;
+            }
         }
     }
-}
-
-#[test]
-fn no_flipped_bit_verifies_eddsa() {
-    no_flipped_bit_verifies(Algorithm::EdDSA);
-}
-
-#[test]
-fn no_flipped_bit_verifies_es256() {
-    no_flipped_bit_verifies(Algorithm::ES256);
-}
-
-#[test]
-fn no_flipped_bit_verifies_rs256() {
-    no_flipped_bit_verifies(Algorithm::RS256);
-}
-
-#[test]
-fn no_flipped_bit_verifies_ps256() {
-    no_flipped_bit_verifies(Algorithm::PS256);
 }
 
 fn header() -> impl Strategy<Value = Value> {
