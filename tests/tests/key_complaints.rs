@@ -39,8 +39,12 @@ async fn verify(mesh: &AuthMesh, token: &str) -> Result<(), VerifyError> {
     mesh.verifier().verify(token).await.map(drop)
 }
 
+fn is_outage(error: &VerifyError) -> bool {
+    matches!(error, VerifyError::CouldNotAsk { .. })
+}
+
 fn could_not_ask(answer: &Result<(), VerifyError>) -> bool {
-    matches!(answer, Err(VerifyError::CouldNotAsk { .. }))
+    answer.as_ref().is_err_and(is_outage)
 }
 
 /// Waits until a token is accepted. `is_expected` checks the errors before.
@@ -111,10 +115,7 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
     idp.rotate(true);
     let rotated = idp.token("alice");
     // The token must be accepted during the flood.
-    accepted(&mesh, &rotated, |error| {
-        matches!(error, VerifyError::CouldNotAsk { .. })
-    })
-    .await;
+    accepted(&mesh, &rotated, is_outage).await;
     assert!(!flood.is_finished(), "the flood must not end before");
     flood.abort();
     // The budget consists of the burst and one fetch per started period.
@@ -178,12 +179,12 @@ async fn stale_edges_do_not_remove_keys() {
     idp.rotate(true);
     accepted(&mesh, &idp.token("alice"), |_| false).await;
     let begin = Instant::now();
-    let refreshed = || {
-        idp.asked()
-            .iter()
-            .filter(|asked| asked.page == Page::KeySet && !asked.no_cache)
+    let fetches = |no_cache: bool| {
+        let all = idp.asked().into_iter();
+        all.filter(|asked| asked.page == Page::KeySet && asked.no_cache == no_cache)
             .count()
     };
+    let refreshed = || fetches(false);
     let before = refreshed();
     let mut checks = 0;
     while refreshed() < before + 4 {
@@ -194,11 +195,7 @@ async fn stale_edges_do_not_remove_keys() {
         tokio::time::sleep(PAUSE).await;
     }
     // Two of four refreshes returned the old key set, which a second fetch verified.
-    let second_fetches = idp
-        .asked()
-        .iter()
-        .filter(|asked| asked.page == Page::KeySet && asked.no_cache)
-        .count();
+    let second_fetches = fetches(true);
     assert!(
         second_fetches >= 2,
         "only {second_fetches} second fetches, so the stale edge was not used"
@@ -220,7 +217,7 @@ async fn outages_are_not_cached_as_unknown_keys() {
     // Known keys remain usable during the outage.
     verify(&mesh, &old).await.unwrap();
     idp.up().await;
-    accepted(&mesh, &new, |error| matches!(error, VerifyError::CouldNotAsk { .. })).await;
+    accepted(&mesh, &new, is_outage).await;
 }
 
 /// An unsupported key must not make the others unusable.
@@ -268,7 +265,7 @@ async fn failed_fetches_have_no_fallback_keys() {
         }
         assert!(could_not_ask(&verify(&mesh, &good).await), "{manner:?}");
         idp.behave(MockBehavior::Prompt);
-        accepted(&mesh, &good, |error| matches!(error, VerifyError::CouldNotAsk { .. })).await;
+        accepted(&mesh, &good, is_outage).await;
     }
 }
 

@@ -8,7 +8,7 @@ use authmesh_tests::envoy::Setup;
 use authmesh_tests::gateway::Gateway;
 use authmesh_tests::idp::Idp;
 use authmesh_tests::ports::Port;
-use authmesh_tests::process::{Process, command};
+use authmesh_tests::process::{Process, command, run};
 use authmesh_tests::tools;
 use serde_json::json;
 
@@ -31,12 +31,6 @@ async fn mcp_clients_find_the_issuer_of_a_server() {
 
     let mut call = command(tools::python());
     call.arg(&script).args(["call", &url, "alice", "alice-test-secret"]);
-    let output = tokio::task::spawn_blocking(move || call.output().expect("python runs"))
-        .await
-        .unwrap();
-    let (text, error) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
-    assert_eq!(text, "7 orders\n", "{error}");
+    let printed = tokio::task::block_in_place(|| run(&mut call));
+    assert_eq!(printed, "7 orders\n");
 }

@@ -11,6 +11,8 @@ use authmesh_tests::ports::Port;
 use authmesh_tests::process::{Process, command};
 use authmesh_tests::tools::authmesh_binary;
 
+const TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Starts a node with an unreachable issuer and additional settings.
 fn node(listen: &Port, more: &[(&str, &str)]) -> Process {
     let unreachable = Port::reserve();
@@ -37,9 +39,9 @@ async fn sigterm_stops_nodes_that_wait_for_redis() {
     ];
     let mut node = node(&listen, &more);
     // The node listens before it connects to Redis.
-    node.accepting(listen.address(), Duration::from_secs(20)).await.unwrap();
+    node.accepting(listen.address(), TIMEOUT).await.unwrap();
     node.signal("TERM");
-    let ended = node.ended(Duration::from_secs(20)).await;
+    let ended = node.ended(TIMEOUT).await;
     assert_eq!(ended.code(), Some(0), "{}", node.log());
 }
 
@@ -47,19 +49,14 @@ async fn sigterm_stops_nodes_that_wait_for_redis() {
 async fn sighup_does_not_stop_nodes() {
     let listen = Port::reserve();
     let mut node = node(&listen, &[]);
-    node.accepting(listen.address(), Duration::from_secs(20)).await.unwrap();
+    node.accepting(listen.address(), TIMEOUT).await.unwrap();
     node.signal("HUP");
     let url = listen.url("/livez");
-    node.answering(&url, Duration::from_secs(20)).await.unwrap();
+    node.answering(&url, TIMEOUT).await.unwrap();
     node.signal("HUP");
-    node.answering(&url, Duration::from_secs(20)).await.unwrap();
+    node.answering(&url, TIMEOUT).await.unwrap();
     node.signal("TERM");
-    assert_eq!(
-        node.ended(Duration::from_secs(20)).await.code(),
-        Some(0),
-        "{}",
-        node.log()
-    );
+    assert_eq!(node.ended(TIMEOUT).await.code(), Some(0), "{}", node.log());
 }
 
 const UNIT: &str = "crates/authmesh-dist/debian/authmesh.service";

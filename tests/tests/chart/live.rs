@@ -86,7 +86,6 @@ impl Files {
 /// Starts a server with the rendered script and configuration.
 async fn server(shape: &Shape, files: &Files, index: usize, port: &Port, peers: &str) -> Result<Process, NotReady> {
     let own = files.path(&format!("server-{index}"));
-    fs::create_dir_all(&own).unwrap();
     let data_folder = own.join("data");
     fs::create_dir_all(&data_folder).unwrap();
     let config = data(shape, &format!("{NAME}-valkey"), "valkey.conf")
@@ -235,17 +234,12 @@ async fn releases_with_valkey_verify_tokens() {
         for argument in container["args"].as_array().unwrap() {
             run.arg(argument.as_str().unwrap());
         }
-        let advertise = format!("127.0.0.1:{}", gossip.number());
-        for (name, value) in root.variables(container, "127.0.0.1") {
+        let variables = root.variables(container, "127.0.0.1").into_iter();
+        for (name, value) in variables.filter(|(name, _)| name != "POD_IP") {
             match name.as_str() {
-                "POD_IP" => {}
-                "AUTHMESH_GOSSIP_ADVERTISE" => {
-                    run.env(name, &advertise);
-                }
-                _ => {
-                    run.env(name, value);
-                }
-            }
+                "AUTHMESH_GOSSIP_ADVERTISE" => run.env(name, format!("127.0.0.1:{}", gossip.number())),
+                _ => run.env(name, value),
+            };
         }
         let mut process = Process::spawn("authmesh", run);
         let url = format!("http://{}", listen.address());
@@ -265,16 +259,13 @@ async fn releases_with_valkey_verify_tokens() {
     given("client-id", "alice");
     given("client-secret", "alice-test-secret");
     let token_url = format!("{}/token", idp.issuer());
-    let (good, text) = helm_test(
-        shape,
-        url,
-        &[
-            ("TOKEN_URL", &token_url),
-            ("CREDENTIALS", &credentials),
-            ("TOKEN_RESOURCE", "urn:orders-api"),
-        ],
-        folder.path(),
-    );
+    let test = |node: &str, variables: &[(&str, &str)]| helm_test(shape, node, variables, folder.path());
+    let client = [
+        ("TOKEN_URL", &*token_url),
+        ("CREDENTIALS", &*credentials),
+        ("TOKEN_RESOURCE", "urn:orders-api"),
+    ];
+    let (good, text) = test(url, &client);
     assert!(good && text.contains("verified twice"), "{text}");
     assert!(
         !text.contains("alice-test-secret") && !text.contains("eyJ"),
@@ -282,22 +273,17 @@ async fn releases_with_valkey_verify_tokens() {
     );
 
     let nothing = [("TOKEN_URL", ""), ("TOKEN", "/nowhere")];
-    let (good, text) = helm_test(shape, url, &nothing, folder.path());
+    let (good, text) = test(url, &nothing);
     assert!(good && text.contains("no token was given"), "{text}");
 
     let token = given("token", &idp.token(Order::default()).await);
-    let (good, text) = helm_test(shape, url, &[("TOKEN_URL", ""), ("TOKEN", &token)], folder.path());
+    let (good, text) = test(url, &[("TOKEN_URL", ""), ("TOKEN", &*token)]);
     assert!(good && text.contains("verified twice"), "{text}");
 
     let token = given("other", &idp.token(Order::audience("billing-api")).await);
-    let (good, text) = helm_test(shape, url, &[("TOKEN_URL", ""), ("TOKEN", &token)], folder.path());
+    let (good, text) = test(url, &[("TOKEN_URL", ""), ("TOKEN", &*token)]);
     assert!(!good && text.contains("FAILED") && text.contains("401"), "{text}");
-    let (good, text) = helm_test(
-        shape,
-        &Port::reserve().url(""),
-        &[("READY_SECONDS", "0")],
-        folder.path(),
-    );
+    let (good, text) = test(&Port::reserve().url(""), &[("READY_SECONDS", "0")]);
     assert!(!good && text.contains("no node is ready"), "{text}");
 
     // A Valkey pod moves to another machine and loses its emptyDir.

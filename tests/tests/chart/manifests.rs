@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use authmesh_tests::chart::Shape;
+use authmesh_tests::process::run;
 use authmesh_tests::tools;
 use serde_json::Value;
 
@@ -302,6 +303,10 @@ fn ports(rule: &Value) -> BTreeSet<i64> {
     list(&rule["ports"]).filter_map(|port| port["port"].as_i64()).collect()
 }
 
+fn egress_ports(shape: &Shape) -> BTreeSet<i64> {
+    list(&policy(shape, NAME)["egress"]).flat_map(ports).collect()
+}
+
 #[test]
 fn policies_restrict_the_gossip_and_admin_ports() {
     let shapes = &rendered().shapes;
@@ -344,16 +349,12 @@ fn policies_restrict_the_gossip_and_admin_ports() {
         let closed: Vec<_> = listening.difference(&open).collect();
         assert!(closed.is_empty(), "{shape_name}: {closed:?} are unreachable");
     }
-    let minimal = policy(&shapes["minimal"], NAME);
-    let out: BTreeSet<i64> = list(&minimal["egress"]).flat_map(ports).collect();
+    let out = egress_ports(&shapes["minimal"]);
     assert_eq!(out, BTreeSet::from([53, 443, 5353, 6379, 7946]));
-    let many = policy(&shapes["many-settings"], NAME);
-    let out: BTreeSet<i64> = list(&many["egress"]).flat_map(ports).collect();
+    let out = egress_ports(&shapes["many-settings"]);
     assert!(out.contains(&8443), "the port of an issuer's URL: {out:?}");
     assert!(out.contains(&4318), "the port of the collector: {out:?}");
-    let mtls: BTreeSet<i64> = list(&policy(&shapes["redis-mtls"], NAME)["egress"])
-        .flat_map(ports)
-        .collect();
+    let mtls = egress_ports(&shapes["redis-mtls"]);
     assert!(mtls.contains(&6380), "the port of Redis' URL: {mtls:?}");
     let hpa = policy(&shapes["deployment-hpa"], NAME);
     let askers: Vec<&Value> = list(&hpa["ingress"][0]["from"]).collect();
@@ -370,7 +371,7 @@ fn policies_restrict_the_gossip_and_admin_ports() {
 fn policies_use_the_ports_of_pods() {
     let shape = &rendered().shapes["openshift"];
     let policy = policy(shape, NAME);
-    let out: BTreeSet<i64> = list(&policy["egress"]).flat_map(ports).collect();
+    let out = egress_ports(shape);
     assert_eq!(out, BTreeSet::from([53, 5353, 443, 8443, 6379, 6380, 7946, 7950]));
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         let rule = list(&policy[direction])
@@ -395,7 +396,7 @@ fn policies_use_the_ports_of_pods() {
 #[test]
 fn issuers_of_presets_are_reachable() {
     let shape = &rendered().shapes["presets"];
-    let out: BTreeSet<i64> = list(&policy(shape, NAME)["egress"]).flat_map(ports).collect();
+    let out = egress_ports(shape);
     assert_eq!(out, BTreeSet::from([53, 443, 5353, 6379, 6443, 7946, 8443]));
     // Only the API server may see the token.
     let config = shape.config();
@@ -425,25 +426,12 @@ fn pods_on_openshift_specify_no_user_or_group() {
         }
     }
     // The chart also detects OpenShift by the API of the cluster.
-    let output = Command::new(tools::helm3())
-        .args(["template", "orders"])
-        .arg(authmesh_tests::chart::directory())
-        .args([
-            "--kube-version",
-            "1.33.0",
-            "--api-versions",
-            "security.openshift.io/v1",
-            "--values",
-        ])
-        .arg(authmesh_tests::chart::directory().join("ci/valkey-values.yaml"))
-        .output()
-        .unwrap();
-    let manifests = String::from_utf8(output.stdout).unwrap();
-    assert!(
-        manifests.contains("runAsNonRoot: true"),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    let chart = authmesh_tests::chart::directory();
+    let mut helm = Command::new(tools::helm3());
+    helm.args(["template", "orders"]).arg(&chart);
+    helm.args(["--kube-version", "1.33.0", "--api-versions", "security.openshift.io/v1"]);
+    let manifests = run(helm.arg("--values").arg(chart.join("ci/valkey-values.yaml")));
+    assert!(manifests.contains("runAsNonRoot: true"), "{manifests}");
     assert!(
         ids.iter().all(|id| !manifests.contains(&format!("{id}:"))),
         "{manifests}"

@@ -7,7 +7,7 @@ use authmesh_tests::process::command;
 use authmesh_tests::tools;
 use serde_json::{Value, json};
 
-use super::cases::{rendered, with};
+use super::cases::{merge, rendered, with};
 use super::config::{Root, usual};
 
 /// Returns values, and whether they are valid.
@@ -36,10 +36,7 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
     add(false, json!({"redis": {"username": "a b"}}));
     let issuer = |more: Value| {
         let mut issuer = json!({"url": "https://login.example.com", "audience": "orders-api"});
-        issuer
-            .as_object_mut()
-            .unwrap()
-            .extend(more.as_object().unwrap().clone());
+        merge(&mut issuer, more);
         json!({"issuers": [issuer]})
     };
     for (more, good) in [
@@ -249,10 +246,7 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         (json!({"audience": null}), false),
     ] {
         let mut tokens = tokens.clone();
-        tokens
-            .as_object_mut()
-            .unwrap()
-            .extend(more.as_object().unwrap().clone());
+        merge(&mut tokens, more);
         let secret = json!([{"name": "idp", "secretName": "idp"}]);
         add(good, json!({"config": {"tokens": tokens}, "secretFiles": secret}));
     }

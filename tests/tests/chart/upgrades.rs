@@ -191,15 +191,10 @@ fn upgrades_renew_the_certificates_of_valkey() {
     assert_eq!(upgrades.len(), expected.len());
     for (upgrade, (what, trusted, renewed, waits)) in upgrades.iter().zip(expected) {
         let notes = upgrade["notes"].as_str().unwrap();
-        assert_eq!(
-            (
-                &upgrade["what"],
-                &upgrade["trusted"],
-                &upgrade["renewed"],
-                &upgrade["valid"]
-            ),
-            (&json!(what), &json!(trusted), &json!(renewed), &json!(true)),
-        );
+        assert_eq!(upgrade["what"], what);
+        assert_eq!(upgrade["trusted"], trusted, "{what}");
+        assert_eq!(upgrade["renewed"], renewed, "{what}");
+        assert_eq!(upgrade["valid"], true, "{what}");
         assert_eq!(notes.contains("upgrade again in an hour"), waits, "{what}: {notes}");
         assert!(
             notes.contains("certificates expire on 202") || notes.contains("certificates expire on 203"),

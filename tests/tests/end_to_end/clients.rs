@@ -1,7 +1,5 @@
 //! Tests introspection and revocation with programs that use them, and compares all endpoints in each state.
 
-use std::io::Write as _;
-use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_tests::apache::Apache;
@@ -23,7 +21,7 @@ use authmesh_tests::upstream::Upstream;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::steps::wait_for_status;
+use super::steps::{output_with_input, wait_for_status};
 
 const CLIENT: &str = "billing";
 
@@ -167,17 +165,11 @@ fn openid_client(world: &World, action: &str, style: &str, secret: &str, token: 
         tools::node_project(world.folder.path());
     }
     let url = format!("http://{}", world.node.address());
-    let mut node = command("node")
-        .args(["client.mjs", action, style, &url, CLIENT])
-        .current_dir(project)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut node = command("node");
+    node.args(["client.mjs", action, style, &url, CLIENT]);
     let input = json!({ "secret": secret, "token": token }).to_string();
-    node.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    let output = node.wait_with_output().unwrap();
-    assert!(output.status.success());
+    let output = output_with_input(node.current_dir(project), &input);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
@@ -219,24 +211,11 @@ async fn django_introspects_and_knows_the_user() {
     let [read, write] = [Order::scope("orders:read"), Order::scope("orders:write")];
     let tokens = [idp.token(read).await, idp.token(write).await, "garbage".to_owned()];
     let settings = block("docs/any-language.md", "OAUTH2_PROVIDER").text;
-    let mut django = command(tools::python())
-        .arg(root().join("tests/django/resource.py"))
-        .args([&url, &world.secret])
-        .args(tokens)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    django.stdin.take().unwrap().write_all(settings.as_bytes()).unwrap();
-    let output = django.wait_with_output().unwrap();
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(
-        printed,
-        "200 orders of alice\n403 \n403 \n",
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    let mut django = command(tools::python());
+    django.arg(root().join("tests/django/resource.py"));
+    let output = output_with_input(django.args([&url, &world.secret]).args(tokens), &settings);
+    let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert_eq!(printed, "200 orders of alice\n403 \n403 \n", "{errors}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,6 +10,8 @@ use authmesh_tests::spellings::{IDENTITY, forged};
 use authmesh_tests::stack::Stack;
 use serde_json::Value;
 
+use super::steps::assert_has;
+
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Expects the response for invalid tokens (RFC 6750 section 3).
@@ -59,15 +61,8 @@ async fn responses_have_explanations_and_are_not_cached() {
     let stack = Stack::start().await;
     let token = stack.idp.token(Order::default()).await;
     let (first, second) = (stack.authmesh.verify(&token).await, stack.authmesh.verify(&token).await);
-    assert_eq!(
-        first.expect(200, "a good token").header("x-authmesh-outcome"),
-        "verified"
-    );
-    assert_eq!(
-        second.expect(200, "the same token again").header("x-authmesh-outcome"),
-        "hit"
-    );
-    for answer in [&first, &second] {
+    for (answer, outcome) in [(&first, "verified"), (&second, "hit")] {
+        assert_eq!(answer.expect(200, "a good token").header("x-authmesh-outcome"), outcome);
         assert_eq!(answer.header("cache-control"), "no-store");
         for name in IDENTITY.map(str::to_ascii_lowercase) {
             assert!(
@@ -228,11 +223,7 @@ async fn missing_scopes_get_403_with_the_scope() {
     let challenge = answer
         .expect(403, "a route that requires a scope")
         .header("www-authenticate");
-    assert!(
-        challenge.contains("error=\"insufficient_scope\""),
-        "the challenge is {challenge:?}"
-    );
-    assert!(challenge.contains("scope=\"admin\""), "the challenge is {challenge:?}");
+    assert_has(challenge, &["error=\"insufficient_scope\"", "scope=\"admin\""]);
 
     stack
         .get_path("/admin/users", &admin)

@@ -1,5 +1,8 @@
 //! Steps and checks that many tests share.
 
+use std::io::Write as _;
+use std::process::{Command, Output, Stdio};
+
 use authmesh_tests::authmesh::Authmesh;
 use authmesh_tests::eventually;
 use serde_json::{Value, json};
@@ -17,6 +20,15 @@ pub(super) fn expect_exit(node: &Authmesh, expected: i32, arguments: &[&str]) ->
     let (code, output, errors) = node.command(arguments);
     assert_eq!(code, expected, "{output}{errors}");
     output
+}
+
+/// Runs a program to its end, with this text on its standard input.
+pub(super) fn output_with_input(run: &mut Command, input: &str) -> Output {
+    run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = run.spawn().unwrap();
+    // After a usage error, a command does not read its input.
+    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+    child.wait_with_output().unwrap()
 }
 
 /// Verifies a token, and asserts that it is accepted with this `X-Authmesh-Outcome`.

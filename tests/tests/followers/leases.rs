@@ -27,11 +27,8 @@ async fn revoke(node: &Authmesh) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_passes_after_the_last_lease() {
-    let (idp, packages, folder) = (
-        IdpDouble::start().await,
-        Packages::install(),
-        tempfile::tempdir().unwrap(),
-    );
+    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let folder = tempfile::tempdir().unwrap();
     let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
     let relay = Relay::start(vec![node.address()]).await;
     let token = idp.token("alice");
@@ -77,11 +74,8 @@ async fn no_token_passes_after_the_last_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_leaves_a_lease_of_3_seconds() {
-    let (idp, packages, folder) = (
-        IdpDouble::start().await,
-        Packages::install(),
-        tempfile::tempdir().unwrap(),
-    );
+    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let folder = tempfile::tempdir().unwrap();
     let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
     let token = idp.token("alice");
     let url = format!("http://{}", node.address());
@@ -95,11 +89,8 @@ async fn a_killed_node_leaves_a_lease_of_3_seconds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
-    let (idp, packages, folder) = (
-        IdpDouble::start().await,
-        Packages::install(),
-        tempfile::tempdir().unwrap(),
-    );
+    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let folder = tempfile::tempdir().unwrap();
     let redis = RedisServer::start(&[]).await;
     let link = Relay::start(vec![redis.address()]).await;
     let ring = key_ring(folder.path());

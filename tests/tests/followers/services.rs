@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_tests::authmesh::Authmesh;
 use authmesh_tests::client::{Answer, http, send};
-use authmesh_tests::fleet::{Fleet, key_ring};
+use authmesh_tests::fleet::Program;
 use authmesh_tests::idp::{Idp, Order};
 use authmesh_tests::ports::Port;
 use authmesh_tests::process::{Process, command, run};
@@ -15,7 +15,8 @@ use authmesh_tests::{eventually, tools};
 use serde_json::json;
 
 use super::relay::Relay;
-use super::{Packages, SETTINGS, examples, node, secret};
+use super::setups::start_nodes;
+use super::{Packages, examples, node, secret};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(3);
@@ -252,36 +253,26 @@ async fn services_without_an_adapter_reject_a_signed_out_user() {
 async fn no_revocation_is_missed_while_nodes_behind_a_balancer_end() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let redis = RedisServer::start(&[]).await;
-    let ring = key_ring(folder.path());
-    let mut fleet = Fleet::start(2, |node_site| {
-        let base_config = node_site.base_config(&idp.issuer(), "info");
-        let cluster = format!(
-            "\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = \"{}\"\n",
-            redis.url()
-        );
-        base_config.replace("explain = true\n", SETTINGS) + &cluster
-    })
-    .await;
-    fleet.ready(READY_WITHIN).await;
+    let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let relay = Relay::start(vec![fleet.node(0).address(), fleet.node(1).address()]).await;
     let launcher = Launcher::new(&packages, relay.url(), secret(fleet.node(0)), &idp);
     let services = launcher.without_adapters().await;
-    let revoke = async |node: &Authmesh, from: usize| {
+    let revoke = async |node: &Authmesh| {
         let mut tokens = Vec::new();
-        for _ in from..from + 10 {
+        for _ in 0..10 {
             let token = idp.token(Order::default()).await;
             node.revoke(&json!({ "token": token, "why": "a test" })).await;
             tokens.push(token);
         }
         tokens
     };
-    let mut revoked = revoke(fleet.node(1), 0).await;
+    let mut revoked = revoke(fleet.node(1)).await;
     fleet.kill(0);
-    revoked.extend(revoke(fleet.node(1), 10).await);
+    revoked.extend(revoke(fleet.node(1)).await);
     fleet.restart(0).await;
     fleet.ready(READY_WITHIN).await;
     fleet.kill(1);
-    revoked.extend(revoke(fleet.node(0), 20).await);
+    revoked.extend(revoke(fleet.node(0)).await);
     let valid = idp.token(Order::default()).await;
     for service in &services {
         service.until(&valid, 200).await;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::certificates::Authority;
 use authmesh_tests::fleet::{Fleet, Program, key_ring};
 use authmesh_tests::idp_double::IdpDouble;
@@ -21,34 +22,39 @@ use super::{Packages, SETTINGS, secret};
 const OLD_COMMIT: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn start_nodes(count: usize, program: &Program, idp: &IdpDouble, redis: &RedisServer, folder: &Path) -> Fleet {
+pub(super) async fn start_nodes(
+    count: usize,
+    program: &Program,
+    issuer: &str,
+    redis: &RedisServer,
+    folder: &Path,
+) -> Fleet {
     let (ring, redis) = (key_ring(folder), redis.url());
-    let mut fleet = Fleet::start_programs(
-        count,
-        |_| program.clone(),
-        |node_site| {
-            let base_config = node_site
-                .base_config(&idp.issuer(), "info")
-                .replace("explain = true\n", SETTINGS);
-            format!("{base_config}\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {redis:?}\n")
-        },
-    )
-    .await;
+    let config = |node_site: &NodeSite| {
+        let base_config = node_site.base_config(issuer, "info");
+        let base_config = base_config.replace("explain = true\n", SETTINGS);
+        format!("{base_config}\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {redis:?}\n")
+    };
+    let mut fleet = Fleet::start_programs(count, |_| program.clone(), config).await;
     fleet.ready(READY_TIMEOUT).await;
     fleet
+}
+
+async fn crash_and_restart(fleet: &mut Fleet, index: usize) {
+    fleet.kill(index);
+    fleet.restart(index).await;
+    fleet.ready(READY_TIMEOUT).await;
 }
 
 /// The followers reconnect after a restart of the node, and then get a revocation.
 async fn assert_compatible(packages: &Packages, program: &Program) {
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
-    let mut fleet = start_nodes(1, program, &idp, &redis, folder.path()).await;
+    let mut fleet = start_nodes(1, program, &idp.issuer(), &redis, folder.path()).await;
     let url = format!("http://{}", fleet.node(0).address());
     let watchers = Watchers::start(packages, &[&url, &secret(fleet.node(0)), &idp.token("alice")]);
     watchers.until("accepted").await;
-    fleet.kill(0);
-    fleet.restart(0).await;
-    fleet.ready(READY_TIMEOUT).await;
+    crash_and_restart(&mut fleet, 0).await;
     fleet.node(0).revoke(&json!({ "subject": "alice" })).await;
     watchers.until("revoked").await;
 }
@@ -73,7 +79,7 @@ async fn new_packages_follow_an_old_node() {
 async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_key() {
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
-    let mut fleet = start_nodes(1, &Program::authmesh(), &idp, &redis, folder.path()).await;
+    let mut fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
     let (kid, token) = (idp.kid(), idp.token("alice"));
     fleet.node(0).verify(&token).await.expect(200, "before");
@@ -88,9 +94,7 @@ async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_
     let (code, output, errors) = fleet.node(0).command(&["warm"]);
     assert_eq!(code, 0, "{output}{errors}");
     early.until("revoked").await;
-    fleet.kill(0);
-    fleet.restart(0).await;
-    fleet.ready(READY_TIMEOUT).await;
+    crash_and_restart(&mut fleet, 0).await;
     Watchers::start(&packages, &[&url, &secret, &token])
         .until("revoked")
         .await;
@@ -105,7 +109,7 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     tools::require("nginx");
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
-    let mut fleet = start_nodes(2, &Program::authmesh(), &idp, &redis, folder.path()).await;
+    let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());
     let (snippet, identity) = (block("docs/follow.md", "max_fails").text, authority.sign("nginx"));
     let layer = |name: &str, listen: &str, servers: [std::net::SocketAddr; 2]| {
@@ -148,9 +152,7 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     watchers.until("accepted").await;
     distrustful.until_logged("TLS failed").await;
     for index in 0..2 {
-        fleet.kill(index);
-        fleet.restart(index).await;
-        fleet.ready(READY_TIMEOUT).await;
+        crash_and_restart(&mut fleet, index).await;
     }
     fleet.node(0).revoke(&json!({ "subject": "alice" })).await;
     watchers.until("revoked").await;

@@ -159,9 +159,7 @@ async fn send(things: u64, requests: impl Fn(u64) -> Vec<RequestBuilder> + Send 
             }
         });
     }
-    while let Some(client) = clients.join_next().await {
-        client.unwrap();
-    }
+    clients.join_all().await;
 }
 
 async fn stats(fleet: &Fleet, name: &str) -> u64 {

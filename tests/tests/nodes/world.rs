@@ -124,11 +124,9 @@ impl Load {
     }
 
     /// Stops the clients, and checks that each node has answered at least this number of requests, all with 200.
-    pub(crate) async fn stop(mut self, at_least: u64) {
+    pub(crate) async fn stop(self, at_least: u64) {
         self.shared.stop.store(true, Ordering::SeqCst);
-        while let Some(client) = self.clients.join_next().await {
-            client.unwrap();
-        }
+        self.clients.join_all().await;
         let failures = self.shared.failures.lock().unwrap();
         let first = &failures[..failures.len().min(5)];
         assert!(failures.is_empty(), "{} requests failed: {first:#?}", failures.len());

@@ -38,10 +38,8 @@ async fn a_provider_that_calls_every_token_inactive_is_diagnosed_until_one_is_ac
     assert_has(&explain(&node, &[], &token).1, &[DIAGNOSIS, "aud", "host name"]);
     assert_has(&run(&node, &["status"], "").1, &[DIAGNOSIS, "issuers 0 of 1 ok"]);
     assert_has(&log_line(&mut node, DIAGNOSIS).await, &["WARN", "client \"gateway\""]);
-    assert_has(
-        &log_line(&mut node, "a request was rejected").await,
-        &["issuer_known=true"],
-    );
+    let line = log_line(&mut node, "a request was rejected").await;
+    assert_has(&line, &["issuer_known=true"]);
 
     let active = idp.token("bob");
     idp.activate(&active, forge::claims(&active));
@@ -142,10 +140,8 @@ async fn tokens_for_the_api_of_their_provider_are_recognized() {
     let mut node = start(&idp, "", &section).await;
     let okta = unpublished.token_with(json!({ "iss": OKTA, "aud": OKTA, "cid": "0oa1" }));
     node.verify(&okta).await.expect(401, "an unpublished key");
-    assert_has(
-        &log_line(&mut node, "a request was rejected").await,
-        &["org authorization server"],
-    );
+    let line = log_line(&mut node, "a request was rejected").await;
+    assert_has(&line, &["org authorization server"]);
     assert_has(&explain(&node, &[], &okta).1, &["custom authorization server"]);
     let (code, report) = run(&node, &["doctor"], "");
     assert!(code == 1 && report.contains("custom authorization server"), "{report}");

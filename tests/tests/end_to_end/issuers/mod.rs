@@ -4,15 +4,12 @@ mod causes;
 mod doctor;
 mod shapes;
 
-use std::io::Write as _;
-use std::process::Stdio;
-
 use authmesh_tests::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::process::command;
 use authmesh_tests::tools;
 
-use super::steps::{assert_has, log_line};
+use super::steps::{assert_has, log_line, output_with_input};
 
 const KEYCLOAK: &str = "https://sso.example.com/realms/acme";
 /// Settings of an issuer that uses introspection. [`start`] supplies the secret.
@@ -54,13 +51,7 @@ fn run(node: &Authmesh, arguments: &[&str], stdin: &str) -> (i32, String) {
     run.args(arguments).arg("--config").arg(&config);
     run.current_dir(config.parent().unwrap());
     run.env("AUTHMESH_ADMIN_TOKEN", ADMIN_TOKEN);
-    run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let output = tokio::task::block_in_place(|| {
-        let mut child = run.spawn().unwrap();
-        // After a usage error, the command does not read its input.
-        let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
-        child.wait_with_output().unwrap()
-    });
+    let output = tokio::task::block_in_place(|| output_with_input(&mut run, stdin));
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.code().unwrap(), text)
 }
