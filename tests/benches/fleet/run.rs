@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::redis::Redis;
 
 /// The pause between the starts of two nodes. It spreads their timers over the second, as on separate machines.
 const START_INTERVAL: Duration = Duration::from_millis(30);
-/// The most nodes that run but do not listen yet. More would starve the running nodes on a slow machine.
+/// The most nodes that run but are not ready yet. More would starve the running nodes on a slow machine.
 const MAX_STARTING_NODES: usize = 4;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before each revocation, in which the fleet finishes the work of the previous one.
@@ -147,11 +148,19 @@ fn wait_for_next_start(started: &[SocketAddr]) {
     let awaited = started.iter().rev().nth(MAX_STARTING_NODES - 1);
     loop {
         std::thread::sleep(START_INTERVAL);
-        if awaited.is_none_or(|address| TcpStream::connect(address).is_ok()) {
+        if awaited.is_none_or(|address| is_ready(address).unwrap_or(false)) {
             return;
         }
-        assert!(Instant::now() < deadline, "a node does not listen on {awaited:?}");
+        assert!(Instant::now() < deadline, "the node at {awaited:?} is not ready");
     }
+}
+
+/// Blocks, because `Fleet` asks for a node's configuration in a closure that cannot await.
+fn is_ready(node: &SocketAddr) -> io::Result<bool> {
+    let mut connection = TcpStream::connect(node)?;
+    connection.set_read_timeout(Some(READY_TIMEOUT))?;
+    connection.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
+    Ok(io::read_to_string(connection)?.split(' ').nth(1) == Some("200"))
 }
 
 #[derive(Default)]
