@@ -163,7 +163,9 @@ impl Cluster {
     /// Removes all data, like `FLUSHALL`.
     pub fn wipe(&self) {
         let mut state = self.state();
-        state.channels = (0..CHANNELS).map(|_| Channel::default()).collect();
+        for channel in &mut state.channels {
+            *channel = Channel::new(channel.is_single_node);
+        }
         state.members.clear();
         state.figures.clear();
         drop(state);

@@ -184,6 +184,8 @@ async fn the_values_of_one_node_have_a_size() {
 #[tokio::test]
 async fn a_hold_outlasts_the_values_of_a_full_store() {
     let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 10_000);
+    // Only the backend of a single node frees memory, and a wipe must not change its kind.
+    cluster.wipe();
     cluster.commit(drop_of(name(0), 1)).await.unwrap();
     let (writer, reader) = (Nonce([1; 16]), Nonce([2; 16]));
     let held = cluster.hold(name(0), writer, Duration::from_secs(5)).await.unwrap();
