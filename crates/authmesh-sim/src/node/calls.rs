@@ -70,7 +70,7 @@ impl Node {
         self.start_call(Job::Call(id, now.boot, heads), op, timeout);
         // Also asks whether this node is registered. That request has the same job number as the one above.
         if reads_heads {
-            let (job, op) = (self.next_job, Op::IsListed(self.machine.origin()));
+            let (job, op) = (self.last_job, Op::IsListed(self.machine.origin()));
             self.outputs.push(Output::Send { job, op, timeout });
         }
     }
@@ -168,8 +168,8 @@ impl Node {
                 ..Members::default()
             }),
             redis::Answer::Registered(was_listed, redis_time) => {
-                // Ignore the time if there is no Redis (`shares_log`), since it is then this node's own. Also ignore a
-                // very late response, which has waited while the node was suspended.
+                // Use the time only if the nodes share a Redis: a private log store reports this node's own clock.
+                // Ignore a very late response, which has waited while the node was suspended.
                 if self.machine.config().shares_log && now.boot.since(sent_at) < 2 * CALL_TIMEOUT {
                     self.shared.redis_clock.set(Some(ClockReading {
                         time: redis_time,

@@ -206,7 +206,7 @@ pub struct Node {
     flights: Vec<Flight>,
     next_flight: u64,
     jobs: BTreeMap<u64, Job>,
-    next_job: u64,
+    last_job: u64,
     /// Revocations that have not reached every node, each with whether it is committed.
     revoking: BTreeMap<StatementName, bool>,
     /// The number of Redis shards.
@@ -293,7 +293,7 @@ impl Node {
             flights: Vec::new(),
             next_flight: 0,
             jobs: BTreeMap::new(),
-            next_job: 0,
+            last_job: 0,
             revoking: BTreeMap::new(),
             shards,
             keys,
@@ -562,9 +562,9 @@ impl Node {
     }
 
     fn start_call(&mut self, job: Job, op: Op, timeout: u64) {
-        self.next_job += 1;
-        self.jobs.insert(self.next_job, job);
-        let job = self.next_job;
+        self.last_job += 1;
+        self.jobs.insert(self.last_job, job);
+        let job = self.last_job;
         self.outputs.push(Output::Send { job, op, timeout });
     }
 
