@@ -215,7 +215,7 @@ async fn a_start_at_another_address_replaces_the_former_one() {
         };
         let [a, b, former] = [start("a", None).await, start("b", None).await, start("c", None).await];
         Place::settled(&[&a, &b, &former]).await;
-        let token = accepted_token(&former.mesh, &place.issuer).await;
+        accepted_token(&former.mesh, &place.issuer).await;
 
         former.wire.faults().cut();
         place.split(&[&a, &b], &[&former], true);
