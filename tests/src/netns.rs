@@ -282,7 +282,7 @@ fn remove_leftovers() {
 }
 
 /// Whether the name belongs to a test process that has ended. Recognizes reused process IDs by their start time.
-fn owner_has_ended(name: &str) -> bool {
+pub fn owner_has_ended(name: &str) -> bool {
     let mut parts = name.split('-');
     let (Some(NAME_PREFIX), Some(owner), Some(start)) = (parts.next(), parts.next(), parts.next()) else {
         return false;
@@ -293,14 +293,14 @@ fn owner_has_ended(name: &str) -> bool {
 }
 
 /// Returns when a process started, in clock ticks since boot.
-fn process_start_time(id: u32) -> Option<String> {
+pub fn process_start_time(id: u32) -> Option<String> {
     // `starttime` is field 22, and the state is field 3.
     let fields = process::stat_fields(format!("/proc/{id}/stat"))?;
     fields.split_whitespace().nth(19).map(ToOwned::to_owned)
 }
 
 /// Whether a line of `ip route` is a route to this address, except for the default route.
-fn route_covers(route: &str, address: Ipv4Addr) -> bool {
+pub fn route_covers(route: &str, address: Ipv4Addr) -> bool {
     // Routes can start with words such as `unreachable`. The default route has no prefix, only a gateway.
     let mut words = route.split_whitespace().take_while(|word| *word != "default");
     let Some(prefix) = words.find(|word| word.starts_with(|first: char| first.is_ascii_digit())) else {
@@ -314,7 +314,7 @@ fn route_covers(route: &str, address: Ipv4Addr) -> bool {
 }
 
 /// Counts the packets of all rules for a source in the output of iptables.
-fn count_packets(listing: &str, source: Ipv4Addr) -> u64 {
+pub fn count_packets(listing: &str, source: Ipv4Addr) -> u64 {
     let source = source.to_string();
     listing
         .lines()
@@ -338,49 +338,4 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
 
 fn not_installed_message(program: &str) -> String {
     format!("`{program}` is not installed (on Debian: apt-get install iproute2 iptables, or run `cargo xtask soak`)")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn routes_cover_their_prefix() {
-        let address = Ipv4Addr::new(10, 201, 7, 254);
-        assert!(route_covers("10.0.0.0/8 via 192.0.2.1 dev eth0", address));
-        assert!(route_covers("10.201.7.254 dev tun0 scope link", address));
-        assert!(route_covers("unreachable 10.201.0.0/16", address));
-        assert!(!route_covers(
-            "10.201.6.0/24 dev br0 proto kernel scope link src 10.201.6.1",
-            address
-        ));
-        assert!(!route_covers("default via 10.201.7.254 dev eth0", address));
-        assert!(!route_covers("", address));
-    }
-
-    #[test]
-    fn only_packets_of_the_source_are_counted() {
-        let listing = "\
-Chain AMESH (1 references)
-    pkts      bytes target     prot opt in     out     source               destination
-       7      231 DROP       0    --  *      *       10.201.7.1           0.0.0.0/0            statistic mode random
-      30      231 DROP       0    --  *      *       10.201.7.11          0.0.0.0/0
-       2       80 REJECT     6    --  *      *       10.201.7.1           0.0.0.0/0            reject-with tcp-reset
-";
-        assert_eq!(count_packets(listing, Ipv4Addr::new(10, 201, 7, 1)), 9);
-        assert_eq!(count_packets(listing, Ipv4Addr::new(10, 201, 7, 2)), 0);
-    }
-
-    #[test]
-    fn remains_belong_to_ended_processes() {
-        let own = std::process::id();
-        let start = process_start_time(own).unwrap();
-        assert!(!owner_has_ended(&format!("amesh-{own}-{start}-201-7-0")));
-        assert!(
-            owner_has_ended(&format!("amesh-{own}-1{start}-201-7-0")),
-            "the process ID has been reused"
-        );
-        assert!(!owner_has_ended("other-program"));
-        assert!(!owner_has_ended("amesh"));
-    }
 }

@@ -29,7 +29,8 @@ pub fn forged(names: &[&str]) -> Vec<Vec<String>> {
     lines.collect()
 }
 
-fn spellings(name: &str) -> Vec<String> {
+/// Every spelling of a header's name that some server treats as that header.
+pub fn spellings(name: &str) -> Vec<String> {
     let mut all = vec![String::new()];
     for part in name.split('-') {
         let separators: &[&str] = if all[0].is_empty() { &[""] } else { &["-", "_", "."] };
@@ -53,19 +54,5 @@ impl UpstreamRequest {
                 && (value.contains("forged") || !name.starts_with("x-auth-") || name.contains(['_', '.']))
         };
         self.headers.iter().filter(forged).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_hyphen_varies_independently() {
-        let names = spellings("X-Auth-Roles");
-        assert_eq!(names.len(), 9 * 3);
-        for name in ["X-Auth_Roles", "x_auth-roles", "X.AUTH_ROLES", "x-auth-roles"] {
-            assert!(names.iter().any(|own| own == name), "{name} is missing in {names:?}");
-        }
     }
 }

@@ -8,3 +8,4 @@ mod embedded_settings;
 mod idp_double;
 mod inventory;
 mod key_complaints;
+mod support;

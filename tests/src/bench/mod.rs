@@ -29,7 +29,11 @@ impl Options {
         self.part.as_deref().is_none_or(|wanted| wanted == part)
     }
 
-    fn from(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> Result<Self, String> {
+    /// Parses the command line, without the program's name.
+    ///
+    /// # Errors
+    /// Names an argument that is unknown or lacks its value.
+    pub fn parse(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> Result<Self, String> {
         let mut options = Self::default();
         let mut arguments = arguments.into_iter();
         while let Some(argument) = arguments.next() {
@@ -174,7 +178,7 @@ struct Report {
 
 /// Runs a benchmark: parses the arguments, measures, and prints the figures or writes them to a file.
 pub fn run(name: &str, measure: impl FnOnce(&Options) -> Vec<Figure>) -> ExitCode {
-    let options = match Options::from(std::env::args_os().skip(1)) {
+    let options = match Options::parse(std::env::args_os().skip(1)) {
         Ok(options) => options,
         Err(error) => {
             eprintln!("{name}: {error}. Usage: {name} [--json FILE] [--quick] [--part NAME]");
@@ -251,43 +255,5 @@ impl Scatter {
     /// Returns a uniformly distributed number below `end`.
     pub const fn below(&mut self, end: usize) -> usize {
         (self.next() >> 33) as usize % end
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn options(arguments: &[&str]) -> Result<Options, String> {
-        Options::from(arguments.iter().map(std::ffi::OsString::from))
-    }
-
-    #[test]
-    fn unknown_arguments_are_refused_except_those_of_cargo() {
-        let quick = options(&["--bench", "--quick", "--json", "f.json"]).unwrap();
-        assert!(quick.quick);
-        assert_eq!(quick.json, Some(PathBuf::from("f.json")));
-        assert!(options(&["--json"]).unwrap_err().contains("needs a file"));
-        assert!(options(&["--fast"]).unwrap_err().contains("--fast"));
-    }
-
-    #[test]
-    fn goals_are_minima_or_maxima() {
-        let met = |figure: Figure| figure.met.unwrap();
-        let ten = || Figure::new("a", 10.0, "ns");
-        assert!(met(ten().at_most(10.0)) && !met(ten().at_most(9.9)));
-        assert!(met(ten().at_least(10.0)) && !met(ten().at_least(10.1)));
-        assert!(met(ten().beside("b", 5.0).at_most_times(2.0)));
-        assert!(!met(ten().beside("b", 4.9).at_most_times(2.0)));
-        assert!(met(ten().faster_than("b", 20.0).at_least_times(2.0)));
-        assert!(!met(ten().faster_than("b", 19.9).at_least_times(2.0)));
-    }
-
-    #[test]
-    fn quantiles_are_measured_values() {
-        let values = [3.0, 1.0, 2.0];
-        assert_eq!(median(&values), 2.0);
-        assert_eq!(quantile(&values, 0.99), 3.0);
-        assert_eq!(quantile(&values, 1.0), 3.0);
     }
 }
