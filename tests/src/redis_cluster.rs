@@ -25,7 +25,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the nodes to agree, long enough for busy machines.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A poll starts `redis-cli` up to 18 times.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A running cluster, whose nodes stop when this value is dropped.
 #[derive(Debug)]

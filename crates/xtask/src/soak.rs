@@ -9,6 +9,8 @@ use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result, bench, chaos, dist, kubernetes, previous, providers, test};
 
+const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
+
 /// Runs everything; a failed step does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let tools = Tools::prepare(workspace, Need::Soak)?;
@@ -59,7 +61,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         "tests that only optimized builds run, such as the simulation's controls",
         || {
             let sim = ["--package=authmesh-sim", "--package=authmesh-gossip", "--test=seeds"];
-            cargo(&[&["test", "--release", "--no-fail-fast"][..], &sdk, &sim].concat())
+            cargo(&[&["test", "--release", "--no-fail-fast"][..], &sdk, &sim, &ALL_TESTS].concat())
         },
     );
     steps.run("cluster", "a Redis Cluster under load and faults, in real time", || {
@@ -90,7 +92,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     // The test turns off each safety rule of the token table in turn, and expects the checks to fail.
     steps.run("rules", "each missing rule about token records is noticed", || {
         let tokens = ["--package=authmesh-tokens", "--test=tokens"];
-        cargo(&[&["test", "--release"][..], &tokens, &["missing_rule"]].concat())
+        cargo(&[&["test", "--release"][..], &tokens, &["missing_rule"], &ALL_TESTS].concat())
     });
     steps.run(
         "release",

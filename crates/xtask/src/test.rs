@@ -68,13 +68,18 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         hang_timeout: suite::HANG_TIMEOUT,
         seed: options.seed,
     };
+    let mut arguments = TARGETS.to_vec();
+    if options.seed.is_some() {
+        // A run with an explicit seed searches for new bugs, so it is worth the slower build.
+        arguments.push("--config=profile.dev.debug-assertions=true");
+    }
     let (sender, programs) = mpsc::channel();
     let mut build_result = Ok(());
     let counts = thread::scope(|scope| {
         scope.spawn(|| {
             // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.
             let start_test = move |program: &Program| drop(sender.send(program.clone()));
-            build_result = BuildArtifacts::build(workspace, &tools, &TARGETS, start_test).map(drop);
+            build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
         });
         suite::run(&tools, programs.into_iter(), run_options)
     });

@@ -47,7 +47,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
 
 /// Every node that holds a statement tries to commit it until the log has it.
 #[tokio::test(start_paused = true)]
-#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
+#[ignore = "needs an optimized build: cargo xtask soak"]
 async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     let (place, [a, b, c]) = Place::with_sites().await;
     let token = place.issuer.token_with(json!({"exp": place.issuer.now() + 7200}));

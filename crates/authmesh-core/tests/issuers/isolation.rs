@@ -87,7 +87,7 @@ async fn broken_issuers_delay_no_first_token_of_another() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
+#[ignore = "needs an optimized build: cargo xtask soak"]
 async fn broken_issuers_delay_no_refresh_of_another() {
     let place = Place::new();
     let (mesh, issuers) = many(&place, 90, behaviours).await;

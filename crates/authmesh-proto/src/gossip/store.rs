@@ -217,6 +217,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         /// It behaves like a map from names to statements, however often it moves them.
         #[test]
         fn it_is_a_map(

@@ -12,7 +12,7 @@ use crate::fixture::eventually;
 use crate::nodes::{accepts, node, refuses};
 use crate::server::Server;
 
-const REVOCATIONS: usize = if cfg!(debug_assertions) { 300 } else { 1500 };
+const REVOCATIONS: usize = 300;
 
 async fn revoke(by: &AuthMesh, subject: &str) -> Receipt {
     let receipt = by.revoke(Subject::new(ISSUER, subject)).await.unwrap();

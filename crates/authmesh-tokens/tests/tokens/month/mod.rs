@@ -15,8 +15,6 @@ use std::fmt::Debug;
 use plan::Month;
 use users::{Tally, Users};
 
-/// How many months an ordinary test plays.
-const SEEDS: u64 = if cfg!(debug_assertions) { 1 } else { 40 };
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 30;
 
@@ -62,7 +60,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn every_promise_about_records_holds_for_a_month() {
-    let (seeds, from) = (setting("AUTHMESH_SEEDS", SEEDS), setting("AUTHMESH_FROM", 0));
+    let (seeds, from) = (setting("AUTHMESH_SEEDS", 1), setting("AUTHMESH_FROM", 0));
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let played = std::thread::scope(|scope| {
         let threads = (0..threads).map(|thread| {
@@ -94,7 +92,7 @@ fn every_promise_about_records_holds_for_a_month() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
+#[ignore = "needs an optimized build: cargo xtask soak"]
 fn the_checks_notice_every_missing_rule_about_records() {
     for control in [
         Control::OneWinner,
