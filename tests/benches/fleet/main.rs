@@ -1,7 +1,7 @@
 //! What a fleet of real server processes costs while it is idle, and how long it takes to confirm a revocation.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench fleet -- [--json FILE] [--quick] [--part 8|80|250|SETUP]
+//! cargo bench -p authmesh-tests --bench fleet -- [--json FILE] [--quick] [--part 8|80|128|250|SETUP]
 //! ```
 //!
 //! A part is a number of nodes, or the name of one entry of [`SETUPS`], such as `80-gossip`. A quick run without a part
@@ -91,8 +91,8 @@ impl Setup {
     }
 }
 
-/// 250 nodes with gossip are missing, because they do not become ready on two cores.
-const SETUPS: [Setup; 9] = [
+/// Gossip stops at 128 nodes, because starting about 160 of them saturates two cores.
+const SETUPS: [Setup; 10] = [
     Setup::new("8-redis", 8, Topology::Single),
     Setup::new("8-gossip", 8, Topology::Single).with_gossip(),
     Setup::new("8-cluster", 8, Topology::Cluster),
@@ -100,6 +100,9 @@ const SETUPS: [Setup; 9] = [
     Setup::new("80-redis", 80, Topology::Single),
     Setup::new("80-gossip", 80, Topology::Single).with_gossip(),
     Setup::new("80-cluster", 80, Topology::Cluster),
+    Setup::new("128-gossip", 128, Topology::Single)
+        .with_gossip()
+        .without_reference(),
     Setup::new("250-redis", 250, Topology::Single),
     Setup::new("250-cluster", 250, Topology::Cluster).without_reference(),
 ];
@@ -129,7 +132,7 @@ fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
     let setups: Vec<Setup> = SETUPS.into_iter().filter(|setup| setup.is_selected(options)).collect();
     let Some(most_nodes) = setups.iter().map(|setup| setup.nodes).max() else {
         let names = SETUPS.map(|setup| setup.name).join(", ");
-        return Err(format!("unknown part: use 8, 80, 250, {names}"));
+        return Err(format!("unknown part: use 8, 80, 128, 250, {names}"));
     };
     let files = most_nodes * FILES_PER_NODE;
     if open_file_limit().is_some_and(|limit| limit < files) {

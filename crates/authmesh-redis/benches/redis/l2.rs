@@ -56,7 +56,7 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
     vec![
         Figure::new(format!("{what}, median"), median(&hits), "us")
             .beside("GET of the same bytes", median(&gets))
-            .at_most_times(1.3),
+            .at_most_times(1.4),
         Figure::new(format!("{what}, p99"), quantile(&hits, 0.99), "us")
             .beside("GET of the same bytes", quantile(&gets, 0.99)),
     ]

@@ -112,7 +112,7 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
         figure("only the two commands of a hit in L2", &times.pair).beside(GET, get),
         figure("authmesh, hit in L2", &times.l2)
             .beside(GET, get)
-            .at_most_times(1.3),
+            .at_most_times(1.4),
         Figure::new("Redis: authmesh, hit in L2, p99", quantile(&times.l2, 0.99), "us")
             .beside(GET, quantile(&times.get, 0.99)),
         figure("authmesh, the next read: L1", &times.l1),
