@@ -12,8 +12,6 @@ use crate::fixture::eventually;
 use crate::nodes::{accepts, node, refuses};
 use crate::server::Server;
 
-const REVOCATIONS: usize = 300;
-
 async fn revoke(by: &AuthMesh, subject: &str) -> Receipt {
     let receipt = by.revoke(Subject::new(ISSUER, subject)).await.unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
@@ -42,7 +40,8 @@ async fn no_node_accepts_a_token_after_its_receipt() {
     for mesh in &nodes {
         knows_all(mesh).await;
     }
-    for n in 0..REVOCATIONS {
+    let is_full_size = std::env::var("AUTHMESH_SIZE").as_deref() == Ok("full");
+    for n in 0..if is_full_size { 1500 } else { 300 } {
         let subject = format!("user-{n}");
         let token = issuer.token(&subject);
         for mesh in &nodes {
