@@ -119,7 +119,8 @@ impl Upstream {
             .l2(rules.l2)
             // Whether a blind node may serve is decided by the verifier's `when_blind` rule, not by this cache.
             .when_blind(WhenBlind::default())
-            // Responses are refreshed before they expire, so nodes may hold different valid ones.
+            // Responses are refreshed before they expire, so nodes may hold different valid ones. This tells the
+            // consistency check not to compare them.
             .holds_provider_responses();
         let identity = source.identity();
         let mut prefix = (identity.len() as u64).to_be_bytes().to_vec();
