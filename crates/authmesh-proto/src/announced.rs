@@ -1,8 +1,8 @@
 //! Extra values that a member (a node) announces to other members, such as its clock and maximum token lifetime.
 //!
 //! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Members of
-//! older releases parse messages strictly, so a new field would break them. But they ignore unknown numbers in that
-//! list, so numbers that no kind uses can carry other information.
+//! older releases parse messages strictly, so a new field would break them. But each kind is a `u16`, and they ignore
+//! unknown numbers in that list, so numbers that no kind uses can carry other information.
 //!
 //! | number | meaning |
 //! | --- | --- |
@@ -14,8 +14,8 @@
 use crate::time::Unix;
 
 const LIFETIME_TAG: u16 = 0x8000;
-const CLOCK_LOW: u16 = 0xc000;
-const CLOCK_HIGH: u16 = 0xe000;
+const CLOCK_LOW_TAG: u16 = 0xc000;
+const CLOCK_HIGH_TAG: u16 = 0xe000;
 /// Selects the three bits that tell the two parts of the clock from other numbers.
 const TAG_MASK: u16 = 0xe000;
 const CLOCK_BITS: u32 = 13;
@@ -24,7 +24,7 @@ const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 /// Announces that a member can read *packed* introspection responses in L2. Older members treat them as misses.
 pub const PACKED_ANSWERS: u16 = 0x9000;
 
-/// The longest lifetime of tokens that any policy accepts, in hours: 7 days.
+/// The longest lifetime of tokens that any node can accept, in hours: 7 days.
 pub const LONGEST_HOURS: u16 = 168;
 
 /// Encodes the longest token lifetime that a member accepts, as a number for its list of kinds.
@@ -33,7 +33,7 @@ pub fn lifetime(hours: u16) -> u16 {
     LIFETIME_TAG + hours.clamp(1, LONGEST_HOURS)
 }
 
-/// The token lifetime that a member announces, in hours. `None`: the member's version announces no lifetime.
+/// The token lifetime that a member announces, in hours. `None`: the member's release predates this value.
 #[must_use]
 pub fn lifetime_in(kinds: &[u16]) -> Option<u16> {
     let mut hours = kinds.iter().filter_map(|number| number.checked_sub(LIFETIME_TAG));
@@ -45,7 +45,10 @@ pub fn lifetime_in(kinds: &[u16]) -> Option<u16> {
 pub fn clock(now: Unix) -> [u16; 2] {
     let minutes = now / 60;
     let part = |bits: u64| u16::try_from(bits & CLOCK_MASK).unwrap_or_default();
-    [CLOCK_LOW | part(minutes), CLOCK_HIGH | part(minutes >> CLOCK_BITS)]
+    [
+        CLOCK_LOW_TAG | part(minutes),
+        CLOCK_HIGH_TAG | part(minutes >> CLOCK_BITS),
+    ]
 }
 
 /// The wall-clock time that a member announces, rounded down to a minute.
@@ -55,7 +58,7 @@ pub fn clock_in(kinds: &[u16]) -> Option<Unix> {
         let number = kinds.iter().find(|number| **number & TAG_MASK == tag)?;
         Some(u64::from(*number) & CLOCK_MASK)
     };
-    Some((part(CLOCK_HIGH)? << CLOCK_BITS | part(CLOCK_LOW)?) * 60)
+    Some((part(CLOCK_HIGH_TAG)? << CLOCK_BITS | part(CLOCK_LOW_TAG)?) * 60)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Helpers for the canonical hashes of the state machines. The model checker of `authmesh-sim` compares states by their
-//! hashes, so two machines with the same hash must behave the same.
+//! Helpers for hashing the state machines. The model checker of `authmesh-sim` explores all states of a small cluster,
+//! and skips a state whose hash it has seen. The hash is *canonical*: it covers only what affects future behavior.
 
 use core::time::Duration;
 

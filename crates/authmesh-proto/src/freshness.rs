@@ -2,9 +2,9 @@
 //!
 //! Entries are hashed into 4,096 [`Slot`]s, and each slot has a counter, its *invalidation version*. Before a fill
 //! reads the source, it captures the versions of the entry and its *tags* (labels that invalidate groups of entries) as
-//! *stamps*. The entry is valid while its **stamps are current**, so invalidating an entry does not require removing
-//! it. An entry also stores the revocation counter at its last check against the revocations. If the counter has
-//! changed, the revocations are checked again.
+//! *stamps*. An invalidation *bumps* (increments) a version. The entry is valid only while its **stamps are current**,
+//! so it need not be removed. An entry also stores the value of the [`RevocationCounter`] at its last check against the
+//! revocation table. If that counter has changed, the entry is checked again.
 //!
 //! This relies on two orderings. Code that *applies* a revocation changes the revocation table **first**, and then
 //! increments the version or the counter. Code that *reads* loads the counter **first**, and then checks the table.
@@ -16,14 +16,14 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use crate::ident::{CHANNELS, ChannelId, STRIPES, Slot};
 
 /// The invalidation versions: one counter for each slot. Each of the 64 channels has 64 slots, its *stripes*. The
-/// counters take 32 KiB, and only increase. A value that was stamped with an older version is invalid.
+/// counters take 32 KiB, and only increase. A cache entry whose stamp has an older version is invalid.
 pub struct InvalidationVersions {
     counters: Box<[AtomicU64; CHANNELS * STRIPES]>,
     /// How often any version of each channel was incremented. Incremented *before* the version itself.
     channel_bumps: [AtomicU64; CHANNELS],
 }
 
-/// An invalidation version as a fill captured it: the slot in the first 12 bits, the counter in the other 52. At a
+/// An invalidation version as a fill captured it: the slot in the upper 12 bits, the counter in the other 52. At a
 /// million changes of a slot per second the counter lasts for 140 years.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Stamp(u64);
@@ -76,8 +76,9 @@ impl InvalidationVersions {
         Stamp::new(slot, self.counters[slot.index()].load(Ordering::Acquire))
     }
 
-    /// Captures each channel's count of invalidations, for a short fill that learns its tags only from the source. Much
-    /// cheaper than [`InvalidationVersions::capture_all`]. Call it **before** reading the source, and
+    /// Captures each channel's count of invalidations, for a fill that learns its tags only from the source. This is
+    /// much cheaper than [`InvalidationVersions::capture_all`], but suits only quick fills, because any invalidation in
+    /// a slot's channel prevents a stamp. Call it **before** reading the source, and
     /// [`InvalidationVersions::capture_since`] afterwards.
     #[must_use]
     pub fn snapshot(&self) -> VersionSnapshot {
@@ -134,7 +135,7 @@ impl InvalidationVersions {
     }
 }
 
-/// How often each channel had changed at one time, see [`InvalidationVersions::snapshot`].
+/// Each channel's count of invalidations at one instant; see [`InvalidationVersions::snapshot`].
 #[derive(Clone, Debug)]
 pub struct VersionSnapshot([u64; CHANNELS]);
 

@@ -12,7 +12,7 @@ pub const CHANNELS: usize = 64;
 /// counter, the *invalidation version*, invalidates all its L1 entries.
 pub const STRIPES: usize = 64;
 
-/// One of the 64 fixed shards of keys and statements. In Redis Cluster, a channel's keys share one hash slot.
+/// One of the 64 fixed shards of cache entries and statements. A channel's Redis keys share one hash slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelId(u8);
 
@@ -59,7 +59,7 @@ impl fmt::Display for ChannelId {
     }
 }
 
-macro_rules! opaque {
+macro_rules! byte_id {
     ($(#[$meta:meta])* $name:ident, $len:literal) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -86,34 +86,34 @@ macro_rules! opaque {
     };
 }
 
-opaque!(
-    /// The epoch of a log: a random ID that is set by the first entry and changes after each loss of writes. A log that
-    /// was emptied or lost writes therefore cannot be mistaken for the original log.
+byte_id!(
+    /// The epoch of a log: a random ID that the log's first entry sets, and that changes whenever Redis has lost
+    /// writes. A log that was emptied or lost writes therefore cannot be mistaken for the original log.
     Epoch, 16
 );
 /// An alias of [`Epoch`].
 #[doc(hidden)]
 pub use Epoch as Incarnation;
-opaque!(
+byte_id!(
     /// The random ID of one run of a node, from its start to its exit. Statements are numbered per origin and channel.
     Origin, 16
 );
-opaque!(
+byte_id!(
     /// The random ID of one attempt to commit, or of the holder of a lock in L2. Two Redis primaries may give the same
     /// stream ID to different log entries, but these entries never have the same nonce.
     Nonce, 16
 );
-opaque!(
+byte_id!(
     /// The cluster-wide name of a cache entry: a keyed 256-bit pseudo-random function of its namespace and key, so
     /// Redis does not reveal them.
     EntryName, 32
 );
-opaque!(
+byte_id!(
     /// The cluster-wide name of a scope, such as one `sub` or `jti` of one issuer, or of a tag that groups cache
     /// entries. It is a keyed 128-bit hash.
     ScopeId, 16
 );
-opaque!(
+byte_id!(
     /// A keyed 128-bit digest of a set of revocations: the XOR of the digests of its elements.
     Digest, 16
 );
@@ -138,8 +138,8 @@ impl Digest {
     }
 }
 
-/// The channel and stripe of an entry or a scope, from the upper six bits of its first two bytes. It selects an
-/// invalidation version, and is unrelated to the hash slots of Redis Cluster.
+/// The channel and stripe of a cache entry or a scope: the upper six bits of the first and of the second byte of its
+/// name. A slot selects an invalidation version, and is unrelated to the hash slots of Redis Cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Slot {
     /// The channel.
@@ -217,16 +217,15 @@ impl fmt::Debug for Position {
     }
 }
 
-/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A statement that its origin
-/// rejects takes no number, and neither does a [restatement](StatementName::RESTATED).
+/// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A statement that the node
+/// refuses to make uses up no number, and neither does a [restatement](StatementName::RESTATED).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StatementName {
     /// The run of the node that made the statement.
     pub origin: Origin,
     /// The channel of the statement.
     pub channel: ChannelId,
-    /// Its number among the origin's new statements in that channel, from 1. [`StatementName::RESTATED`] for a
-    /// restatement.
+    /// The sequence number within the origin and channel, or [`StatementName::RESTATED`].
     pub counter: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The types for time. The state machines read no clock, and get the time as an argument.
 //!
-//! There are two clocks. A [`Moment`] comes from the monotonic clock, which also runs while the machine is suspended
+//! There are two clocks. A [`Moment`] comes from the monotonic clock, which also runs while the host is suspended
 //! (`CLOCK_BOOTTIME` on Linux). It measures leases, backoff and ages. [`Unix`] seconds come from the wall clock, which
 //! can jump. They are used for `exp`, `nbf`, `iat` and the expiry of revocations. Neither clock decides the order in
 //! which revocations are applied.
@@ -11,13 +11,13 @@ use core::time::Duration;
 /// During a lease, the clocks of two nodes may drift apart by the lease's length divided by this number.
 const DRIFT_DIVISOR: u32 = 500;
 
-/// An instant of the node's monotonic clock, in nanoseconds since an origin that only this process knows. Never sent to
-/// other processes.
+/// An instant of the node's monotonic clock, in nanoseconds since [`Moment::ORIGIN`]. It is meaningful only in this
+/// process, and is never sent to another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// The origin of the clock.
+    /// The clock's zero point.
     pub const ORIGIN: Self = Self(0);
     /// Later than any instant that a clock returns.
     pub const NEVER: Self = Self(u64::MAX);
@@ -40,7 +40,7 @@ impl Moment {
         Self(self.0.saturating_add(nanos(by)))
     }
 
-    /// When every lease of this length that began by this instant has expired on every node, allowing for clock drift.
+    /// This instant plus `lease` and a margin for clock drift. By then, any earlier lease has expired on every node.
     #[must_use]
     pub(crate) fn after_lease(self, lease: Duration) -> Self {
         self.plus(lease + lease / DRIFT_DIVISOR)

@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 use super::ring::{KeyRing, mac_parts, new_mac};
 use crate::ident::{Digest, EntryName, ScopeId};
 
-/// What a revocation applies to. Every value is scoped to its issuer, so one issuer can never sign out the users of
-/// another.
+/// The kind of thing that a revocation applies to. A scope's name includes the issuer, so one issuer can never sign out
+/// the users of another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 #[repr(u8)]
 pub enum ScopeKind {
@@ -35,15 +35,15 @@ pub enum ScopeKind {
     Issuer = 7,
     /// A cache tag, or a whole namespace of the cache. Not about tokens.
     Tag = 8,
-    /// Not about tokens: an entry of the revocation table that announces an issuer's newest JWKS, or
-    /// [how long revocations live](crate::lifetimes).
+    /// Not about tokens: an entry of the revocation table that announces the newest version of an issuer's JWKS. The
+    /// entries that announce [how long revocations live](crate::lifetimes) have this kind too.
     KeySet = 9,
     /// The tokens with a given value at a JSON pointer into their claims. In an array, one matching element is enough.
     /// See [`claim_value`].
     Claim = 10,
 }
 
-/// The value of a [`ScopeKind::Claim`]: the JSON pointer and the string, each with an eight-byte length prefix.
+/// Encodes a claim's JSON pointer and value (`text`) for [`Namer::scope`], each with an eight-byte length prefix.
 #[must_use]
 pub fn claim_value(pointer: &str, text: &str) -> Vec<u8> {
     let mut value = Vec::with_capacity(16 + pointer.len() + text.len());
@@ -127,7 +127,7 @@ pub struct Namer {
 }
 
 impl Namer {
-    /// The namer of the cluster `cluster`, with the ring's *naming key*: its secret for hashing.
+    /// Derives the HMAC keys from the cluster's name and the *naming key*, which is the key ring's secret for hashing.
     #[must_use]
     pub fn new(ring: &KeyRing, cluster: &str) -> Self {
         let derive_key = |label: &[u8]| {
@@ -137,12 +137,12 @@ impl Namer {
             let _ = hkdf.expand_multi_info(&[label, b"\0", cluster.as_bytes()], &mut *key);
             key
         };
-        let derive = |label: &[u8]| new_mac(&derive_key(label));
+        let derive_mac = |label: &[u8]| new_mac(&derive_key(label));
         Self {
-            entries: derive(b"entry"),
-            scopes: derive(b"scope"),
-            digests: derive(b"digest"),
-            clients: derive(b"client"),
+            entries: derive_mac(b"entry"),
+            scopes: derive_mac(b"scope"),
+            digests: derive_mac(b"digest"),
+            clients: derive_mac(b"client"),
             scope_key: derive_key(b"scope"),
         }
     }
@@ -163,7 +163,7 @@ impl Namer {
     }
 
     /// The HMAC key of [`Namer::scope`], for *followers*: services that stream the revocations from a node and match
-    /// tokens themselves. The key decrypts and signs nothing, and no other feature may rely on it.
+    /// tokens themselves. Because this key leaves the cluster, it must not protect anything else.
     #[must_use]
     pub fn scope_key(&self) -> &[u8; 32] {
         &self.scope_key

@@ -1,4 +1,5 @@
-//! Hashes a [`Follower`] for the model checker, so that states that will behave alike get the same hash.
+//! Hashes a [`Follower`] for the model checker, the test that explores all states of a small cluster. States that will
+//! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
 //!
 //! The follower applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
 //! applied entry. An *epoch* is an unbroken stretch of a log, and a head's *place* is its epoch and L2 generation (a
@@ -15,12 +16,12 @@ use crate::time::Moment;
 
 impl Follower {
     /// Hashes all state that affects behavior from `now` on. `reads` has the channel (`None`: all channels) and the
-    /// send time of each Redis read in flight. `may_recur` says whether a log entry may be delivered again.
+    /// send time of each Redis read in flight.
     pub(crate) fn canonical(
         &self,
         now: Moment,
         reads: &[(Option<ChannelId>, Moment)],
-        may_recur: impl Fn(ChannelId, &Position) -> bool,
+        may_be_redelivered: impl Fn(ChannelId, &Position) -> bool,
         hasher: &mut impl Hasher,
     ) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
@@ -34,19 +35,20 @@ impl Follower {
         } = self;
         (actions.len(), ms_until(now, *next_heads), heads_in_flight, awaits_logs).hash(hasher);
         for (id, channel) in self.ids().zip(channels) {
-            let sent_at = reads
+            let channel_reads = reads
                 .iter()
                 .filter(|(target, _)| target.is_none_or(|target| target == id));
-            let sent_at: Vec<Moment> = sent_at.map(|(_, sent_at)| *sent_at).collect();
-            // Counts the reads that were sent before `recent[index]` was applied. `recent` ends with the watermark.
+            let send_times: Vec<Moment> = channel_reads.map(|(_, sent_at)| *sent_at).collect();
+            // `recent` lists the last applied log positions, and ends with the watermark. This closure counts the reads
+            // that were sent before `recent[index]` was applied.
             let reads_before = |index: usize| match channel.recent.get(index) {
-                Some((_, applied_at)) => sent_at.iter().filter(|sent_at| applied_at >= sent_at).count(),
+                Some((_, applied_at)) => send_times.iter().filter(|sent_at| applied_at >= sent_at).count(),
                 None => 0,
             };
             for (index, (position, _)) in channel.recent.iter().enumerate() {
                 // A read that was sent before the next position was applied may still return this one as the head.
                 let read_count = reads_before(index + 1);
-                if read_count > 0 || may_recur(id, position) {
+                if read_count > 0 || may_be_redelivered(id, position) {
                     (position, read_count).hash(hasher);
                 }
             }

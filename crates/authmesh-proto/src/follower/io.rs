@@ -1,10 +1,11 @@
 //! Inputs and actions of the follower, which applies each channel's log of *statements* (revocations and
 //! invalidations). The *head* is a log's last entry, and the *watermark* is the last applied one. A new *epoch* begins
-//! after a log loses writes, and raises the *generation*, which invalidates the channel's L2 values. A *place* is an
-//! epoch with a generation. To *repair* a channel is to fetch the entries that the node has missed.
+//! after a log loses writes. It increments the channel's *generation*, a counter whose change invalidates the channel's
+//! L2 values. To *repair* a channel is to fetch the entries that the node has missed.
 //!
 //! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it. The *driver*
-//! is the node's event loop. A *log-only* entry was appended during a slot migration, without updating the table.
+//! is the node's event loop. A *notification* is a log entry that arrives by pub/sub. *The table* is a channel's
+//! revocation table in Redis.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -15,7 +16,7 @@ use crate::log::Head;
 use crate::statement::{Statement, StatementError};
 use crate::time::Moment;
 
-/// Periods of the follower.
+/// The follower's intervals and timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerConfig {
     /// How often the heads of the logs are compared with the watermarks, even if notifications arrive. Default: 1 s.
@@ -62,11 +63,11 @@ pub struct OpenedEntry {
 pub enum OpenedPayload {
     /// A statement.
     Statement(Statement),
-    /// A statement that only the log has: its revocation is not in the table yet.
+    /// A statement that was logged without updating the table, because Redis Cluster was migrating the hash slot.
     LogOnly(Statement),
     /// Nothing to apply: the entry has no statement, or starts an epoch.
     Nothing,
-    /// The entry did not open, or this version does not know it. The lease is then not renewed.
+    /// The entry could not be decrypted or parsed. The node's lease is then not renewed.
     Refused(Refused),
 }
 
@@ -90,8 +91,8 @@ pub struct Slice {
     pub entries: Vec<OpenedEntry>,
 }
 
-/// How long before the watermark a log must end to count as restored from a backup. A smaller gap may only be the clock
-/// lag of a new primary, and is harmless, because nodes commit their invalidations of the last minute again.
+/// A log that ends more than this long before the watermark counts as restored from a backup. A smaller gap may be the
+/// clock lag of a new primary. It is harmless, because nodes commit their invalidations of the last minute again.
 const RESTORED_LOG_AGE_MS: u64 = 60_000;
 
 impl Slice {
@@ -101,13 +102,14 @@ impl Slice {
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
+        // A *place* is an epoch with a generation.
         let head_place = self.head.map(|head| head.place());
-        let (last_position, is_same_generation) = match self.entries.first() {
+        let (last_old_position, is_same_generation) = match self.entries.first() {
             Some(first) => (first.head.previous, Some(first.head.place()) == head_place),
             None => (self.head.map(|head| head.position), true),
         };
-        let is_old =
-            last_position.is_some_and(|last| last.id.millis.saturating_add(RESTORED_LOG_AGE_MS) < watermark.id.millis);
+        let is_old = last_old_position
+            .is_some_and(|last| last.id.millis.saturating_add(RESTORED_LOG_AGE_MS) < watermark.id.millis);
         is_old && is_same_generation && !self.entries.iter().any(starts_generation)
     }
 }
@@ -124,7 +126,7 @@ pub enum Input {
     /// A part of a log. `None`: the read failed.
     Slice(ChannelId, Moment, Option<Slice>),
     /// The revocations of a channel were loaded and **merged into this node's revocations**, with the log's head at
-    /// that instant. `None`: the load failed, or the server accepts no commits. `Some(None)`: there is no log.
+    /// that instant. `None`: the load failed, or Redis accepts no writes. `Some(None)`: there is no log.
     Loaded(ChannelId, Moment, Option<Option<Head>>),
     /// A channel's revocation table does not match the digest in the head: revocations are missing or were altered. The
     /// revocations that could be decrypted were **merged into this node's revocations**.
@@ -153,13 +155,13 @@ pub enum Action {
     StartEpoch(ChannelId, Option<Epoch>),
     /// The next [`Action::Apply`] has a revocation that is in the log but not yet in the table in Redis.
     Unmerged(StatementName),
-    /// Apply a statement of the log: change the revocation table first, then raise the invalidation version or the
-    /// revocation counter.
+    /// Apply a statement of the log. Update this node's revocations first, and then increment the counter that makes
+    /// lookups check their cached entries again.
     Apply(Statement, Epoch, Position),
     /// Invalidate all cached values of the channel.
     BumpChannel(ChannelId),
-    /// The log lost entries that this node may have missed, and they may have been invalidations. So the channel's
-    /// cached values may be outdated. Revocations are unaffected.
+    /// Invalidate the channel's cached values, except introspection responses. The log has lost entries, which may have
+    /// been invalidations that this node never applied. Revocations are unaffected.
     Lost(ChannelId),
     /// Report something to the operator.
     Tell(Event),
@@ -168,9 +170,9 @@ pub enum Action {
 /// Reports to the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// The channel may lack an entry. The follower reads the log.
+    /// This node may have missed an entry of the channel, so the follower reads the log.
     Suspect(ChannelId),
-    /// The channel follows a new epoch.
+    /// The channel's log has a new epoch, which this node now follows.
     Adopted(ChannelId),
     /// The log was trimmed past the watermark, and the revocations were loaded again.
     Reloaded(ChannelId),
@@ -178,6 +180,6 @@ pub enum Event {
     LostWrites(ChannelId),
     /// An entry cannot be applied.
     Refused(ChannelId, Refused),
-    /// The revocation table does not match the head. This node commits the missing revocations.
+    /// The table does not match the digest in the head. This node commits the missing revocations.
     Damaged(ChannelId),
 }

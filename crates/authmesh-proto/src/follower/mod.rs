@@ -3,12 +3,13 @@
 //! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
 //! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
 //! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
-//! new epoch raises the *generation*, which invalidates the L2 values of the channel. To *load* is to merge the table
-//! into this node's revocations. To *recommit* is to write those that the table lacks. A *slice* is a read of a log
-//! from the watermark on, and a *notification* is a log entry that arrives by pub/sub. A channel's
-//! `has_rejected` means that its next entry cannot be applied. `Action::Tell` reports an event to the operator.
+//! new epoch increments the channel's *generation*, a counter whose change invalidates the channel's L2 values.
+//! To *load* is to merge the table into this node's revocations. To *recommit* is to write those that the table lacks.
+//! A *repair* reads the log or the table to catch up. A *slice* is a read of a log from the watermark on, and a
+//! *notification* is a log entry that arrives by pub/sub. A channel's `has_rejected` means that its next entry cannot
+//! be applied. `Action::Tell` reports an event to the operator. To *invalidate* a channel is to drop its cached values.
 //!
-//! This is a pure state machine. The driver decrypts the entries, gives them to [`Follower::handle`], executes the
+//! This is a pure state machine. The event loop decrypts the entries, gives them to [`Follower::handle`], executes the
 //! actions of [`Follower::poll`], and calls [`Follower::tick`] at [`Follower::poll_timeout`].
 //!
 //! | what the log shows | what the follower does |
@@ -16,7 +17,7 @@
 //! | the entry after the watermark | applies it |
 //! | an entry that it applied recently | ignores the duplicate |
 //! | anything else | reads the log. Until then the channel is *suspect*: it renews no lease, and its L2 values are misses |
-//! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were *lost*: then only the cached values that they may have invalidated are dropped |
+//! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were lost. The invalidation then spares cached introspection responses |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
 //! | the same epoch without the watermark | the log lost writes. The follower loads, commits the missing revocations, **starts an epoch**, and adopts it |
 //! | an epoch that this node followed earlier, or a lower generation although the log was not recreated | the log lost the start of an epoch. The follower handles this as lost writes |
@@ -79,8 +80,8 @@ impl Follower {
         }
     }
 
-    /// Sets whether this node waits for another node to create the logs, because this node would create them without
-    /// the cluster's revocations. A channel that was loaded once does not wait.
+    /// Sets whether this node leaves the creation of missing logs to another node. A node that lacks the cluster's
+    /// revocations must do so, because its logs would lack them too. Channels that were loaded once are exempt.
     pub(crate) const fn await_logs(&mut self, should_wait: bool) {
         self.awaits_logs = should_wait;
     }
@@ -138,8 +139,8 @@ impl Follower {
     }
 
     /// Invalidates a whole channel, because it contains an outdated value for which no invalidation will be logged. The
-    /// channel becomes *dirty*: its invalidation versions are incremented, and its L2 values are misses. This node then
-    /// starts an epoch, which invalidates the channel on every node. Call this after the change, then poll.
+    /// channel becomes *dirty*: its L1 entries and L2 values are misses. This node then starts an epoch, which
+    /// invalidates the channel on every node. Call this after the value's source has changed, then [`Follower::poll`].
     pub fn invalidate_channel(&mut self, id: ChannelId) {
         self.channels[id.index()].dirty = true;
         self.actions.push_back(Action::BumpChannel(id));
@@ -164,8 +165,8 @@ impl Follower {
         self.proven().map_or(Moment::ORIGIN, |at| at.plus(self.config.lease))
     }
 
-    /// The time of the Redis proof: the instant before the newest read that proved a channel current, for the channel
-    /// where that is earliest. `None` until every channel was proven once.
+    /// The latest instant at which all channels are proven to have been current: the minimum, over the channels, of the
+    /// send time of the last read that proved the channel current. `None` until every channel was proven once.
     #[must_use]
     pub fn proven(&self) -> Option<Moment> {
         self.channels.iter().map(|channel| channel.proven_at).min().flatten()
@@ -188,8 +189,8 @@ impl Follower {
         repairs_due.fold(heads_due, Ord::min)
     }
 
-    /// Whether every channel's revocation table was read at least once, even if the channel had no log. In that case,
-    /// other nodes may know revocations that this node lacks.
+    /// Whether every channel's revocation table was read at least once, even if the channel had no log. If a log was
+    /// missing, other nodes may know revocations that this node lacks.
     #[must_use]
     pub fn has_read_all(&self) -> bool {
         self.channels.iter().all(|channel| channel.table_read)
@@ -306,15 +307,15 @@ impl Follower {
             // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
             // epoch increments the generation, so a lower generation also shows a loss, unless the log was recreated
             // and counts from 0 again.
-            let starts_earlier = slice.first.is_some_and(|first| first.id <= watermark.position.id);
-            let is_rolled_back = head.generation < watermark.generation && starts_earlier;
+            let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
+            let is_rolled_back = head.generation < watermark.generation && begins_by_watermark;
             if is_rolled_back || channel.has_followed(head.incarnation) {
                 self.on_lost_writes(now, id, Some(head.incarnation));
             } else {
                 // A missing watermark shows a loss, unless the log was merely trimmed past it. A trimmed log begins
                 // after the watermark, with an entry that has a predecessor.
                 let is_new_log = slice.entries.first().is_none_or(|entry| entry.head.previous.is_none());
-                let has_loss = watermark_index.is_none() && (is_new_log || starts_earlier);
+                let has_loss = watermark_index.is_none() && (is_new_log || begins_by_watermark);
                 if has_loss && slice.is_from_restored_log(&watermark.position) {
                     // An older log is back, for example from a backup. L2 has values that the later log invalidated.
                     self.on_lost_writes(now, id, Some(head.incarnation));
@@ -422,7 +423,7 @@ impl Follower {
                         self.actions.push_back(Action::Tell(Event::Adopted(id)))
                     }
                 }
-                // A node that joins may hold revocations from its last snapshot.
+                // The table may lack revocations even if this node is new, because it has loaded its disk snapshot.
                 let recommit = self.channels[id.index()].recommit(id);
                 self.actions.push_back(recommit);
             }
@@ -477,7 +478,7 @@ impl Follower {
         }
     }
 
-    /// Whether this node may start an epoch now. If not, it goes on reading: another node may start one first.
+    /// Whether this node may start an epoch now. If not, this schedules another read: another node may start one first.
     fn may_start_epoch(&mut self, now: Moment, id: ChannelId) -> bool {
         let channel = &mut self.channels[id.index()];
         let next = channel.next_epoch_start(&self.config);
@@ -506,9 +507,9 @@ impl Follower {
                 }
                 channel.has_rejected = true;
                 channel.retry_after(now, self.config.watermark_period);
-                // Only an entry that cannot be read at all needs a new epoch. An unknown kind needs a newer version.
-                let is_decrypted = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
-                if !is_decrypted && self.may_start_epoch(now, id) {
+                // A new epoch lets the follower skip an unreadable entry. An unknown kind needs an upgrade instead.
+                let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
+                if !is_unknown_kind && self.may_start_epoch(now, id) {
                     let (epoch, has_loss) = (Some(entry.head.incarnation), false);
                     self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
                 }
@@ -516,7 +517,7 @@ impl Follower {
             }
             OpenedPayload::LogOnly(statement) => {
                 if matches!(statement.body, Body::Mark(_)) {
-                    // The revocation is in the log, but not in the table (*unmerged*), because its slot was migrating.
+                    // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
                     // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));
                     self.actions.push_back(Action::Unmerged(statement.name));

@@ -3,7 +3,8 @@
 //! *change* is anything that this node has applied, and a *version* is the sequence number of a change. A *bucket* is a
 //! part of the revocation table with its own digest. `Ask` is the periodic poll for changes, and `Tell` its response. A
 //! node's *view* is the members that it knows. Its *evidence* of a member is the time at which it last had all of that
-//! member's changes.
+//! member's changes. A statement's `name` is its ID, which includes its *counter*: a sequence number within its origin
+//! and channel. A *full sync* compares all state, for a requester that cannot catch up from the recent changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,8 +22,8 @@ use crate::time::Now;
 const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
 const MAX_CHANGE_BYTES: usize = 28;
 /// The size of a response without its statements and per-member data.
-const FRAME_BYTES: usize = 120;
-/// The most revocations in one page. Each has a scope, a few timestamps and a note of up to 512 bytes.
+const RESPONSE_OVERHEAD_BYTES: usize = 120;
+/// The most revocations in one page. Each takes at most 640 bytes, of which up to 512 are its author and reason.
 const MAX_PAGE_MARKS: usize = PAGE_BYTES / 640;
 
 impl Gossip {
@@ -36,7 +37,7 @@ impl Gossip {
         marks: &Revocations,
     ) {
         let Ok(request) = Request::decode(request) else {
-            // `Action::Tell` reports an event to this node. It is unrelated to the response `Tell`.
+            // `Action::Tell` reports an event to the operator. It is unrelated to the response `Tell`.
             self.actions.push_back(Action::Tell(Event::Malformed(from.origin)));
             return;
         };
@@ -77,7 +78,8 @@ impl Gossip {
             // How many statements this node has made, and how many of the requester's it has applied.
             said: self.made_count,
             yours: self.recent.applied_count(&requester),
-            // A node that knows that revocations exist, but lacks them, must not help to bootstrap an empty cluster.
+            // `blocks_founding`: this node knows that revocations exist, but lacks them. It then denies knowing the
+            // requester, which keeps the requester from bootstrapping a cluster without those revocations.
             knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
             coherent: self.view.is_coherent(now, self.follower_until, &self.config),
             joined: self.view.joined,
@@ -98,7 +100,7 @@ impl Gossip {
     fn answer_poll(&mut self, now: Now, from: Origin, ask: &Ask, limit: usize) -> Tell {
         // `push` has the requester's own new statements.
         self.receive_all(now, Some(from), &ask.push);
-        // The requester relies on gossip for its lease, so this node polls more often to have fresh evidence for it.
+        // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
         if ask.evidence {
             self.speed_up(now.boot);
         }
@@ -116,7 +118,8 @@ impl Gossip {
         }
         let state = self.state(now, from, ask.evidence);
         // Evidence and versions take one byte each, and a statement kind takes at most three.
-        let overhead = FRAME_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
+        let overhead =
+            RESPONSE_OVERHEAD_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
         let mut space = limit.saturating_sub(overhead);
         let changes = self.changes_within(from, ask.since, &mut space);
         let mut statements = Vec::new();
@@ -164,7 +167,7 @@ impl Gossip {
             };
         };
         let (mut changes, mut statements, mut reached) = (Vec::new(), Vec::new(), self.recent.version());
-        let mut space = limit.min(PAGE_BYTES).saturating_sub(FRAME_BYTES);
+        let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
         for (version, change) in recent_changes {
             let name = match &change {
                 Change::Statement(name) => name.parse(),
@@ -191,7 +194,7 @@ impl Gossip {
     }
 
     /// One page of the stored statements that the requester lacks. The first page also lists the buckets whose digests
-    /// differ from the requester's.
+    /// differ from the requester's. `after` is the previous page's `next`, and `None` for the first page.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
     fn answer_full_sync(
         &self,
@@ -204,7 +207,7 @@ impl Gossip {
         marks: &Revocations,
     ) -> Response {
         let applied = RequesterCounters::new(counters);
-        let mut space = limit.min(PAGE_BYTES).saturating_sub(FRAME_BYTES);
+        let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
         let is_first_page = after.is_none();
         let (mut my_counters, mut differing) = (Vec::new(), Vec::new());
         if is_first_page {
@@ -280,8 +283,8 @@ fn is_made_by(change: &Change, requester: Origin) -> bool {
     }
 }
 
-/// The statements that a requester has applied. A statement's *counter* is its sequence number within its origin and
-/// channel. Each value has the counter up to which the requester has all statements, and the later ones that it has.
+/// The statements that a requester has applied, by origin and channel. Each value has the counter up to which the
+/// requester has all statements, and the later counters that it has.
 struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 
 impl<'a> RequesterCounters<'a> {

@@ -2,7 +2,8 @@
 //! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
 //!
 //! In each *round*, a node sends *polls*: requests for the changes that other members have applied. A *pull* fetches
-//! data over TCP. A *statement* is a revocation or an invalidation. An *origin* identifies one run of a node.
+//! data over TCP. A *statement* is a revocation or an invalidation. An *origin* identifies one run of a node,
+//! and the *view* is the set of members that a node knows. A `Claim` is what a member has reported about its state.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -18,7 +19,7 @@ fn age(now: Moment, at: Option<Moment>, limit: Duration) -> Option<Duration> {
     at.map(|at| now.since(at)).filter(|age| *age <= limit)
 }
 
-/// Turns "no limit" into zero, so that `age` hides all ages: none of them affects behavior.
+/// Turns "no limit" into zero, so that `age` is `None` for every past event. Without a limit, its age has no effect.
 const fn zero_if_unlimited(limit: Duration) -> Duration {
     match limit {
         Duration::MAX => Duration::ZERO,
@@ -29,9 +30,8 @@ const fn zero_if_unlimited(limit: Duration) -> Duration {
 impl Gossip {
     /// Hashes everything that decides what this state machine does from `now` on. Instants are hashed as ages, and all
     /// ages beyond their timeout hash alike. Request IDs, the random state and the node's name are left out. So equal
-    /// hashes mean equal behavior only if each round polls every member (`fanout`), which makes no random choice.
-    ///
-    /// Call it when no actions are left, that is, when [`Gossip::poll`] has returned `None`.
+    /// hashes mean equal behavior only if `fanout` covers all members, so that no round chooses members at random.
+    /// Call it only after [`Gossip::poll`] has drained the action queue.
     pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
@@ -68,6 +68,7 @@ impl Gossip {
         if config.period == Duration::MAX {
             // This node never polls, so only the revocations and invalidations that it has applied affect its behavior.
             for (origin, entry) in &recent.origins {
+                // A `set` has the sequence numbers of the applied statements: all up to `upto`, and those in `ahead`.
                 for (channel, set) in &entry.sets {
                     (origin, channel, set.upto, &set.ahead).hash(hasher);
                 }
@@ -189,8 +190,8 @@ impl View {
             (synced_version, synced, merged_view, speaks, tcp_request.is_some()).hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
-            // Once this node has joined, `completed_at` is only compared with the time at which a *gap* (a missing
-            // statement) was noticed. Any future gap is later, so `completed_at` matters only while there is a gap.
+            // `completed_at` dates the last fully applied poll. After joining, it is only compared with the time
+            // when a *gap* (a missing statement) was noticed. It precedes all future gaps, so only open gaps matter.
             if has_gaps || !has_joined {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);

@@ -1,4 +1,4 @@
-//! Gossip: how nodes stay coherent without Redis.
+//! Gossip: how nodes stay coherent when Redis is unreachable or not configured.
 //!
 //! A pure state machine, like the [`follower`](crate::follower) that reads the logs in Redis. The event loop gives it
 //! inputs ([`Gossip::handle`]), carries out its actions ([`Gossip::poll`]), and calls it again at
@@ -13,14 +13,14 @@
 //!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
 //! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
-//! it has **evidence** of that member (`view.rs`). Responses that do not fit a datagram are sent by stream.
+//! it has **evidence** of that member (`view.rs`). Responses that do not fit a datagram are sent by stream (TCP).
 //!
 //! | the response reports | reaction |
 //! | --- | --- |
 //! | a statement that this node does not know | the node applies it. If the statement did not fit the response, the node reads all changes by stream |
 //! | revocations without a statement | the node reads that *bucket* (part) of the member's revocation table |
 //! | a channel was invalidated | the node invalidates it too, once for each invalidation ID |
-//! | more changes than the member remembers | a *full sync*: the two compare all counters and digests. The node copies what it lacks, and invalidates the affected channels |
+//! | more changes than the member remembers | a *full sync*: the two compare their statement counters and bucket digests. The node copies what it lacks, and invalidates the affected channels |
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -62,9 +62,9 @@ mod tests;
 
 /// The longest plausible lifetime of a revocation, in seconds. Longer than any node would choose.
 const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
-/// How many seconds a revocation's cutoff time may be ahead of its origin's clock, because the issuer's clock may be.
+/// How many seconds `not_before`, the latest revoked `iat`, may be in the future. The issuer's clock may run ahead.
 const MAX_NOT_BEFORE_AHEAD: Unix = 3600;
-/// By how many seconds an origin's clock must be ahead to be reported.
+/// If another node's clock is at least this many seconds ahead of this node's, the operator is warned.
 const CLOCK_WARNING_THRESHOLD: Unix = 300;
 const CLOCK_WARNING_PERIOD: Duration = Duration::from_secs(60);
 const TRIM_PERIOD: Duration = Duration::from_secs(5);
@@ -104,11 +104,10 @@ pub struct Gossip {
     rng_state: u64,
     /// How many statements this node has made.
     made_count: u64,
-    /// The channels that this node has invalidated. Each waits for a restart of its log in Redis (a new *epoch*).
+    /// The channels whose cached entries this node has invalidated, but whose logs in Redis do not show that yet.
     dirty: Vec<ChannelId>,
-    /// Whether, at the last tick, a confirmation by the whole view meant a confirmation by all nodes.
+    /// Whether the view was *complete* at the last tick: it contained every node that may hold a lease.
     is_view_complete: bool,
-    /// When a member was last removed from the view.
     last_departure: Option<Moment>,
     /// The end of the lease from this node's own Redis proof, as the follower last reported it.
     follower_until: Moment,
@@ -204,9 +203,9 @@ impl Gossip {
         self.view.forgotten
     }
 
-    /// Sets the resolved *seeds*, the addresses that a node contacts first. Without Redis, the node does not bootstrap
-    /// a cluster until most seeds have responded. If this is never called, the node bootstraps as soon as it has met
-    /// the expected number of nodes.
+    /// Sets the resolved *seeds*, the addresses that a node contacts first. If Redis is not configured, the node does
+    /// not bootstrap a cluster until most seeds have responded. If this is never called, the node bootstraps as soon as
+    /// it has met the expected number of nodes.
     pub fn set_seeds(&mut self, seeds: Seeds) {
         self.view.seeds = Some(seeds);
     }
@@ -252,7 +251,7 @@ impl Gossip {
         members.any(|(_, member)| member.is_up && member.joined && member.coherent)
     }
 
-    /// The instant of the newest Redis proof that is applied here, this node's own or a relayed one.
+    /// The instant of the newest Redis proof that holds for this node: its own, or one that a member has relayed.
     #[must_use]
     pub const fn redis_proof(&self) -> Option<Moment> {
         self.view.newest_proof
@@ -264,9 +263,9 @@ impl Gossip {
         unaware.filter_map(|(origin, _)| self.view.peer(origin))
     }
 
-    /// The members that this node's registration may list. A new node that finds itself listed there counts that as
-    /// this node's confirmation, and learns only what the log has. So the list is empty while this node has applied a
-    /// statement that the log lacks.
+    /// The members that this node's registration may list. A new node that finds itself listed there can join
+    /// without polling this node, and then has only what is in the log. So the list is empty while this node has
+    /// applied a statement that the log lacks.
     #[must_use]
     pub fn vouches_for(&self) -> Vec<Origin> {
         match self.config.has_log && !self.recent.store.all_positioned() {
@@ -341,8 +340,8 @@ impl Gossip {
         }
     }
 
-    /// The next action. Call it until it returns `None`, and carry each action out before the next input, since leases
-    /// rely on it.
+    /// The next action. Call it until it returns `None`, and carry each action out before the next input, because the
+    /// lease assumes that the statements were applied. This is unrelated to the polls that nodes send each other.
     pub fn poll(&mut self) -> Option<Action> {
         take_first(&mut self.actions)
     }
@@ -394,6 +393,7 @@ impl Gossip {
                     self.recent.store.mark_positioned(&statement.name);
                 }
             }
+            // All cached entries of the channel were invalidated on this node.
             Input::Voided(channel, id) => {
                 self.recent.note_invalidation(at, channel, id);
             }
@@ -439,7 +439,7 @@ impl Gossip {
             self.give_up_lost(at);
         }
         if self.view.try_join(at, &self.config) {
-            // This node has joined the cluster.
+            // `TakenIn`: this node has joined the cluster.
             self.actions.push_back(Action::Tell(Event::TakenIn));
         }
         self.report_view_changes(at);
@@ -474,7 +474,7 @@ impl Gossip {
         self.remove_by(origin, View::remove);
     }
 
-    /// Removes a member that may still be running.
+    /// Like `remove`, but for a member that may still be running, and so may still hold a lease.
     fn forget(&mut self, origin: Origin) {
         self.remove_by(origin, View::forget);
     }
@@ -552,7 +552,7 @@ impl Gossip {
                 self.actions.push_back(Action::Tell(Event::Absurd(statement.name)));
                 return false;
             }
-            self.compare_clock(now, statement.name.origin, made_at);
+            self.warn_if_clock_ahead(now, statement.name.origin, made_at);
         }
         match self.recent.offer(now.boot, &statement, /* is_in_log */ false) {
             OfferOutcome::New => {
@@ -564,7 +564,7 @@ impl Gossip {
         }
     }
 
-    fn compare_clock(&mut self, now: Now, origin: Origin, made_at: Unix) {
+    fn warn_if_clock_ahead(&mut self, now: Now, origin: Origin, made_at: Unix) {
         let seconds = made_at.saturating_sub(now.wall);
         if seconds >= CLOCK_WARNING_THRESHOLD && now.boot >= self.next_clock_warning {
             self.next_clock_warning = now.boot.plus(CLOCK_WARNING_PERIOD);
@@ -594,7 +594,7 @@ impl Gossip {
     /// Reports which of `names` the whole view has confirmed. Called when the view changes or becomes complete, and
     /// when a caller starts to wait.
     fn report_confirmed(&mut self, now: Moment, names: Vec<StatementName>) {
-        // A node without other members has only the log to confirm its statements.
+        // With an empty view, "all members have confirmed" proves nothing, so the commit to the log must decide.
         let is_alone = self.view.member_count() == 0 && self.config.has_log;
         if is_alone || !self.view.is_complete(now, &self.config) {
             return;
@@ -627,15 +627,15 @@ impl Gossip {
         }
     }
 
-    /// Gives up statements that no member has, although later ones of the same origin arrived. They may have been
-    /// invalidations, so their channels are invalidated: in this node's L1 (`BumpChannel`), and on all nodes.
+    /// Stops waiting for statements that no member has, although later ones of the same origin arrived. They may have
+    /// been invalidations, so their channels are invalidated: in this node's L1 (`BumpChannel`), and on all nodes.
     fn give_up_lost(&mut self, now: Moment) {
-        for (name, since) in self.recent.gaps(now) {
+        for (name, missing_since) in self.recent.gaps(now) {
             let all_polled = self
                 .view
                 .iter()
-                .all(|(_, member)| member.completed_at.is_some_and(|at| at > since));
-            if all_polled && now.since(since) > self.config.lease {
+                .all(|(_, member)| member.completed_at.is_some_and(|at| at > missing_since));
+            if all_polled && now.since(missing_since) > self.config.lease {
                 self.recent.give_up(now, &name);
                 self.actions.push_back(Action::BumpChannel(name.channel));
                 self.actions.push_back(Action::InvalidateChannel(name.channel));
@@ -649,6 +649,7 @@ impl Gossip {
         if !core::mem::replace(&mut self.has_left, true) && !self.unsent.is_empty() {
             self.flush(now);
         }
+        // `NEVER` is later than any deadline, so all deferred broadcasts are due.
         self.send_due_broadcasts(Moment::NEVER);
         self.view.leave();
     }

@@ -3,14 +3,14 @@
 //! | part | what it decides |
 //! | --- | --- |
 //! | [`KeyPolicy`] | the settings, their defaults, and which of them contradict each other |
-//! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what callers do until then ([`Need`]), and how long the current JWKS is trusted |
+//! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what token verifications do until then ([`Need`]), and how long the current JWKS is trusted |
 //! | [`KeyRefresh`] | one per refresh: **how** the node gets the newer JWKS, so that only one node of the cluster asks the issuer |
 //! | [`KeySet`], [`Ticket`] | the JWKS and the outcome of its last fetch, as nodes share them in encrypted form |
 //!
-//! All of them are pure: time and random numbers are arguments, and the caller executes the actions that they return.
+//! None of them does I/O: time and random numbers are arguments, and `authmesh-core` executes the actions they return.
 //!
-//! - A JWKS is refreshed before its normal lifetime ends, so callers with a usable JWKS never wait.
-//! - An unknown `kid` causes a refresh, within a rate limit. If the limit is reached, the caller immediately
+//! - A JWKS is refreshed before its normal lifetime ends, so a verification never waits while the JWKS is usable.
+//! - An unknown `kid` causes a refresh, within a rate limit. If the limit is reached, the verification immediately
 //!   gets "unavailable", and never "unknown key".
 //! - A `kid` that is missing from a fresh JWKS is negatively cached for a short time.
 //! - A JWKS is trusted up to a hard maximum age, even if the issuer is down or nodes restart.
@@ -32,5 +32,5 @@ pub use refresh::{Action, FetchEnd, Input, KeyRefresh, LeaseEnd, RefreshConfig, 
 pub use refresh::{SharedSet as Told, TicketState as Held};
 pub use set::{KeyAnswer, KeyQuestion, KeySet, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES, Ticket};
 
-/// The longest `kid` that is looked up, in bytes. Longer ones are unknown by definition.
+/// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.
 pub const MAX_KID_BYTES: usize = 256;

@@ -1,7 +1,8 @@
 //! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The *follower* applies the
-//! revocation logs, whose entries are *statements*. A *head* is a log's last entry, and a *table* holds one channel's
-//! revocations, split into *buckets*. A *registration* is a member's record in Redis. An *epoch* is a stretch of a log
-//! without lost writes. An *origin* is the ID of a node's process. Every `Rule` is on, except in the simulator.
+//! revocation logs, whose entries are *statements* (revocations or cache invalidations). A *head* is a log's last
+//! entry, and a *slice* is a range of its entries. A *table* holds one channel's revocations, split into *buckets*. An
+//! *epoch* is a stretch of a log without lost writes. A *member* is a node, its *registration* is its record in Redis,
+//! and an *origin* identifies one *run* (process) of it. A `Rule` is a safety rule that only the simulator turns off.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -54,7 +55,7 @@ impl CallPurpose {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Calls {
     pub(super) last_id: u64,
-    /// Calls in flight, each with the time when it was sent.
+    /// Calls in flight, each with its send time on the monotonic clock (`Now::boot`).
     pub(super) pending: BTreeMap<CallId, (CallPurpose, Moment)>,
     /// Calls that are made once the current input has been handled.
     pub(super) queue: VecDeque<(Call, CallPurpose)>,
@@ -83,7 +84,7 @@ impl<S: Rules> NodeMachine<S> {
                 false => self.call(now, call, purpose),
             }
         }
-        // Wait for the first attempt to register, because earlier reads cannot give this node a lease.
+        // Reads wait until this node has tried to register, because only reads after its registration give it a lease.
         while self.calls.reads_in_flight < MAX_CONCURRENT_READS
             && self.registration.has_tried
             && let Some((call, purpose)) = take_first(&mut self.calls.waiting_reads)
@@ -100,6 +101,7 @@ impl<S: Rules> NodeMachine<S> {
         self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel));
     }
 
+    /// `answer` is `None` if the call failed.
     pub(super) fn on_answer(&mut self, now: Now, id: CallId, answer: Option<Answer>, shared: &impl SharedState) {
         let Some((purpose, sent_at)) = self.calls.pending.remove(&id) else {
             return;
@@ -109,7 +111,7 @@ impl<S: Rules> NodeMachine<S> {
             (CallPurpose::Heads, answer) => {
                 let is_rejected = matches!(answer, Some(Answer::Heads(None)));
                 if is_rejected {
-                    // Redis is up and may have revocations, so the node must not serve without them.
+                    // Redis returned an error, so it is up and may have revocations. The node must load them first.
                     self.expect_revocations();
                 }
                 self.on_heads_call_ended(now, answer.is_some());
@@ -175,14 +177,14 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     fn on_commit_answered(&mut self, name: StatementName, answer: Option<Answer>) {
+        // `Attempt::Whole`: the statement is in both the log and the table. `Attempt::Announced`: only in the log.
         let attempt = match answer {
             Some(Answer::Committed { entry, replicas }) => {
                 self.tell_follower(follower::Input::Notification(entry));
                 Attempt::Whole { replicas }
             }
-            // `Announced`: the statement is in the log, but not in the table. `Whole`: it is in both.
             Some(Answer::LogOnly) => Attempt::Announced,
-            // A deliberate bug for the simulator: treat the failed commit as successful, and as read back (`Passed`).
+            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::Passed { name, whole: true }));

@@ -1,9 +1,10 @@
 //! Decides how long revocations (*marks*) live and when they have expired. Expired ones are removed, and never applied
 //! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time. It is
-//! stored in the revocation table, under a fixed lookup key (`scope`). A *registration* is a member's record in Redis.
+//! stored in the revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is
+//! its record in Redis. A *statement* carries one revocation or invalidation, and the *follower* reads them from Redis.
 //!
 //! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
-//! is one hour. Every `Rule` is on in production, and only the simulation turns one off.
+//! is a margin of one hour for clock skew. A `Rule` is a safety rule that only the simulator turns off.
 
 use core::time::Duration;
 
@@ -25,16 +26,16 @@ const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_GUARANTEE_WITHIN_SECS: u64 = 600;
 /// Redis Stream IDs below this Unix time are not wall-clock times, but counters that begin at 0.
 const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
-/// The most seconds that a fast Redis clock may add to an expiry. Members reject revocations that live over 8 days.
+/// The most seconds that a fast Redis clock may add to a lifetime of up to 7 days. Members reject over 8 days in total.
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
 
 /// How often expired revocations are removed: from one channel at a time, so that no request waits long for the table.
 pub(super) const COLLECT_PERIOD: Duration = Duration::from_secs(1);
 
-/// The wall-clock time that two clocks confirm: this node's own, and that of Redis or, without it, of most members.
+/// The wall-clock time that two clocks confirm: this node's own, and that of Redis or else of most members.
 ///
 /// Both clocks can be wrong for the same reason, for instance if Redis and the node run on a machine that has just
-/// booted. So a time is confirmed only if both clocks have agreed with it for an hour, or since the first reading.
+/// booted. So this uses the lowest reading of the last one to two hours, advanced by the monotonic clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ConfirmedTime {
     readings: Option<Readings>,
@@ -54,7 +55,7 @@ struct Readings {
 
 impl ConfirmedTime {
     /// Records a reading. `wall_time` is the earlier of the two clocks.
-    fn read(&mut self, now: Moment, wall_time: Unix) {
+    fn record(&mut self, now: Moment, wall_time: Unix) {
         let offset = signed(wall_time).saturating_sub(seconds(now));
         let readings = self.readings.get_or_insert(Readings {
             since: now,
@@ -69,7 +70,7 @@ impl ConfirmedTime {
         readings.min_offset = readings.min_offset.min(offset);
     }
 
-    /// The confirmed time now. 0: there is no second clock.
+    /// The confirmed time now. 0: no second clock was read yet.
     fn at(&self, now: Moment) -> Unix {
         let wall_time =
             |readings: Readings| seconds(now).saturating_add(readings.min_offset.min(readings.previous_min_offset));
@@ -96,20 +97,20 @@ fn seconds(at: Moment) -> i64 {
 
 impl<S: Rules> NodeMachine<S> {
     pub(super) fn read_clocks(&mut self, now: Now, shared: &impl SharedState) {
-        self.read_clock(now, shared.other_clock(now));
+        self.record_second_clock(now, shared.other_clock(now));
     }
 
     /// Falls back to the members' clocks if that of Redis is unknown. The cost grows with the number of members.
     pub(super) fn read_members_clocks(&mut self, now: Now, shared: &impl SharedState) {
         if shared.other_clock(now).is_none() {
             let clock = self.gossip.as_ref().and_then(|gossip| gossip.members_clock(now.boot));
-            self.read_clock(now, clock);
+            self.record_second_clock(now, clock);
         }
     }
 
-    fn read_clock(&mut self, now: Now, other_time: Option<Unix>) {
+    fn record_second_clock(&mut self, now: Now, other_time: Option<Unix>) {
         if let Some(other_time) = other_time.filter(|_| self.rules.on(Rule::ExpiredIsPast)) {
-            self.confirmed_time.read(now.boot, now.wall.min(other_time));
+            self.confirmed_time.record(now.boot, now.wall.min(other_time));
         }
     }
 
@@ -147,9 +148,9 @@ impl<S: Rules> NodeMachine<S> {
         let missed_periods = now.boot.since(self.next_collect).as_secs().min(CHANNELS as u64);
         self.next_collect = now.boot.plus(COLLECT_PERIOD);
         let stable_cutoff = self.confirmed_time.stable_at(now.boot).saturating_sub(GRACE.as_secs());
-        let is_confirmed = self.confirmed_time.readings.is_some();
+        let has_second_clock = self.confirmed_time.readings.is_some();
         for _ in 0..=missed_periods {
-            let cutoff = match is_confirmed && self.confirmed_time.unchecked_channels > 0 {
+            let cutoff = match has_second_clock && self.confirmed_time.unchecked_channels > 0 {
                 // Removes revocations that would not have been applied if the second clock had been known.
                 true => {
                     self.confirmed_time.unchecked_channels -= 1;
@@ -184,8 +185,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The expiry of a revocation that is made now. `from`: the latest `iat` that the revocation covers.
     ///
-    /// It lives as long as the longest token that any member accepts, by their guarantees and announcements. A member
-    /// that announces nothing has an older version, and may accept tokens of 7 days.
+    /// The revocation lives as long as the longest token that any member accepts, according to the members' guarantees
+    /// and announcements. A member that announces no lifetime runs an older release, and may accept tokens of 7 days.
     #[must_use]
     pub fn revocation_expires(&self, now: Now, from: Unix, shared: &impl SharedState) -> Unix {
         let scope = lifetimes::scope(shared.namer());
@@ -208,7 +209,7 @@ impl<S: Rules> NodeMachine<S> {
         other_time.map_or(now.wall, |other_time| other_time.min(latest).max(now.wall))
     }
 
-    /// Wall-clock time by the clock of Redis, or without it by those of the members.
+    /// Wall-clock time by the clock of Redis, or by those of the members if that is unknown.
     fn other_wall_time(&self, now: Now, shared: &impl SharedState) -> Option<Unix> {
         let members_clock = || self.gossip.as_ref()?.members_clock(now.boot);
         shared.other_clock(now).or_else(members_clock)
@@ -234,7 +235,8 @@ impl<S: Rules> NodeMachine<S> {
     /// **After an upgrade from a version without guarantees**, a node finds members that announce no token lifetime, or
     /// finds revocations or logs but no guarantee. The lifetimes from before the upgrade are then unknown. So the node
     /// also publishes a guarantee of the longest possible lifetime, valid for one day, and tokens that were accepted
-    /// before the upgrade stay accepted. A lifetime that is raised during that day is not detected as raised.
+    /// before the upgrade stay accepted. However, if the maximum token lifetime is raised during that day,
+    /// nodes assume that the higher limit has always applied.
     pub(super) fn renew_guarantee(&mut self, now: Now, shared: &impl SharedState) {
         let Some(own_hours) = self.config.max_token_lifetime.map(lifetimes::to_hours) else {
             return;
@@ -250,8 +252,8 @@ impl<S: Rules> NodeMachine<S> {
         let covers_own = |entry: &Guarantee| entry.hours >= own_hours && entry.until > now.wall;
         let lacks_own = !guarantees.is_empty() && !guarantees.iter().any(covers_own);
         let wait_start = self.unguaranteed_since;
-        let is_missing = has_old_data || lacks_own && self.is_being_written(now, scope, shared);
-        if self.wait_for_guarantee(now, is_missing) {
+        let may_still_arrive = has_old_data || lacks_own && self.was_channel_just_written(now, scope, shared);
+        if self.wait_for_guarantee(now, may_still_arrive) {
             return;
         }
         // The guarantee is backdated to the start of the wait. That is safe: any revocation with a shorter lifetime
@@ -265,14 +267,15 @@ impl<S: Rules> NodeMachine<S> {
             earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
             latest: self.latest_civil(now, shared).saturating_sub(wait_time.as_secs()),
         };
-        let upgrade_limit = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
-        for (hours, validity) in upgrade_limit.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {
+        let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
+        for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {
             let guarantee = shared.read(|table| {
                 let guarantees = lifetimes::known(table, scope);
                 let last_shorter_revocation_at = table.revoked_for_less(hours);
                 lifetimes::due(&guarantees, hours, clocks, last_shorter_revocation_at, validity)
             });
-            // While the clocks disagree, the guarantee could begin in the future, which would reject valid tokens.
+            // While the clocks disagree, the guarantee could begin in the future. Nodes would then reject valid tokens,
+            // because a long-lived token is only accepted if a guarantee had begun when it was issued.
             let has_safe_start = |guarantee: &Guarantee| {
                 guarantee.since <= clocks.earliest || clocks.latest.abs_diff(clocks.earliest) <= CLOCK_SKEW_SECS
             };
@@ -285,7 +288,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Whether the guarantees' channel was just written. Members write guarantees back into an emptied Redis one by
     /// one. A node that did not wait for them would publish a new guarantee with too late a start.
-    fn is_being_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
+    fn was_channel_just_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
         // The *watermark* is the last log entry that this node has applied. Its ID has the time of the write.
         let last_entry = self.follower.watermark(scope.slot().channel);
@@ -303,6 +306,7 @@ impl<S: Rules> NodeMachine<S> {
         !self.is_alone() && now.boot.since(since) < WRITE_BACK_TIMEOUT
     }
 
+    /// Whether neither Redis nor gossip is configured.
     const fn is_alone(&self) -> bool {
         !self.config.shares_log && self.gossip.is_none()
     }
@@ -313,7 +317,7 @@ impl<S: Rules> NodeMachine<S> {
         by_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
-    /// Whether the cluster has revoked tokens or has an idle log. Without a guarantee, an older release wrote these.
+    /// Whether the cluster has token revocations or an idle log. If it has no guarantee, an older release wrote them.
     fn has_old_version_data(&self, now: Now, shared: &impl SharedState) -> bool {
         let cutoff = now.wall.saturating_sub(FIRST_GUARANTEE_WITHIN_SECS);
         let follower = &self.follower;
@@ -615,20 +619,20 @@ mod tests {
         let minutes = |minutes: u64| Moment::ORIGIN.plus(Duration::from_secs(9000 + minutes * 60));
         let mut time = ConfirmedTime::default();
         assert_eq!((time.at(minutes(0)), time.stable_at(minutes(0))), (0, 0));
-        time.read(minutes(0), NOON);
+        time.record(minutes(0), NOON);
         assert_eq!((time.at(minutes(0)), time.stable_at(minutes(59))), (NOON, 0));
         assert_eq!(time.stable_at(minutes(60)), NOON + HOUR);
         // Both jump ahead by a day, and back after half an hour.
         for minute in 60..90 {
-            time.read(minutes(minute), NOON + 24 * HOUR + minute * 60);
+            time.record(minutes(minute), NOON + 24 * HOUR + minute * 60);
             assert_eq!(time.at(minutes(minute)), NOON + minute * 60);
         }
-        time.read(minutes(90), NOON + 90 * 60);
+        time.record(minutes(90), NOON + 90 * 60);
         for minute in 91..300 {
-            time.read(minutes(minute), NOON + 24 * HOUR + minute * 60);
+            time.record(minutes(minute), NOON + 24 * HOUR + minute * 60);
         }
         assert_eq!(time.at(minutes(300)), NOON + 24 * HOUR + 300 * 60, "they mean it");
-        time.read(minutes(301), NOON + 301 * 60);
+        time.record(minutes(301), NOON + 301 * 60);
         assert_eq!(time.at(minutes(301)), NOON + 301 * 60, "back at once");
     }
 }

@@ -1,5 +1,6 @@
 //! This node's *registration* (its record in Redis, which it rewrites periodically), and those of the other members. An
-//! *origin* identifies one run of a node, and a *statement* carries one revocation or invalidation.
+//! *origin* identifies one run (process) of a node. A *statement* carries one revocation or invalidation, and its
+//! *kind* is its type number. To *confirm* a statement is to acknowledge it.
 //!
 //! Only registered nodes can get a lease from reading Redis. A node that lists the members after a commit therefore
 //! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
@@ -28,7 +29,7 @@ use crate::time::{Moment, Now};
 const MIN_REGISTER_INTERVAL: Duration = Duration::from_secs(1);
 /// A member whose record has not changed for longer is considered gone until it changes again.
 pub const STALE_AFTER: Duration = Duration::from_secs(35);
-/// How many registration periods a registration stays valid. Less than [`STALE_AFTER`], so a stale member has no lease.
+/// A record is valid for this many `register_period`s. That is less than [`STALE_AFTER`]: stale members have no lease.
 const VALID_PERIODS: u32 = 3;
 
 /// The last known state of a member's record. Its `sequence` grows with each write.
@@ -38,11 +39,11 @@ struct RecordState {
     changed_at: Moment,
     /// Whether this node has seen `sequence` change. Until then, `changed_at` is when it first read the record.
     has_changed: bool,
-    /// The type numbers of the statements that the member can read. Numbers that no type uses carry other information,
-    /// such as the member's clock and its maximum token lifetime.
+    /// The statement kinds that the member can read. Numbers that no kind uses carry other information, such as the
+    /// member's clock and its maximum token lifetime.
     kinds: Vec<u16>,
     name: String,
-    /// Whether the member has a gossip address. It may then hold a lease without Redis.
+    /// Whether the member has a gossip address. It may then hold a lease from gossip alone.
     has_gossip: bool,
 }
 
@@ -80,14 +81,14 @@ pub(super) struct Registration {
     pub(super) has_tried: bool,
     /// Members whose records have disappeared, and until when they may be coherent.
     departed: BTreeMap<Origin, Moment>,
-    /// Members that have announced that they leave, and when their leases end.
+    /// Members that have announced their shutdown but still have a record, and when their leases end.
     left: BTreeMap<Origin, Moment>,
     unreadable: BTreeMap<Origin, UnreadableRecord>,
     /// After a loss of registrations: until when nodes without a record may be coherent.
     unlisted_until: Moment,
     /// Identifies the Redis server since it last became a primary. A change means that records may have been lost.
     server_id: Vec<u8>,
-    /// The statements that wait for the read of the members that is in flight. They were committed before that read.
+    /// Committed statements that wait for the read of the members in flight, which shows who must confirm them.
     current_batch: Option<Vec<StatementName>>,
     /// The statements that wait for the next read of the members. `None`: no read is needed.
     next_batch: Option<Vec<StatementName>>,
@@ -147,17 +148,18 @@ impl Registration {
         self.listed_at.is_some() && self.unreadable.is_empty() && !self.denies_kind(now, kind)
     }
 
-    /// Whether a member has not written its registration for `limit`, or has none. `None`: a new read is needed.
+    /// Whether the last read showed that a member has no record, or has not written it for `limit`. `None`: `limit` has
+    /// passed only since that read, so a new read must decide.
     pub(super) fn is_unchanged_for(&self, now: Now, origin: &Origin, limit: Duration) -> Option<bool> {
         let since = match (self.listed_at, self.states.get(origin)) {
             (None, _) => return Some(false),
             (Some(_), None) => return Some(true),
             (Some(_), Some(state)) => state.changed_at,
         };
-        let is_due = now.boot >= since.plus(limit) && self.current_batch.is_none();
+        let needs_new_read = now.boot >= since.plus(limit) && self.current_batch.is_none();
         match self.listed_at >= Some(since.plus(limit)) {
             true => Some(true),
-            false if is_due => None,
+            false if needs_new_read => None,
             false => Some(false),
         }
     }
@@ -207,10 +209,10 @@ impl Registration {
     /// The members that must confirm a statement that was committed before these records were read: all others that may
     /// be coherent. `None`: some may be unknown.
     fn required_confirmers(&self, now: Now, me: Origin) -> Option<Vec<Origin>> {
-        // A node may have a gossip lease, although its registration has lapsed.
+        // If other members use gossip, a node may hold a lease from gossip although its record is no longer listed.
         let has_gossip = self.states.iter().any(|(id, state)| *id != me && state.has_gossip);
-        let is_known = now.boot >= self.unlisted_until && !has_gossip;
-        is_known.then(|| {
+        let are_all_listed = now.boot >= self.unlisted_until && !has_gossip;
+        are_all_listed.then(|| {
             let others = self.members().chain(self.departed.keys().copied());
             others.filter(|origin| *origin != me).collect()
         })
@@ -221,15 +223,15 @@ impl<S: Rules> NodeMachine<S> {
     /// Writes the registration if it is due. `at`: the time by a clock that runs even if a test has stopped `now`.
     pub(super) fn register(&mut self, now: Now, at: Moment) {
         // The write is overdue, as after a suspend of the host, so other members may have removed the record.
-        let has_lapsed = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
-        if !self.registration.in_flight && self.registration.own_record.as_ref().is_some_and(has_lapsed) {
+        let is_overdue = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
+        if !self.registration.in_flight && self.registration.own_record.as_ref().is_some_and(is_overdue) {
             self.registration.register_soon();
         }
         if at < self.registration.poll_timeout() {
             return;
         }
-        // The record lists the members that this node knows by gossip: its *view*. `vouches_for` is empty while this
-        // node has a statement that the log lacks, because a new member would miss that statement.
+        // The record lists the members that this node knows by gossip: its *view*. A new member that finds itself there
+        // relies on the log alone, so `vouches_for` is empty while this node has a statement that the log lacks.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
         let registration = &mut self.registration;
         registration.in_flight = true;
@@ -254,19 +256,20 @@ impl<S: Rules> NodeMachine<S> {
                 self.registration.next_write = at.plus(MIN_REGISTER_INTERVAL);
             }
             Some(existed) => {
-                let has_lapsed = self.registration.own_record.is_none();
+                let was_in_doubt = self.registration.own_record.is_none();
                 if existed && let Some(record) = &mut self.registration.own_record {
                     record.written_at = sent_at;
                 } else {
                     self.on_registered_anew(now, sent_at);
                 }
-                // With the rule on, a failed write does not count as a lapse, provided that the record still existed.
-                if !existed || has_lapsed && !self.rules.on(Rule::RegisteredNodesGoOn) {
+                // Tells gossip that other members may have dropped this node. Doubt alone, as after a failed write, is
+                // no reason for that if the record still existed.
+                if !existed || was_in_doubt && !self.rules.on(Rule::RegisteredNodesGoOn) {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
-                    // Gossip must learn of this write before the members are read. Then, if two nodes register at the
-                    // same time, one of them sees the other.
+                    // `Announced` tells gossip of this write, which must happen before the members are read. Then, if
+                    // two nodes register at the same time, one of them sees the other.
                     self.work.push_back(Work::Gossip(gossip::Input::Announced(sent_at)));
                 }
             }
@@ -313,7 +316,7 @@ impl<S: Rules> NodeMachine<S> {
         self.on_unregistered();
     }
 
-    /// The end of the Redis lease.
+    /// The end of the lease that this node gets from reading the logs in Redis.
     ///
     /// Other members rely on a commit as soon as every registered member has applied it. This node's reads of the logs
     /// therefore count only if it was registered before them, and only while no member can have removed its record.
@@ -372,8 +375,8 @@ impl<S: Rules> NodeMachine<S> {
             self.work
                 .push_back(Work::Gossip(gossip::Input::Registered(sent_at, registered)));
         }
-        // `remove_old_runs` removes this node's earlier runs only once `listed_at` is set. An earlier run
-        // that is still alive and registers again is then sure to find this run's record.
+        // `listed_at` also allows `remove_old_runs` to remove this node's earlier runs. It waits until this run is
+        // listed, so that an earlier run that is still alive finds this run's record when it registers again.
         self.registration.listed_at = is_listed.then_some(sent_at);
         self.require_confirmations(now, &names);
     }
@@ -426,13 +429,12 @@ impl<S: Rules> NodeMachine<S> {
         registered.collect()
     }
 
-    /// The members whose registrations this node could not decrypt in the last read, and for how long each has not
-    /// changed.
+    /// The members whose records this node could not decrypt in the last read, and how long each has been unchanged.
     pub fn sealed_members(&self, now: Now) -> impl Iterator<Item = (Origin, Duration)> + '_ {
         self.registration.sealed(now.boot)
     }
 
-    /// Handles a member's notice that it leaves. It may stay coherent for one more lease.
+    /// Handles a member's notice that it is shutting down. It may stay coherent for one more lease.
     pub(super) fn on_left(&mut self, now: Now, origin: Origin) {
         if self.registration.members().any(|member| member == origin) {
             let until = now.boot.plus(self.config.follower.lease);

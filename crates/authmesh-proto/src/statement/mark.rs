@@ -18,7 +18,7 @@ use crate::ident::ScopeId;
 use crate::time::Unix;
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
-/// Maximum length of a note's `by` and `why`, in bytes. The revoking node rejects longer strings.
+/// Maximum length of [`Note::by`] and [`Note::why`], in bytes. The revoking node rejects longer strings.
 pub const MAX_NOTE_BYTES: usize = 256;
 /// Maximum length of a claim's JSON pointer, in bytes.
 pub const MAX_POINTER_BYTES: usize = 256;
@@ -45,7 +45,7 @@ impl Condition {
         }
     }
 
-    /// The condition's number and its scope (or zeros), as used in table fields and digests.
+    /// The variant's number and its scope (or zeros), as encoded in [`MarkKey::field`] and in a revocation's digest.
     #[must_use]
     pub fn parts(&self) -> (u8, [u8; 16]) {
         match self {
@@ -110,7 +110,7 @@ impl MarkKey {
 /// The location of a claim in the tokens of an issuer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 pub struct ClaimPlace {
-    /// The scope of the whole issuer.
+    /// The scope that contains all tokens of the issuer.
     pub issuer: ScopeId,
     /// The JSON pointer (RFC 6901) into the claims. At most [`MAX_POINTER_BYTES`].
     pub pointer: String,
@@ -120,14 +120,14 @@ pub struct ClaimPlace {
 /// Extensions sort by the issuer of their claims, so that those of one issuer form a range in a map.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Extension {
-    /// Where to find up to two claims: first the one that is the revocation's scope, then the one in its condition.
+    /// The claim that defines the revocation's scope, then the claim that defines its condition. Either may be absent.
     pub claims: Vec<ClaimPlace>,
     /// The kind of the scope in [`Condition::Only`]; `None` if the revocation has no such condition.
     pub condition: Option<ScopeKind>,
 }
 
 impl Extension {
-    /// The location of the scope's claim, if the scope is a claim.
+    /// The location of the claim that defines the revocation's scope; `None` unless it is a revocation by a claim.
     #[must_use]
     pub fn of_scope(&self) -> Option<&ClaimPlace> {
         // If the condition is a claim, one of the entries in `claims` belongs to it.
@@ -145,8 +145,8 @@ pub struct Mark {
     /// The kind of the scope.
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
-    /// For [`ScopeKind::KeySet`], this field holds the JWKS generation, or else the start of a [lifetime
-    /// guarantee](crate::lifetimes): a promise, stored as a `Mark`, that revocations are kept for some minimum time.
+    /// [`ScopeKind::KeySet`] reuses this field. In a JWKS announcement, it holds the generation. In a [lifetime
+    /// guarantee](crate::lifetimes) (a promise to keep revocations for some minimum time), it holds the start time.
     pub not_before: Unix,
     /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,
@@ -203,7 +203,7 @@ impl Mark {
     /// Reads what [`Mark::pack`] wrote.
     ///
     /// # Errors
-    /// If the bytes are malformed, or a lower version could express the revocation.
+    /// If the bytes are malformed, or `version` is not the lowest one that can express the revocation.
     pub fn unpack(version: u8, bytes: &[u8]) -> Result<Self, WireError> {
         let mark = match version {
             VERSION => wire::decode(bytes)?,
@@ -218,18 +218,18 @@ impl Mark {
 
     fn from_parts(fields: CommonFields, extension: Extension) -> Result<Self, DecodeError> {
         let (key, kind, not_before, expires, note) = fields;
-        let is_only = matches!(key.condition, Condition::Only(_));
+        let has_only_condition = matches!(key.condition, Condition::Only(_));
         let kinds = [Some(kind), extension.condition];
         let claim_count = kinds.iter().filter(|kind| **kind == Some(ScopeKind::Claim)).count();
-        let is_extended = is_only || claim_count > 0;
+        let needs_version_2 = has_only_condition || claim_count > 0;
         let is_about_tokens = kinds.into_iter().flatten().all(ScopeKind::is_about_tokens);
         let has_one_issuer = extension.claims.windows(2).all(|pair| pair[0].issuer == pair[1].issuer);
-        let is_short = |claim: &ClaimPlace| claim.pointer.len() <= MAX_POINTER_BYTES;
-        if extension.condition.is_some() != is_only
+        let has_short_pointer = |claim: &ClaimPlace| claim.pointer.len() <= MAX_POINTER_BYTES;
+        if extension.condition.is_some() != has_only_condition
             || extension.claims.len() != claim_count
-            || (is_extended && !is_about_tokens)
+            || (needs_version_2 && !is_about_tokens)
             || !has_one_issuer
-            || !extension.claims.iter().all(is_short)
+            || !extension.claims.iter().all(has_short_pointer)
         {
             return Err(DecodeError::Other("the parts of a revocation contradict each other"));
         }
@@ -239,7 +239,7 @@ impl Mark {
             not_before,
             expires,
             note,
-            extension: is_extended.then(|| Arc::new(extension)),
+            extension: needs_version_2.then(|| Arc::new(extension)),
         })
     }
 }

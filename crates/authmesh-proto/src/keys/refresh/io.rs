@@ -1,7 +1,8 @@
 //! Inputs and actions of a JWKS refresh. Here, a *lease* is the single-flight lock in L2, not the coherence lease. Its
 //! holder calls the issuer, and then replaces the lease with a *ticket* that records the outcome for the other nodes
 //! (*members*). The *machine* is the [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh.
-//! A *generation* is the cluster-wide version of a JWKS. A node that fetches a changed JWKS *announces* the new one.
+//! A *generation* is the cluster-wide version of a JWKS. A node that fetches a changed JWKS *announces* its new
+//! generation to all members. The *issuer* is the identity provider, and *callers* are requests that wait for a JWKS.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,7 +14,7 @@ use crate::time::Moment;
 /// The timeouts and limits of a [`KeyRefresh`](super::KeyRefresh).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefreshConfig {
-    /// How long a lease lasts. It is renewed three times in that time during a fetch. Default: 1 s.
+    /// How long a lease lasts. During a fetch, the holder renews it after each third of this time. Default: 1 s.
     pub lease: Duration,
     /// How long all attempts to ask the issuer may take; see [`KeyPolicy::deadline`](crate::keys::KeyPolicy::deadline).
     pub deadline: Duration,
@@ -41,15 +42,15 @@ impl RefreshConfig {
     }
 }
 
-/// What this node needs to know about a JWKS that another node fetched. The JWKS must be trustworthy: it was decrypted,
-/// is within `max_trust_age`, and its generation is not older than the announced one or that of the current JWKS.
+/// Describes a JWKS that another node fetched. Create it only for a JWKS that was decrypted, is within `max_trust_age`,
+/// and whose generation is not older than the announced one or that of this node's current JWKS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedSet {
     /// The generation, which rises whenever the content of the JWKS changes.
     pub generation: u64,
     /// How long ago the JWKS was fetched.
     pub age: Duration,
-    /// How long the issuer allows it to be used, if it says so.
+    /// The JWKS's lifetime from the issuer's `Cache-Control` header, if any.
     pub max_age: Option<Duration>,
     /// Whether the JWKS was fetched later than this node's current one. True if this node has none.
     pub newer: bool,
@@ -67,9 +68,9 @@ pub enum TicketState {
     Unknown,
     /// There is no valid ticket or lease. Contains the entry's bytes if it exists but is invalid.
     Nothing(Option<Vec<u8>>),
-    /// A node is fetching. The nonce identifies its lease.
+    /// A node is fetching. The nonce is the random ID of its lease.
     By(Nonce),
-    /// The fetch under the lease with this nonce has ended. `None`: it succeeded. `Some`: it failed; wait this long.
+    /// A fetch has ended. Contains the nonce of its lease and, only if it failed, the time to wait before the next one.
     Ticket(Nonce, Option<Duration>),
 }
 
@@ -80,7 +81,7 @@ pub enum LeaseEnd {
     Taken,
     /// Another node holds the lease, under this nonce.
     Held(Nonce),
-    /// The entry has become a ticket since the last read: read again.
+    /// Another node has left a ticket in the entry since the last L2 read. The refresh reads L2 again.
     Present,
     /// L2 does not respond, or has no space for the lease.
     Unknown,
@@ -91,9 +92,9 @@ pub enum LeaseEnd {
 pub enum FetchEnd {
     /// A usable JWKS, or the response that the current JWKS has not changed.
     Brought {
-        /// When the issuer was asked.
+        /// When the request was sent.
         asked: Moment,
-        /// How long the issuer allows the JWKS to be used, if it says so.
+        /// The JWKS's lifetime from the issuer's `Cache-Control` header, if any.
         max_age: Option<Duration>,
         /// Whether the JWKS needs a new generation: it differs from the current JWKS, or the cluster has announced a
         /// newer generation. False if another node has already published this content under an up-to-date generation.
@@ -121,7 +122,7 @@ pub enum Input {
     Looked {
         /// The JWKS in L2.
         set: Option<SharedSet>,
-        /// The ticket.
+        /// The state of the L2 entry for the lease and the ticket.
         ticket: TicketState,
     },
     /// The response to [`Action::Lease`].
@@ -130,7 +131,8 @@ pub enum Input {
     Drawn(Option<Duration>),
     /// The lease that [`Action::Wait`] named has ended, or L2 does not answer.
     Gone,
-    /// The response to [`Action::Ask`] or [`Action::Search`]. `Err(Some)`: how long to wait. `Err(None)`: no JWKS.
+    /// The response to [`Action::Ask`] or [`Action::Search`]. `Err(Some(delay))`: the member reports that the issuer
+    /// must not be called for that long. `Err(None)`: no member supplied a JWKS.
     Answered(Result<SharedSet, Option<Duration>>),
     /// The response to [`Action::Fetch`].
     Fetched(FetchEnd),
@@ -159,30 +161,30 @@ pub enum Action {
     /// other order, a fetch could end between the reads. The old JWKS would then pass for the result of that fetch, and
     /// a new kid would be rejected as unknown.
     Look,
-    /// Take the lease; respond with [`Input::Leased`]. `Some`: it may replace an invalid entry with exactly these
-    /// bytes.
+    /// Take the lease; respond with [`Input::Leased`]. `Some` has the bytes of an invalid entry that the last read
+    /// found. The lease may overwrite that entry if it is unchanged.
     Lease(Option<Vec<u8>>),
     /// Take an attempt from the cluster's *budget*, its rate limit for fetches that unknown kids cause; respond with
     /// [`Input::Drawn`]. One attempt per [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period)
     /// is always available, so that a flood does not delay a real key for longer. If L2 does not answer, only this
     /// node's own budget counts.
     Draw,
-    /// Wait until this lease has ended; respond with [`Input::Gone`]. Stop waiting when another action follows.
+    /// Wait until this lease has ended; respond with [`Input::Gone`]. The next action cancels the wait.
     Wait(Nonce),
-    /// Ask the n-th owner; respond with [`Input::Answered`].
+    /// Request the JWKS from the n-th owner ([`RefreshConfig::owners`]); respond with [`Input::Answered`].
     Ask(usize),
     /// Ask other members, a few at a time, for their current JWKS
     /// ([`KeyQuestion::HELD`](crate::keys::KeyQuestion::HELD)); respond with [`Input::Answered`]. The members reply
     /// from memory, so nodes never wait for each other.
     Search,
-    /// Ask the issuer once; respond with [`Input::Fetched`]. Send the entity tag of the current JWKS, unless the
-    /// refresh expects a new one ([`Why::no_cache`](crate::keys::Why::no_cache)). If another action follows before the
+    /// Ask the issuer once; respond with [`Input::Fetched`]. Send the `ETag` of the current JWKS, unless the refresh
+    /// expects a changed JWKS ([`Why::no_cache`](crate::keys::Why::no_cache)). If another action follows before the
     /// response, the deadline has passed: cancel the request.
     Fetch {
         /// Whether the request must bypass caches.
         no_cache: bool,
     },
-    /// Renew the lease.
+    /// Renew the lease. Unlike [`Action::Hold`], this needs no response.
     Renew,
     /// Check that this node still holds the lease, by renewing it; respond with [`Input::Holds`].
     Hold,
@@ -197,7 +199,7 @@ pub enum Action {
         proof: bool,
     },
     /// Announce the JWKS's generation if it is new, then store the JWKS in L2, unless the entry has changed since the
-    /// last read; respond with [`Input::Published`]. Without L2 only announce it.
+    /// last read; respond with [`Input::Published`]. If there is no L2, only announce the generation.
     Publish {
         /// Whether the generation is new.
         changed: bool,
