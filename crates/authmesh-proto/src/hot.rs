@@ -1,4 +1,5 @@
 //! Cache warming: a new node requests the names of another node's most used entries, and loads their values from L2.
+//! An entry's *name* is the keyed hash of its cache key, so it reveals nothing without the key ring.
 
 use alloc::vec::Vec;
 
@@ -10,21 +11,21 @@ use crate::wire::{self, WireError};
 /// Maximum number of names in one response.
 pub const MAX_HOT: usize = 1000;
 
-/// Follows the version byte, and distinguishes these messages from other gossip requests. In the same place, a JWKS
-/// request has `[0xff, 0xff]`, and a consistency check has 0xff and then a length, whose first byte is never 0xfe.
+/// Follows the version byte, and distinguishes these messages from other gossip requests. Their prefixes cannot collide
+/// with it: a JWKS request has `[0xff, 0xff]`, and a request of the background consistency check has 0xff and then a
+/// length, whose first byte is never 0xfe.
 const PREFIX: [u8; 2] = [0xff, 0xfe];
 
 /// Asks another node for the names of the most used (*hot*) entries of one cache namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct HotQuestion {
-    /// The namespace, given as the cache tag that all its entries carry.
+    /// The namespace, given as the keyed hash of the cache tag that all its entries carry.
     pub space: ScopeId,
     /// The maximum number of names to return, at most [`MAX_HOT`].
     pub most: u16,
 }
 
-/// The response to a [`HotQuestion`]: entry names, the hottest first. The names are keyed hashes, so they reveal
-/// nothing without the key ring.
+/// The response to a [`HotQuestion`]: entry names, the most used first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct HotAnswer {
     /// The names.

@@ -17,21 +17,21 @@ pub struct MemberRecord {
     pub address: String,
     /// The version of authmesh.
     pub version: String,
-    /// The wire versions that it speaks.
+    /// The versions of the wire format that it supports.
     pub wire_versions: Vec<u8>,
     /// The kinds of [revocation and invalidation messages](crate::statement) that it can read; a new kind is sent only
-    /// once all members can. The list also carries its [clock and limits](crate::announced).
+    /// once all members can. Numbers that no kind uses encode [other values](crate::announced), such as its clock.
     pub statement_kinds: Vec<u16>,
     /// Grows each time the record is written. Readers measure the record's age from when they last saw it change.
     pub sequence: u64,
     /// The member's gossip address; empty without gossip.
     pub gossip: String,
-    /// The other members that it knows by gossip, each as [`MemberRecord::short`]. At most [`MAX_VIEW`]. Empty without
-    /// gossip.
+    /// Its gossip membership list: the shortened origins ([`MemberRecord::short`]) of up to [`MAX_VIEW`] other members.
+    /// Empty without gossip.
     pub view: Vec<[u8; 8]>,
 }
 
-/// Maximum number of members that a record lists.
+/// Maximum number of members in [`MemberRecord::view`].
 pub const MAX_VIEW: usize = 1024;
 
 impl MemberRecord {
@@ -68,7 +68,7 @@ pub struct Figures {
     pub writes: bool,
 }
 
-/// Maximum number of values in encoded [`Figures`]. Later versions may append values.
+/// Maximum number of values in encoded [`Figures`]. Later releases may append values.
 const MAX_FIGURES: usize = 64;
 
 impl Figures {
@@ -85,15 +85,15 @@ impl Figures {
         ])
     }
 
-    /// Decodes the statistics of any version. `None`: the bytes are malformed.
+    /// Decodes the statistics of any release. `None`: the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let values: Vec<u64> = wire::decode(bytes).ok()?;
-        let [answers, accepted, hits, coherent, proof_age, ref extra_values @ ..] = *values else {
+        let [verified, accepted, hits, coherent, proof_age, ref extra_values @ ..] = *values else {
             return None;
         };
         (values.len() <= MAX_FIGURES).then_some(Self {
-            answers_per_minute: answers,
+            answers_per_minute: verified,
             accepted_per_minute: accepted,
             hits_per_minute: hits,
             coherent: coherent == 1,

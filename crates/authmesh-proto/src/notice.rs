@@ -12,15 +12,15 @@ use crate::wire::{self, VERSION, WireError};
 /// Maximum number of revocations that one [`Notice::Applied`] acknowledges.
 pub const MAX_APPLIED: usize = 512;
 
-/// Notices share a subscription with new log entries. The second byte of a log entry is its channel, and never 0xff.
+/// Tells notices from log entries, which share their subscription. A log entry's second byte is its channel (0 to 63).
 const PREFIX: [u8; 2] = [VERSION, 0xff];
 
-/// A message from one member to another.
+/// A message from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Notice {
-    /// Acknowledges revocations that the recipient made, each given by its channel and its sequence number there.
+    /// Acknowledges revocations that the recipient made, each as (channel, the recipient's counter in that channel).
     Applied(Vec<(u8, u64)>),
-    /// The sender has left the cluster. Once its coherence lease has expired, no one needs to wait for it.
+    /// The sender has left the cluster. Once its lease has expired, no receipt waits for its acknowledgement.
     Left,
 }
 

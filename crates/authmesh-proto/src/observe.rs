@@ -1,9 +1,9 @@
 //! The requests and responses with which the *observer*, a background consistency check, compares this node with other
-//! members of the cluster.
+//! nodes (*members*).
 //!
 //! Revocations are compared by digests: first the *root* digest of each channel, then the digests of its *buckets*,
 //! which group revocations by expiry hour, and then those of single revocations. The messages are encrypted like
-//! gossip, and contain only keyed hashes, never a value. All sizes are limited, since a member may be faulty.
+//! gossip, and contain no cached values, only keyed hashes. All sizes are limited, since a member may be faulty.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,8 +22,8 @@ pub const MAX_BUCKETS: usize = 32;
 /// Maximum number of revocations in one response.
 pub const MAX_ELEMENTS: usize = 16_384;
 
-/// Marks an observer message. It follows the version byte. A gossip request has its enum variant number there, which
-/// bincode never begins with 0xff.
+/// The byte after the version byte in every observer message. A gossip request has its enum variant number there, and
+/// bincode's encoding of that number never begins with 0xff.
 const PREFIX: u8 = 0xff;
 
 /// An observer's request.
@@ -152,12 +152,12 @@ pub enum Lacks {
     There,
 }
 
-/// The revocations of a bucket that only one of two nodes has. Revocations that expire before `from` are ignored,
-/// because each node removes them by its own clocks.
+/// The revocations of a bucket that only one of two nodes has. Revocations that expire before `cutoff` are ignored,
+/// because each node removes expired ones at its own time.
 #[must_use]
-pub fn unequal(own: &[Element], theirs: &[Element], from: Unix) -> Vec<(Element, Lacks)> {
-    // Maps each revocation to the node that lacks it, or to `None` if both have it. A revocation that `theirs` lists
-    // twice finds its own `Here` entry, which the filter keeps.
+pub fn unequal(own: &[Element], theirs: &[Element], cutoff: Unix) -> Vec<(Element, Lacks)> {
+    // Maps each revocation to the node that lacks it, or to `None` if both have it. If `theirs` lists a revocation
+    // twice, the second copy must not count as a match, so `and_modify` clears only `There` and keeps `Here`.
     let mut sides: BTreeMap<Element, Option<Lacks>> =
         own.iter().map(|element| (*element, Some(Lacks::There))).collect();
     for element in theirs {
@@ -166,7 +166,7 @@ pub fn unequal(own: &[Element], theirs: &[Element], from: Unix) -> Vec<(Element,
             .and_modify(|side| *side = side.filter(|side| *side == Lacks::Here))
             .or_insert(Some(Lacks::Here));
     }
-    let unexpired = sides.into_iter().filter(|(element, _)| element.expires >= from);
+    let unexpired = sides.into_iter().filter(|(element, _)| element.expires >= cutoff);
     unexpired.filter_map(|(element, side)| Some((element, side?))).collect()
 }
 

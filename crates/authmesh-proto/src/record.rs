@@ -1,7 +1,8 @@
 //! What L2 stores for a cache entry: a sealed (encrypted) record, a fill lease (the single-flight lock), or a hold.
 //!
-//! Each value records its *place*: the *epoch* of its channel's log, which changes when Redis loses writes, and the *L2
-//! generation*, which rises when the whole channel is invalidated. A value is outdated once either has changed. The
+//! Each cache key hashes to one channel, and each value stores its *place* in that channel: an epoch and a generation.
+//! The *epoch* (or *incarnation*) is the ID of the channel's log, and changes when Redis loses writes. The *L2
+//! generation* rises when all entries of the channel are invalidated. A value is outdated once either has changed. The
 //! header is not encrypted, because the Redis script that takes a lease must recognize outdated values. It is
 //! authenticated as associated data, so a record with a changed header cannot be decrypted.
 //!
@@ -37,7 +38,7 @@ pub struct Stored {
 /// What L2 has under the name (the hashed cache key) of an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
-    /// A node is loading the key. The nonce identifies that fill.
+    /// A node is loading the entry. The nonce is the random ID of that fill.
     Lease(Nonce),
     /// A sealed [`Record`].
     Record {
@@ -46,14 +47,14 @@ pub enum Content {
         /// The encrypted record.
         sealed: Vec<u8>,
     },
-    /// These writers are changing the key's source, such as a database row. There are 1 to [`MAX_HOLDERS`].
+    /// These writers are changing the entry's source, such as a database row. There are 1 to [`MAX_HOLDERS`].
     Hold(Vec<Holder>),
 }
 
-/// How many writers can hold a key at once.
+/// How many writers can hold an entry at once.
 pub const MAX_HOLDERS: usize = 16;
 
-/// One writer that holds a key.
+/// One writer that holds an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Holder {
     /// The writer's random ID.
@@ -92,7 +93,7 @@ impl Stored {
         out
     }
 
-    /// Whether these bytes are a lease or a hold, which guard a key, rather than a record.
+    /// Whether these bytes are a lease or a hold, which both lock an entry, rather than a record.
     #[must_use]
     pub fn is_guard(bytes: &[u8]) -> bool {
         matches!(bytes, [VERSION, 1 | 3, ..])
@@ -101,7 +102,7 @@ impl Stored {
     /// Decodes untrusted bytes from L2.
     ///
     /// # Errors
-    /// If the bytes are not a value of this version. The caller treats that as a miss, and reports it.
+    /// If the bytes are not a value of this wire version. The caller treats that as a miss, and reports it.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader(bytes);
         let [version, kind] = reader.take()?;
@@ -155,7 +156,7 @@ pub struct Record {
 pub struct TagPosition {
     /// The tag.
     pub tag: ScopeId,
-    /// Epoch and position in the tag's channel; `None` if the filler knew none.
+    /// How far the filler had read the log of the tag's channel; `None` if it knew no position.
     pub applied: Option<(Epoch, Position)>,
 }
 
@@ -182,10 +183,10 @@ impl Record {
         seal_as(Kind::Record, self, sealer, name, place, expires, nonce)
     }
 
-    /// Opens what [`Record::seal`] sealed, for the same entry, epoch and L2 generation (`place`).
+    /// Decrypts what [`Record::seal`] encrypted, for the same entry, epoch and L2 generation (`place`).
     ///
     /// # Errors
-    /// If it was altered or moved, or is sealed with an unknown key.
+    /// If it was altered, belongs to another entry or place, or is encrypted with a key that the key ring lacks.
     pub fn open(
         sealer: &Sealer,
         name: &EntryName,
@@ -202,7 +203,7 @@ fn context(name: &EntryName, (epoch, generation): (Epoch, u64), expires: Unix) -
     context.incarnation(epoch, generation).expires(expires)
 }
 
-/// Seals an L2 value with the subkey of `kind`, bound to its name, epoch, generation and expiry.
+/// Encrypts an L2 value with the encryption key for this `kind` of data, bound to its name, place and expiry.
 pub(crate) fn seal_as<T: Encode>(
     kind: Kind,
     value: &T,

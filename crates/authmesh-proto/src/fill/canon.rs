@@ -1,8 +1,7 @@
 //! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
 //!
 //! A *lease* here is the fill's single-flight lock in L2. An *epoch* is the ID of a channel's log, and changes when
-//! Redis loses writes. `lease_place` is the log's (epoch, generation) at the time when the lease was taken. The
-//! *generation* grows whenever the whole channel is invalidated. `on_hold`: the value's source is being written.
+//! Redis loses writes. A channel's *generation* grows whenever all of its cache entries are invalidated.
 
 use core::hash::{Hash, Hasher};
 
@@ -17,17 +16,17 @@ impl Fill {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config: _,
-            nonce,
+            nonce, // The random ID of the fill, and of its lease.
             state,
-            captured_epoch,
-            lease_place,
-            on_hold,
-            waited_for,
+            captured_epoch, // The epoch just before the L2 read.
+            lease_place,    // The (epoch, generation) in which the lease was taken.
+            on_hold,        // Whether a writer is changing the value's source.
+            waited_for,     // The IDs of the leases that the fill has waited for.
             actions,
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);
-        // The epoch from before the L2 read is only compared with the lease's epoch, so hash whether they are equal.
-        // `Leasing` has no lease yet, and hashes the epoch itself.
+        // `captured_epoch` is only compared with the lease's epoch, so it is enough to hash whether they are equal.
+        // The state `Leasing` still waits for its lease, so its arm below hashes `captured_epoch` itself.
         let lease = lease_place.map(|place| (place, *captured_epoch == Some(place.0)));
         lease.hash(hasher);
         match state {

@@ -1,7 +1,7 @@
-//! The wall clocks of the other nodes (*members*). Without Redis, a node checks its own clock against theirs before it
-//! treats a revocation as expired. Each gossip response lists the message *kinds* that its sender supports (`Speaks`).
-//! The sender appends its clock and its maximum token lifetime to that list, encoded as numbers that no kind uses,
-//! because older releases would reject a new field.
+//! The wall clocks of the other nodes (*members*). Before a node treats a revocation as expired, it checks its own
+//! clock against that of Redis or, if that is unknown, against the members' clocks. Each gossip response lists the
+//! message *kinds* that its sender supports (`Speaks`). The sender appends its clock and its maximum token lifetime to
+//! that list, encoded as numbers that no kind uses, because older releases would reject a new field.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,8 @@ use crate::announced;
 use crate::time::{Moment, Unix};
 
 impl Gossip {
-    /// What this node announces in each response. It adds its clock only if the list has the token lifetime.
+    /// What this node announces in each response: the configured list, and its clock (`wall`). Only a node that
+    /// simulates an older release has no token lifetime in its list, and such a release announces no clock either.
     pub(super) fn announcement(&self, wall: Unix) -> Speaks {
         let mut speaks = self.config.speaks.clone();
         if announced::lifetime_in(&speaks.kinds).is_some() {
@@ -22,8 +23,8 @@ impl Gossip {
 
     /// The list of kinds of each member that has announced one.
     pub fn announced_kinds(&self) -> impl Iterator<Item = &[u16]> {
-        let kinds = self.view.iter().map(|(_, member)| member.speaks.kinds.as_slice());
-        kinds.filter(|kinds| !kinds.is_empty())
+        let lists = self.view.iter().map(|(_, member)| member.speaks.kinds.as_slice());
+        lists.filter(|kinds| !kinds.is_empty())
     }
 
     /// The median of the members' wall clocks, so that one wrong clock cannot decide. The result is a lower bound,

@@ -1,6 +1,6 @@
 //! Handles the responses of other nodes (*members*). A response to a *poll* (a datagram) says what the member has
-//! applied: its *claim*. This node fetches what it lacks over a TCP stream (a *pull*). The claim then becomes
-//! *evidence*, which renews the lease: this node has everything that the member had when it was polled.
+//! applied: its *claim* (unrelated to JWT claims). This node fetches what it lacks over TCP (a *pull*). The claim then
+//! becomes *evidence*, which renews the lease: this node has everything that the member had when it was polled.
 //!
 //! - A *statement* carries one revocation (*mark*) or cache invalidation.
 //! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
@@ -26,9 +26,10 @@ use crate::time::{Moment, Now};
 /// this beyond the member's own count, this node's count is wrong.
 const MAX_COUNT_LAG: u64 = 16_384;
 
-/// What a member's answer proves once this node has applied everything that the member had applied.
+/// What a member's response proves once this node has applied everything that the member had applied.
 #[derive(Debug, Clone)]
 pub(super) struct Claim {
+    /// When this node sent the request.
     pub(super) sent_at: Moment,
     /// The version of the member's newest change, and how many statements it has made.
     pub(super) version: u64,
@@ -36,7 +37,7 @@ pub(super) struct Claim {
     /// How long ago the member last caught up with each other member, and with Redis.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
-    /// Whether the member has confirmed, since this node last registered in Redis, that this node is in its view.
+    /// Whether the member has reported, since this node last registered in Redis, that this node is in its view.
     pub(super) knows_me: bool,
     /// Whether the member is coherent and has joined the cluster, so that a full sync with it yields all revocations.
     pub(super) coherent: bool,
@@ -69,10 +70,10 @@ pub(super) enum PullStep {
 }
 
 impl Gossip {
-    /// `exchange` is the ID of the request. `answer` is `None` if no response came.
-    pub(super) fn on_response(&mut self, now: Now, exchange: u64, answer: Option<&[u8]>, marks: &Revocations) {
+    /// `exchange` is the ID of the request. `response` is `None` if the request failed.
+    pub(super) fn on_response(&mut self, now: Now, exchange: u64, response: Option<&[u8]>, marks: &Revocations) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
-            match answer.map(Response::decode) {
+            match response.map(Response::decode) {
                 Some(Ok(Response::Tell(tell))) => {
                     self.note_push_answered(exchange);
                     self.on_poll_response(now, from, sent_at, &to_confirm, tell, marks);
@@ -85,8 +86,8 @@ impl Gossip {
             if let Some(member) = self.view.get_mut(&from) {
                 member.tcp_request = None;
             }
-            match answer.map(Response::decode) {
-                Some(Ok(answer)) => self.on_pull_response(now, pending, answer, marks),
+            match response.map(Response::decode) {
+                Some(Ok(response)) => self.on_pull_response(now, pending, response, marks),
                 Some(Err(_)) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
                 None => {}
             }
@@ -95,14 +96,15 @@ impl Gossip {
 
     /// Records a member's state, and returns its claim. `None`: the response must be ignored.
     fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<Claim> {
-        if state.origin != from || self.is_outdated(state) {
+        if state.origin != from || self.leave_if_outdated(state) {
             return None;
         }
+        // `state.evidence` lists ages in the order of the member's view, so it is readable only with the same members.
         let ages = match self.view.has_same_members(&from, state.view) {
             true => self.view.decode_ages(&state.evidence),
             false => Vec::new(),
         };
-        // A member with the same view knows of every removal that this node knows of.
+        // `state.view` is a digest. If it equals this node's, the member is *aware* of every removed run.
         if state.view == self.view.digests().all {
             self.view.removed.note_aware(&from);
         }
@@ -128,8 +130,8 @@ impl Gossip {
     }
 
     /// Whether a member has applied more of this node's statements (`yours`) than this node remembers making, as after
-    /// a restore of its VM. Members would ignore its new statements as duplicates, so this makes it leave the cluster.
-    fn is_outdated(&mut self, state: &State) -> bool {
+    /// a restore of its VM. Members would ignore its new statements as duplicates, so the node must leave the cluster.
+    fn leave_if_outdated(&mut self, state: &State) -> bool {
         let is_outdated = state.yours > self.made_count;
         if is_outdated && !self.view.forgotten {
             self.actions.push_back(Action::Tell(Event::Outdated(state.origin)));
@@ -149,14 +151,14 @@ impl Gossip {
     ) {
         let all_applied = self.receive_all(now, Some(from), &tell.statements);
         // A response from a later run at the same address proves nothing about the polled run.
-        if tell.state.origin != from || self.is_outdated(&tell.state) {
+        if tell.state.origin != from || self.leave_if_outdated(&tell.state) {
             return;
         }
         // `tell.confirmed` has one bit for each statement of `to_confirm`.
         let requested = to_confirm.iter().enumerate();
         let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, name)| (from, *name)).collect();
-        // The member has every statement of this node, which confirms all that callers are waiting for.
+        // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
         if tell.state.yours >= self.made_count {
             confirmed = self.awaited.keys().map(|name| (from, *name)).collect();
         }
@@ -188,7 +190,7 @@ impl Gossip {
             self.start_pull(pending, &Request::View);
             return;
         }
-        // The member has missed a node's removal. Drop the copy of its view, so that the next poll checks that again.
+        // The member may have missed a removal. Forget its last fetched view, so that the next poll checks again.
         if self.view.removed.is_unaware(&from)
             && let Some(member) = self.view.get_mut(&from)
         {
@@ -218,7 +220,7 @@ impl Gossip {
             match change {
                 Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
                 Change::Marks { channel, bucket } => buckets.push((*channel, *bucket)),
-                // The member has invalidated the whole channel. `BumpChannel` does so for this node's L1.
+                // The member has invalidated all cache entries of the channel. `BumpChannel` does so in this L1.
                 Change::Void { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
                         && self.recent.note_invalidation(now.boot, channel, *id)
@@ -257,9 +259,9 @@ impl Gossip {
         self.start_pull(pending, &request);
     }
 
-    fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, answer: Response, marks: &Revocations) {
+    fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, response: Response, marks: &Revocations) {
         let from = pending.from;
-        match (core::mem::replace(&mut pending.step, PullStep::View), answer) {
+        match (core::mem::replace(&mut pending.step, PullStep::View), response) {
             (PullStep::View, Response::View { members, gone }) => {
                 let digests = ViewDigests::from_listing(members.iter().map(|peer| &peer.origin), &gone);
                 for origin in &gone {
@@ -335,8 +337,8 @@ impl Gossip {
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
                 }
-                // A *dirty* channel was invalidated as a whole, and Redis does not show that yet. `InvalidateChannel`
-                // invalidates it on every node.
+                // All cache entries of a *dirty* channel were invalidated, and Redis does not show that yet.
+                // `InvalidateChannel` invalidates them on every node.
                 for channel in dirty.into_iter().filter_map(ChannelId::new) {
                     if !self.dirty.contains(&channel) {
                         self.actions.push_back(Action::InvalidateChannel(channel));
@@ -351,8 +353,8 @@ impl Gossip {
                 self.view.has_stored_marks |= !new_marks.is_empty();
                 self.actions.push_back(Action::Merge(new_marks));
                 match next {
-                    Some((finished, after)) => {
-                        let remaining: Vec<_> = requested.into_iter().skip(finished as usize).collect();
+                    Some((complete_buckets, after)) => {
+                        let remaining: Vec<_> = requested.into_iter().skip(complete_buckets as usize).collect();
                         self.pull_buckets(pending, remaining, after);
                     }
                     None => self.finish_pull(now, pending, marks),
@@ -433,8 +435,8 @@ impl Gossip {
             (member.synced_version, member.synced) = (0, false);
             return;
         }
-        // This is recorded only after the pull. Until the member knew this node, the member's receipts did not wait
-        // for this node, which may therefore have lacked revocations from that time.
+        // Until the member knew this node, its receipts did not wait for this node, so this node may have missed
+        // revocations from that time. The pull has fetched them, which is why `knows_me` is set only now.
         member.knows_me |= claim.knows_me;
         member.synced_version = claim.version;
         member.synced |= is_full_sync;

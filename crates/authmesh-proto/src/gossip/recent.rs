@@ -1,11 +1,11 @@
-//! The changes that this node applied recently, numbered by *version*, and counters of all applied *statements*
+//! The changes that this node applied recently, numbered by *version*, and a record of all applied *statements*
 //! (revocations and invalidations). Each *origin* (run of a node) numbers its statements in each channel, and that
 //! number is the statement's *counter*. Origin, channel and counter together are its *name*. A statement is
 //! *positioned* once this node has read it from the log in Redis. A *member* is another node.
 //!
-//! The changes answer "what have you applied since version v?". The counters answer "have you applied this statement?".
+//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied.
 //! A change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Marks`), or the
-//! invalidation of a whole channel (`Change::Void`). `has_log` means that the cluster has Redis.
+//! *invalidation of a channel*, that is, of all cache entries whose keys hash to it (`Change::Void`).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ use crate::time::Moment;
 
 /// How many counters after a gap are kept, per origin and channel.
 const MAX_AHEAD: usize = 1024;
-/// No origin runs long enough to reach this counter.
+/// No origin runs long enough to reach this counter, so a member that reports a higher one is faulty.
 const MAX_COUNTER: u64 = 1 << 48;
 /// How many invalidations of whole channels are remembered, in order to ignore repeats.
 const MAX_INVALIDATION_IDS: usize = 8192;
@@ -76,7 +76,7 @@ pub(super) struct OriginCounters {
 pub(super) enum OfferOutcome {
     New,
     Duplicate,
-    /// Too many earlier statements of the origin are missing, or too many origins are known.
+    /// Too many statements of the origin have arrived after a gap, or `origin_cap` origins are already known.
     Rejected,
 }
 
@@ -84,9 +84,10 @@ pub(super) enum OfferOutcome {
 pub(super) struct RecentStatements {
     /// How long changes and statements are kept.
     pub(super) retention: Duration,
-    /// The limit on changes and, separately, on statements.
+    /// The maximum number of changes and, separately, of statements.
     pub(super) cap: usize,
     pub(super) origin_cap: usize,
+    /// Whether Redis is configured.
     pub(super) has_log: bool,
     pub(super) changes: VecDeque<(Moment, Change)>,
     /// The version of the first entry of `changes`.
@@ -140,7 +141,7 @@ impl RecentStatements {
         set.is_some_and(|set| set.contains(name.counter))
     }
 
-    /// Counts a statement as applied, and keeps it for other members. `positioned`: the log has it.
+    /// Counts a statement as applied, and keeps it so that other members can fetch it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
         let name = statement.name;
         // A *restated* statement only writes a known revocation back to Redis. It has no counter of its own.
@@ -189,8 +190,8 @@ impl RecentStatements {
         true
     }
 
-    /// The changes after a version, each with its own version, without those that a later change repeats. `None`: some
-    /// are no longer kept, or the version does not exist.
+    /// The changes after a version, each with its own version, and only the newest one of each bucket. `None`: some
+    /// changes are no longer kept, or the version does not exist.
     pub(super) fn since(&self, version: u64) -> Option<impl Iterator<Item = (u64, Change)> + '_> {
         if version.saturating_add(1) < self.first || version > self.version() {
             return None;
@@ -199,11 +200,11 @@ impl RecentStatements {
         let changes = self.changes.iter().enumerate().skip(skip);
         Some(changes.filter_map(|(index, (_, change))| {
             let version = self.first + index as u64;
-            let is_last = match change {
+            let is_newest = match change {
                 Change::Marks { channel, bucket } => self.buckets.get(&(*channel, *bucket)) == Some(&version),
                 _ => true,
             };
-            is_last.then_some((version, *change))
+            is_newest.then_some((version, *change))
         }))
     }
 
@@ -230,8 +231,8 @@ impl RecentStatements {
         self.origins.iter().map(to_wire).collect()
     }
 
-    /// Adopts another member's counters, including those of statements that this node has not received. Returns the
-    /// channels of those statements, which the caller must invalidate.
+    /// Adopts another member's counters, including those of statements that this node has not received. Those may have
+    /// been invalidations, so the caller must invalidate the channels that this returns.
     pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[Counted]) -> BTreeSet<ChannelId> {
         let mut stale_channels = BTreeSet::new();
         for counted in counters {
@@ -270,7 +271,7 @@ impl RecentStatements {
         stale_channels
     }
 
-    /// Clears the list of changes because it is incomplete. Members that request changes must then do a full sync.
+    /// Clears the list of changes because it is incomplete. Members must then compare their whole state instead.
     pub(super) fn discard_changes(&mut self) {
         // Skips one version, so that even a member that had the newest version notices that changes are missing.
         self.first = self.version() + 2;
@@ -285,12 +286,12 @@ impl RecentStatements {
         self.discard_changes();
     }
 
-    /// The first missing statement of each gap that was noticed by `at`, and when it was noticed.
-    pub(super) fn gaps(&self, at: Moment) -> Vec<(StatementName, Moment)> {
+    /// The first missing statement of each gap that was noticed at or before `cutoff`, and when it was noticed.
+    pub(super) fn gaps(&self, cutoff: Moment) -> Vec<(StatementName, Moment)> {
         let mut gaps = Vec::new();
         for (origin, entry) in &self.origins {
             for (channel, set) in &entry.sets {
-                if let Some(since) = set.gap_since.filter(|since| *since <= at) {
+                if let Some(since) = set.gap_since.filter(|since| *since <= cutoff) {
                     let name = StatementName {
                         origin: *origin,
                         channel: *channel,
@@ -318,7 +319,7 @@ impl RecentStatements {
         }
     }
 
-    /// Drops changes and statements that are too old or too many. Returns the dropped statements that the log lacks.
+    /// Drops changes and statements that are too old or too many. Returns the dropped unpositioned statements.
     pub(super) fn trim(&mut self, now: Moment, is_member: impl Fn(&Origin) -> bool) -> Vec<Statement> {
         while let Some((at, change)) = self.changes.front()
             && (now.since(*at) > self.retention || self.changes.len() > self.cap)
@@ -348,7 +349,7 @@ impl RecentStatements {
         self.store.remove_older(Moment::from_nanos(oldest), !self.has_log);
         let mut unpositioned = Vec::new();
         while self.store.len() > self.cap {
-            // Statements without a position are kept regardless of their age, so the store can still be too large.
+            // Unpositioned statements are kept regardless of their age, so the store can still be too large.
             let Some((statement, positioned)) = self.store.pop_first() else {
                 break;
             };
@@ -357,9 +358,9 @@ impl RecentStatements {
             }
             self.discard_changes();
         }
-        // Frees unused memory.
         self.store.reclaim();
         self.changes.shrink_to(2 * self.changes.len());
+        // Counters outlive their statements, so that a late copy of a statement is still recognized as a duplicate.
         let counter_retention = self.retention.saturating_mul(6);
         let store = &self.store;
         self.origins.retain(|origin, entry| {

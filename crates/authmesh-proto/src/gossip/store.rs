@@ -18,6 +18,7 @@ pub(super) struct StatementStore {
     /// Each queue is sorted by counter.
     queues: BTreeMap<(Origin, ChannelId), VecDeque<StatementSpan>>,
     bytes: Vec<u8>,
+    /// How much of `bytes` belongs to removed statements.
     unused_bytes: usize,
     count: usize,
 }
@@ -109,8 +110,8 @@ impl StatementStore {
     }
 
     pub(super) fn remove_origin(&mut self, origin: &Origin) {
-        self.queues.retain(|(owner, _), queue| {
-            let is_removed = owner == origin;
+        self.queues.retain(|(queue_origin, _), queue| {
+            let is_removed = queue_origin == origin;
             if is_removed {
                 self.count -= queue.len();
                 self.unused_bytes += queue.iter().map(|span| span.length as usize).sum::<usize>();

@@ -6,11 +6,11 @@ use core::time::Duration;
 /// Settings of the state machine that refreshes a JWKS ([`KeyMachine`](super::KeyMachine)). One per issuer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyPolicy {
-    /// How long a JWKS is used before a refresh, if the issuer sends no `Cache-Control: max-age`. Default: 10 min.
+    /// The *soft lifetime* (time until a refresh) of a JWKS that has no `Cache-Control: max-age`. Default: 10 min.
     pub soft_lifetime: Duration,
-    /// The shortest *soft lifetime* (time until a refresh) that an issuer can set with `max-age`. Default: 30 s.
+    /// The shortest soft lifetime that an issuer can set with `max-age`. Default: 30 s.
     pub lifetime_floor: Duration,
-    /// The longest soft lifetime that an issuer can ask for. It limits how long a key stays in use after the issuer has
+    /// The longest soft lifetime that an issuer can set. It limits how long a key stays in use after the issuer has
     /// removed it. Default: 1 h.
     pub lifetime_ceiling: Duration,
     /// A refresh begins at a random time within this last part of the soft lifetime, in percent. With 0, a refresh
@@ -22,15 +22,15 @@ pub struct KeyPolicy {
     /// node of the cluster fetches the JWKS from the issuer within the next `confirm_within`. Default: 1 min.
     pub confirm_within: Duration,
     /// The shortest time between the end of one fetch and the start of the next one in the cluster. It also applies to
-    /// unknown kids and requested refreshes. Default: 1 s.
+    /// fetches for unknown key IDs (kids), and to manual refreshes. Default: 1 s.
     pub min_interval: Duration,
-    /// The size of a node's token bucket for fetches that unknown key IDs (kids) cause. Failed attempts count too.
+    /// The burst size of a node's rate limit on fetches that unknown kids cause. Failed attempts count too.
     /// The cluster as a whole has a separate limit. Default: 10.
     pub unknown_kid_burst: u32,
-    /// How often that bucket gains one more fetch. Default: 10 s.
+    /// How often that rate limit allows one more fetch. Default: 10 s.
     pub unknown_kid_period: Duration,
     /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced. Forged
-    /// tokens cannot use up this part. Scheduled refreshes do not count against this limit. Default: 2.
+    /// tokens cannot use up this part. Scheduled refreshes are exempt from the rate limit. Default: 2.
     pub reserve: u32,
     /// The TTL of the negative cache, which remembers kids that a freshly fetched JWKS lacks. Default: 30 s.
     pub absent_lifetime: Duration,
@@ -38,19 +38,19 @@ pub struct KeyPolicy {
     pub absent_cap: usize,
     /// How many times one refresh asks the issuer before it fails. Default: 3.
     pub attempts: u32,
-    /// How long all attempts of one refresh may take together. Callers do not wait longer either. Default: 10 s.
+    /// How long all attempts of one refresh may take together. No request waits longer for a JWKS. Default: 10 s.
     pub deadline: Duration,
-    /// The mean wait after a first failure. It doubles after each further one, with full jitter, both between the
-    /// attempts of one refresh and between refreshes. Default: 500 ms.
+    /// About the mean wait after a first failure (not a minimum). It doubles after each further failure, with full
+    /// jitter, both between the attempts of one refresh and between refreshes. Default: 500 ms.
     pub backoff_floor: Duration,
-    /// The longest such wait. A longer `Retry-After` is cut to it. Default: 30 s.
+    /// The longest wait after a failure. A longer `Retry-After` is cut to it. Default: 30 s.
     pub backoff_ceiling: Duration,
     /// After this many failed refreshes in a row, the circuit breaker opens. Each refresh then makes a single attempt,
-    /// and callers fail immediately between refreshes. One success closes the circuit. Default: 5.
+    /// and requests that need a fetch fail at once between refreshes. One success closes it. Default: 5.
     pub open_after: u32,
-    /// Whether to reject a key that has the `kid` of another key that the node remembers. If false, the new key
-    /// replaces the old one. Both cases are reported as audit events. A node that has just started remembers no other
-    /// keys. Default: false.
+    /// Whether to reject a fetched key that reuses the `kid` of a different key in the node's current JWKS. If
+    /// false, the new key replaces the old one. Both cases are reported as audit events. A node that has just started
+    /// has no JWKS to compare with. Default: false.
     pub refuse_changed_keys: bool,
 }
 

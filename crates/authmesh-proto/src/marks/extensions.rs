@@ -1,6 +1,6 @@
-//! Interns the extensions of revocations. An [`Extension`] is the extra data of a revocation by a claim, or with a
-//! second condition: it says where the claims are in a token, and what kind the condition has. Few distinct extensions
-//! exist, and many revocations share each one.
+//! Interns the extensions of revocations. Two forms of revocation need extra data, an [`Extension`]: one that matches a
+//! JWT claim, and one with a condition such as "only tokens of this client". The extension has the issuer and JSON
+//! pointer of each claim ([`ClaimPlace`]), and what the condition tests. Many revocations share each extension.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -46,6 +46,7 @@ impl Extensions {
         self.slab.get(index).map(|entry| &entry.extension)
     }
 
+    /// Decrements a reference count. `None`, for a revocation without an extension, does nothing.
     pub(super) fn release(&mut self, index: Option<u32>) {
         let Some(index) = index else { return };
         let Some(entry) = self.slab.get_mut(index) else { return };
@@ -64,6 +65,7 @@ impl Extensions {
     /// The extensions that refer to claims of an issuer, which is given by its keyed hash.
     pub(super) fn for_issuer(&self, issuer: ScopeId) -> impl Iterator<Item = &Extension> {
         // Extensions sort by the issuer of their claims, so start at the lowest possible extension of this issuer.
+        // The check for an empty map only avoids an allocation.
         let first = (!self.is_empty()).then(|| Extension {
             claims: vec![ClaimPlace {
                 issuer,

@@ -1,12 +1,13 @@
 //! The in-memory revocation table. A [`Mark`] is one revocation, and its *scope* is what it revokes, such as a user, a
 //! session or a cache tag. JWKS announcements are stored as marks too, and so are
-//! [lifetime guarantees](crate::lifetimes): a node's promises of how long revocations live.
+//! [lifetime guarantees](crate::lifetimes): a node's promises of how long revocations are kept.
 //!
 //! Two revocations of the same scope merge by taking the later of their times, so any transport, any order and any
 //! number of copies give the same table. A token is revoked if **any** revocation in its scopes matches it. A
 //! revocation is never evicted. It is removed an hour after the wall clock and the monotonic clock agree that all
 //! tokens it covers have expired. To compare two tables cheaply, each channel's revocations are grouped into *buckets*
-//! by expiry hour, and each bucket has a digest. A place in a channel's log is a [`Position`] and an [`Epoch`]: the
+//! by expiry hour. A bucket's digest is the XOR of the digests of its revocations (*elements*), and a channel's *root*
+//! digest is the XOR over its buckets. A place in a channel's log is a [`Position`] and an [`Epoch`]. The epoch is the
 //! log's ID, which changes when Redis loses writes.
 //!
 //! A revocation covers the tokens that were issued up to its `not_before`. Its [`MarkKey`] is its scope and an optional
@@ -109,10 +110,9 @@ pub struct Revocations {
     revision: u64,
     /// Number of lifetime guarantees in the table. They do not count as revocations, nor towards the cap.
     guarantee_count: usize,
-    /// Indexed by lifetime in hours, up to 168: when the newest token revocation with that lifetime was made (Unix
-    /// time).
+    /// For each lifetime in hours (the index), the Unix time of the newest token revocation with that lifetime.
     newest_by_lifetime: Vec<u32>,
-    /// The latest expiry of a revocation with an *extension*: a part that needs wire version 2, such as a claim.
+    /// The latest expiry of a revocation with an *extension*: extra data, such as a claim's JSON pointer.
     extended_until: Unix,
 }
 
@@ -123,7 +123,7 @@ struct ChannelSummary {
 }
 
 impl ChannelSummary {
-    /// Adds a revocation's digest to its bucket's digest, or removes it again.
+    /// XORs a revocation's digest into its bucket's digest, which adds or removes it.
     fn toggle(&mut self, expires: Unix, element: Digest) {
         let digest = &mut self.digests[bucket_of(expires)];
         *digest = digest.toggled(element);
@@ -219,8 +219,8 @@ impl Revocations {
         self.cap
     }
 
-    /// Checks that a new revocation fits. Call it before the revocation gets its sequence number: other nodes would
-    /// take a number that is never sent for a lost message.
+    /// Checks that a new revocation fits. Call it before the revocation gets its sequence number. If a number is
+    /// skipped, other nodes assume that they have lost a message.
     ///
     /// # Errors
     /// [`Full`] at the cap.
@@ -299,8 +299,9 @@ impl Revocations {
             let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
             *newest = saturate(starts_at.min(now.wall.saturating_add(MAX_CLOCK_AHEAD))).max(*newest);
         }
-        // Uses the wall clock of the revoking node or of this node, whichever keeps the revocation longer. A clock that
-        // is days ahead must not shorten its life. An expired revocation from a snapshot is kept only for `GRACE`.
+        // Counts the lifetime from now or from when the revocation was made (`note.at`), whichever is earlier. So if
+        // this node's clock is days ahead, it does not shorten the lifetime. An expired revocation from a snapshot is
+        // kept only for `GRACE`.
         let is_stale = from_snapshot && mark.expires <= now.wall;
         let from = if is_stale { now.wall } else { now.wall.min(mark.note.at) };
         let lifetime = Duration::from_secs(mark.expires.saturating_sub(from));
@@ -396,8 +397,8 @@ impl Revocations {
         })
     }
 
-    /// When the last revocation that needs wire version 2 is removed; `None` if there is none. Nodes of older releases
-    /// cannot load such revocations.
+    /// When the last revocation with an extension (wire version 2) is removed; `None` if there is none. Nodes of older
+    /// releases cannot load such revocations.
     #[must_use]
     pub fn extended_until(&self) -> Option<Unix> {
         let until = self.extended_until.saturating_add(GRACE.as_secs());
@@ -413,7 +414,7 @@ impl Revocations {
         pointers.into_iter().collect()
     }
 
-    /// Whether this node knows of an invalidation of the tag.
+    /// Whether this node knows of an invalidation of the cache tag.
     #[must_use]
     pub fn tag_is_stated(&self, tag: ScopeId) -> bool {
         self.channel(tag).tags.contains_key(&tag)
@@ -431,19 +432,20 @@ impl Revocations {
 
     /// Whether an L2 value with this tag is newer than every invalidation of the tag that this node knows.
     /// `fill_position` is how far the node that loaded the value had read the log of the tag's channel before it read
-    /// the source. This node must have read as far ([`Follower::knows`](crate::follower::Follower::knows)).
+    /// the source. This node must have read that log at least as far
+    /// ([`Follower::knows`](crate::follower::Follower::knows)).
     #[must_use]
     pub fn tag_allows(&self, tag: ScopeId, fill_position: Option<(Epoch, Position)>) -> bool {
         match (self.channel(tag).tags.get(&tag), fill_position) {
             (None, Some(_)) => true,
-            (Some(TagInvalidation::At(epoch, position)), Some((fill_epoch, filled_at))) => {
-                *epoch == fill_epoch && position.id <= filled_at.id
+            (Some(TagInvalidation::At(epoch, position)), Some((fill_epoch, read_up_to))) => {
+                *epoch == fill_epoch && position.id <= read_up_to.id
             }
             (Some(TagInvalidation::Unpositioned), _) | (_, None) => false,
         }
     }
 
-    /// The root digest of a channel's revocations: the XOR of the digests of its buckets.
+    /// The root digest of a channel's revocations.
     #[must_use]
     pub fn root(&self, channel: ChannelId) -> Digest {
         self.digests(channel).into_iter().fold(Digest::EMPTY, Digest::toggled)
@@ -596,16 +598,16 @@ impl Revocations {
 
     /// [`Revocations::collect`] for one channel, for callers that must not hold the lock for long.
     ///
-    /// It also removes every revocation whose `expires` is below `past_before`, because the monotonic clock
-    /// underestimates the age of a revocation that was loaded late. `past_before` is a wall-clock time that a second
-    /// clock, such as that of Redis, confirms to be at least [`GRACE`] ago. Pass 0 if there is no such time.
-    pub fn collect_channel(&mut self, channel: ChannelId, now: Now, past_before: Unix, namer: &Namer) -> usize {
+    /// It also removes every revocation whose `expires` is below `cutoff`, because the monotonic clock underestimates
+    /// the age of a revocation that was loaded late. `cutoff` is a wall-clock time that a second clock, such as that of
+    /// Redis, confirms to be at least [`GRACE`] ago. Pass 0 if there is no such time.
+    pub fn collect_channel(&mut self, channel: ChannelId, now: Now, cutoff: Unix, namer: &Namer) -> usize {
         let old_len = self.table.len();
         let (summary, guarantee_count) = (&mut self.channels[channel.index()], &mut self.guarantee_count);
         self.table.remove_if(channel, |key, mark| {
             let is_past_grace =
                 now.boot >= mark.keep_until() && now.wall >= mark.expires().saturating_add(GRACE.as_secs());
-            let is_expired = is_past_grace || mark.expires() < past_before;
+            let is_expired = is_past_grace || mark.expires() < cutoff;
             if is_expired {
                 let digest = compute_digest(namer, key, mark.kind, mark.not_before(), mark.expires());
                 summary.toggle(mark.expires(), digest);
@@ -625,7 +627,8 @@ impl Revocations {
     }
 }
 
-/// The maximum of each field, so merging is commutative, associative and idempotent.
+/// Merges two revocations with the same key, which therefore have the same kind and extension. It takes the maximum of
+/// each time, so merging is commutative, associative and idempotent.
 fn merge(a: &MarkValue, b: &MarkValue) -> MarkValue {
     let is_b_newer = (b.not_before, &b.note) > (a.not_before, &a.note);
     let newer = if is_b_newer { b } else { a };
@@ -639,7 +642,7 @@ fn merge(a: &MarkValue, b: &MarkValue) -> MarkValue {
     }
 }
 
-/// The digest of one revocation, as the root of a channel and the commit script use it.
+/// The digest of one revocation, which is XORed into its channel's root digest, both here and in Redis.
 #[must_use]
 pub fn element_digest(namer: &Namer, mark: &Mark) -> Digest {
     compute_digest(namer, &mark.key, mark.kind, mark.not_before, mark.expires)
@@ -650,11 +653,11 @@ fn value_digest(namer: &Namer, key: &MarkKey, value: &MarkValue) -> Digest {
 }
 
 fn compute_digest(namer: &Namer, key: &MarkKey, kind: ScopeKind, not_before: Unix, expires: Unix) -> Digest {
-    let (number, condition) = key.condition.parts();
+    let (condition_variant, condition_scope) = key.condition.parts();
     namer.digest(&[
         key.scope.as_bytes(),
-        &[number],
-        &condition,
+        &[condition_variant],
+        &condition_scope,
         &[kind as u8],
         &not_before.to_be_bytes(),
         &expires.to_be_bytes(),

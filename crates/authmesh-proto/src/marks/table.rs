@@ -1,10 +1,12 @@
 //! Compact storage for revocations ([`Mark`]): 48 bytes each. A lookup that finds nothing reads one or two cache lines.
 //!
 //! A revocation's *key* is its *scope* (a keyed hash of what it revokes) and an optional *condition*, such as "except
-//! this session". Its *note* says who made it, why and when. The scope's first bits select a channel, and one of the
-//! channel's 64 subdivisions (*stripes*). Eight stripes form a sorted block. Scopes are evenly distributed, so
-//! interpolation search finds one in its block. A four-byte prefix of each scope is stored separately, so that a search
-//! reads little else. With 512 blocks, insertions stay cheap, and a burst does not fragment the heap.
+//! this session". Its *note* says who made it (`by`), why and when. An *element* is a stored revocation.
+//!
+//! The scope's first bits select its *slot*: a channel, and one of the channel's 64 subdivisions (*stripes*). Eight
+//! stripes form a sorted block. Scopes are evenly distributed, so interpolation search finds one in its block. A
+//! four-byte prefix of each scope is stored separately, so that a search reads little else. With 512 blocks, insertions
+//! stay cheap, and a burst does not fragment the heap.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -29,17 +31,17 @@ pub(super) struct PackedMark {
     scope: ScopeId,
     /// Tokens issued up to this Unix time are revoked.
     not_before: u32,
-    /// 0: no condition; otherwise the index of the condition, plus one.
+    /// 0: no condition; otherwise the index in [`MarkStore::conditions`], plus one.
     condition: u32,
     /// When all covered tokens have expired, in hours since the Unix epoch.
     expiry_hour: u32,
     /// When the revocation may be removed, in seconds of the monotonic clock, rounded up.
     keep_until: u32,
-    /// In seconds since the Unix epoch.
+    /// The time in the note, in seconds since the Unix epoch.
     made_at: u32,
     note_index: u32,
     pub(super) kind: ScopeKind,
-    /// The index of its [`Extension`] (the token claims that it matches) plus one, or 0 for none. Little-endian.
+    /// The index of its [`Extension`] (which JWT claims it refers to) plus one, or 0 for none. Little-endian.
     extension: [u8; 3],
 }
 
@@ -59,7 +61,7 @@ pub(super) struct MarkValue {
     pub(super) extension: Option<Arc<Extension>>,
 }
 
-/// The location of an *element*: a stored revocation. Any change to the store invalidates the location.
+/// The location of an element. Any change to the store invalidates it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StoreIndex {
     block: usize,
@@ -115,7 +117,7 @@ impl MarkStore {
         self.seek(key).ok()
     }
 
-    /// The index of an element, or the index at which it would be inserted.
+    /// The location of an element, or `Err` with the location at which it would be inserted.
     pub(super) fn seek(&self, key: &MarkKey) -> Result<StoreIndex, StoreIndex> {
         let index = block_index(key.scope);
         let block = &self.blocks[index];
@@ -166,7 +168,7 @@ impl MarkStore {
         at.and_then(|at| self.conditions.get(at)).copied().unwrap_or_default()
     }
 
-    /// Inserts a new revocation at the index that [`MarkStore::seek`] returned.
+    /// Inserts a new revocation at the location that [`MarkStore::seek`] returned.
     pub(super) fn insert(&mut self, location: StoreIndex, key: &MarkKey, value: &MarkValue) {
         let condition = match key.condition {
             Condition::None => 0,
@@ -305,7 +307,6 @@ impl PackedMark {
     }
 }
 
-/// A scope's *slot* is its channel and stripe.
 const fn block_index(scope: ScopeId) -> usize {
     scope.slot().index() / STRIPES_PER_BLOCK
 }
@@ -319,7 +320,7 @@ fn extension_index([low, middle, high]: [u8; 3]) -> Option<u32> {
     u32::from_le_bytes([low, middle, high, 0]).checked_sub(1)
 }
 
-/// Caps a number at `u32::MAX`. A time after the year 2106 therefore revokes forever.
+/// Caps a number at `u32::MAX`. As a `not_before`, that is the year 2106, which in practice revokes all tokens.
 pub(super) fn saturate(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
@@ -330,7 +331,7 @@ fn sort_prefix(scope: ScopeId) -> u32 {
     let [a, b, c, d, e, f, ..] = scope.0;
     let stripe = u64::from(scope.slot().stripe) % STRIPES_PER_BLOCK as u64;
     let remaining_bits = u64::from(a & 3) << 34 | u64::from(b & 3) << 32 | u64::from(u32::from_be_bytes([c, d, e, f]));
-    // The stripe and the 36 remaining bits are too long together, so the lowest bits are dropped.
+    // The stripe's bits and the 36 remaining bits exceed 32 bits, so the lowest bits are dropped.
     ((stripe << 36 | remaining_bits) >> (4 + STRIPES_PER_BLOCK.ilog2())) as u32
 }
 
@@ -427,8 +428,8 @@ impl NoteInterner {
             return self.last_acquired;
         }
         // The length distinguishes ("ab", "c") from ("a", "bc").
-        let key = alloc::format!("{}:{by}{why}", by.len());
-        if let Some(at) = self.indexes.get(&*key)
+        let map_key = alloc::format!("{}:{by}{why}", by.len());
+        if let Some(at) = self.indexes.get(&*map_key)
             && let Some(note) = self.texts.get_mut(*at)
         {
             note.ref_count += 1;
@@ -439,7 +440,7 @@ impl NoteInterner {
             by_len: saturate(by.len() as u64),
             ref_count: 1,
         });
-        self.indexes.insert(key.into(), at);
+        self.indexes.insert(map_key.into(), at);
         at
     }
 

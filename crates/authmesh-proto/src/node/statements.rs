@@ -2,7 +2,9 @@
 //! statement's *name* is its ID, and its *origin* is the run (process) of the node that made it. A `Mark` is a
 //! revocation, and a `Drop` invalidates a cache key. *Notices* are direct messages between nodes through Redis.
 //! A *member* is another node, and its *registration* is its record in Redis. A statement's *kind* is its message type.
-//! To *settle* a statement is to update its progress.
+//!
+//! A member *confirms* (acknowledges) a statement when it has applied it. To *settle* a statement is to update its
+//! `Progress`, where `committed` means more than "written to Redis": every coherent node has it within one lease.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -20,7 +22,7 @@ use crate::notice::{MAX_APPLIED, Notice};
 use crate::statement::{Body, FIRST_KINDS, Statement};
 use crate::time::{Moment, Now};
 
-/// Redis needs about 25 µs per notice, so at this rate the notices of all members take a tenth of its time.
+/// The mean time between two notices in the whole cluster. Redis needs about 25 µs for each, a tenth of this time.
 const INTERVAL_PER_NOTICE: Duration = Duration::from_micros(250);
 
 /// Why statements were rejected. None of them was applied.
@@ -41,14 +43,14 @@ pub(super) struct Receipt {
     pub(super) progress: Progress,
     has_waiting_caller: bool,
     revokes_tokens: bool,
-    /// The statement is in the log, so it no longer counts as `waiting`.
-    logged: bool,
-    /// The progress when it was last checked for changes to report.
+    /// Unlike `progress.logged`, this is also set for an in-memory log that other nodes cannot read.
+    is_in_log: bool,
+    /// `progress` at the last settling, so that only changes are reported.
     last_reported: Progress,
     /// The members that have confirmed it through Redis.
     pub(super) applied_by: BTreeSet<Origin>,
     /// The members that have to confirm it. `None`: not known yet, or not needed.
-    pub(super) expected: Option<Arc<[Origin]>>,
+    pub(super) confirmers: Option<Arc<[Origin]>>,
 }
 
 #[derive(Debug, Clone)]
@@ -56,8 +58,7 @@ pub(super) struct Statements {
     /// For each channel, the counter of this node's newest statement.
     counters: [u64; CHANNELS],
     receipts: BTreeMap<StatementName, Receipt>,
-    /// How many statements are not in the log yet.
-    waiting: usize,
+    unlogged_count: usize,
     /// Statements that are in the log, but do not count as committed until this node is *vouched*: registered in Redis,
     /// and known to every member.
     unvouched: BTreeSet<StatementName>,
@@ -70,7 +71,7 @@ impl Statements {
         Self {
             counters: [0; CHANNELS],
             receipts: BTreeMap::new(),
-            waiting: 0,
+            unlogged_count: 0,
             unvouched: BTreeSet::new(),
             deadlines: VecDeque::new(),
         }
@@ -109,7 +110,7 @@ impl Statements {
 
 impl<S: Rules> NodeMachine<S> {
     /// Submits statements, all or none. They are in force on this node when this returns, and will be committed. Their
-    /// progress is reported until they are done, or until [`Input::Unawaited`](super::Input::Unawaited).
+    /// progress is reported until they are done, or the caller [stops waiting](super::Input::Unawaited).
     ///
     /// # Errors
     /// [`Rejected`]. Nothing has changed.
@@ -142,14 +143,14 @@ impl<S: Rules> NodeMachine<S> {
         let name = self.statements.allocate_name(self.origin, body.slot().channel);
         let statement = Statement { name, body };
         if let Some(target) = Voids::of(&statement.body) {
-            // L2 reads of the invalidated key or tag are misses until the statement is in the log.
+            // `target` is the cache key or tag to invalidate. Its L2 reads miss until the statement has a log position.
             self.unpositioned.add(target);
         }
         // A hook that runs before the statement takes effect.
         shared.applies(&statement, StatementSource::Here);
-        let (log_position, is_restated) = (None, false);
-        let _ = shared::apply(now, &statement.body, log_position, is_restated, shared);
-        self.statements.waiting += 1;
+        let (log_position, is_repeat) = (None, false);
+        let _ = shared::apply(now, &statement.body, log_position, is_repeat, shared);
+        self.statements.unlogged_count += 1;
         let receipt = Receipt {
             has_waiting_caller: true,
             revokes_tokens: matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens()),
@@ -174,10 +175,11 @@ impl<S: Rules> NodeMachine<S> {
         match FIRST_KINDS.contains(&kind) {
             true => !registration.denies_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.denies_kind(kind)),
             false => {
-                let all_support = !self.config.shares_log || registration.all_know_kind(now, kind);
+                // `shares_log`: Redis is configured.
+                let all_registered_support = !self.config.shares_log || registration.all_know_kind(now, kind);
                 // A member without gossip announces its kinds only in its registration.
                 let mut unaware_members = gossip.into_iter().flat_map(|gossip| gossip.unaware_of(kind));
-                all_support && unaware_members.all(|origin| registration.knows_kind(origin, kind))
+                all_registered_support && unaware_members.all(|origin| registration.knows_kind(origin, kind))
             }
         }
     }
@@ -191,13 +193,13 @@ impl<S: Rules> NodeMachine<S> {
             0 | 1 => self.config.outbox,
             _ => self.config.outbox / 2,
         };
-        self.statements.waiting + count <= capacity
+        self.statements.unlogged_count + count <= capacity
     }
 
     /// How many statements of this node the log does not have yet.
     #[must_use]
     pub const fn waiting(&self) -> usize {
-        self.statements.waiting
+        self.statements.unlogged_count
     }
 
     /// How many uncommitted statements of this node have a waiting caller.
@@ -219,14 +221,14 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Records that this node has read a committed statement in the log. `replicas` Redis replicas have confirmed it.
+    /// Records that this node has read a statement in the log after writing it. `replicas` Redis replicas have it.
     pub(super) fn on_logged(&mut self, now: Now, name: StatementName, replicas: u32) {
         let log_reaches_all_nodes = self.log_covers_all();
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
-            // A statement of another node, which this one has committed. `Ended` says that it needs no more commits.
+            // A statement of another node, which this one wrote to the log. `Ended` says that it needs no more commits.
             return self.actions.push_back(Action::Ended(name));
         };
-        self.statements.waiting -= usize::from(!core::mem::replace(&mut receipt.logged, true));
+        self.statements.unlogged_count -= usize::from(!core::mem::replace(&mut receipt.is_in_log, true));
         if log_reaches_all_nodes {
             receipt.progress.logged = Some(replicas);
         }
@@ -246,9 +248,9 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Decides whether a statement is committed, and reports its progress.
     ///
-    /// A log entry is enough only if no member can consider this node gone. Otherwise this node may have written to a
-    /// log that no other node follows. Without a log entry, every known member must confirm the statement, because
-    /// Redis could otherwise keep a member coherent that lacks it.
+    /// A log entry is enough only while this node is vouched. If not, the members may have removed this node, and it
+    /// may have written to a log that no other node follows. Without a log entry, every known member must confirm the
+    /// statement, because a member that lacks it could stay coherent by reading Redis.
     fn settle(&mut self, now: Now, name: StatementName) {
         let is_vouched = self.is_vouched(now);
         let Some(receipt) = self.statements.receipts.get_mut(&name) else {
@@ -262,7 +264,7 @@ impl<S: Rules> NodeMachine<S> {
             progress,
             has_waiting_caller,
             revokes_tokens,
-            logged,
+            is_in_log,
             ..
         } = *receipt;
         if has_waiting_caller && has_changed {
@@ -277,7 +279,7 @@ impl<S: Rules> NodeMachine<S> {
         };
         // Its caller may still ask for the confirmations.
         let is_needed = has_waiting_caller && (revokes_tokens || self.gossip.is_some());
-        if logged && !is_needed {
+        if is_in_log && !is_needed {
             self.remove_receipt(name, progress.committed);
         } else if progress.committed && !was_committed && revokes_tokens && has_waiting_caller && !progress.whole {
             self.await_members(now, name);
@@ -308,12 +310,12 @@ impl<S: Rules> NodeMachine<S> {
             return;
         };
         receipt.has_waiting_caller = false;
-        let Receipt { progress, logged, .. } = *receipt;
+        let (is_in_log, is_committed) = (receipt.is_in_log, receipt.progress.committed);
         if self.gossip.is_some() {
             self.work.push_back(Work::Gossip(gossip::Input::Unawait(name)));
         }
-        if logged {
-            self.remove_receipt(name, progress.committed);
+        if is_in_log {
+            self.remove_receipt(name, is_committed);
         }
     }
 
@@ -321,7 +323,7 @@ impl<S: Rules> NodeMachine<S> {
         self.gossip.as_ref().is_none_or(|gossip| gossip.vouched(now.boot))
     }
 
-    /// Whether this node was removed from the cluster, so that members may consider it gone.
+    /// Whether this node has left the cluster or was removed from it.
     pub(super) fn is_forgotten(&self) -> bool {
         self.gossip.as_ref().is_some_and(Gossip::forgotten)
     }
@@ -349,7 +351,7 @@ impl<S: Rules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
     pub(super) fn queue_confirmation(&mut self, name: &StatementName) {
         let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&name.origin));
-        // Counter 0 marks the repetition of an earlier revocation, which no caller waits for.
+        // Counter 0 means that an earlier revocation was written to Redis again. No caller waits for that.
         if self.config.shares_log && name.origin != self.origin && name.counter > 0 && !by_gossip {
             let applied = self.notices.queued.entry(name.origin).or_default();
             applied.push((name.channel.number(), name.counter));
@@ -411,7 +413,7 @@ impl<S: Rules> NodeMachine<S> {
     pub(super) fn set_confirmers(&mut self, now: Now, names: &[StatementName], members: Arc<[Origin]>) {
         for name in names {
             if let Some(receipt) = self.statements.get_mut(name) {
-                receipt.expected = Some(Arc::clone(&members));
+                receipt.confirmers = Some(Arc::clone(&members));
                 self.settle_confirmations(now, *name);
             }
         }
@@ -424,7 +426,7 @@ impl<S: Rules> NodeMachine<S> {
         let is_missing =
             |origin: &Origin| !receipt.applied_by.contains(origin) && !self.registration.has_left(now, origin);
         let is_everywhere = receipt
-            .expected
+            .confirmers
             .as_ref()
             .is_some_and(|members| !members.iter().any(is_missing));
         self.on_confirmed(now, name, is_everywhere);
@@ -437,15 +439,16 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Which members have applied a revocation of this node that a caller waits for. While any node may be coherent
-    /// without it, the list of missing members is never empty: if those nodes are unknown, it contains this node.
+    /// Which members have applied a revocation of this node that a caller waits for. An empty `missing` list means
+    /// that every coherent node has it. If that is not certain yet, but no member is known to lack it, this node lists
+    /// itself as a placeholder.
     #[must_use]
     pub fn confirmations(&self, name: &StatementName) -> Option<Confirmations> {
         let receipt = self.statements.get(name)?;
         let mut confirmations = match self.gossip.as_ref().filter(|_| self.has_gossip_members()) {
             Some(gossip) => gossip.confirmations(name)?,
             None => {
-                let confirmers = match &receipt.expected {
+                let confirmers = match &receipt.confirmers {
                     Some(members) => members.to_vec(),
                     None => self.registration.members().collect(),
                 };

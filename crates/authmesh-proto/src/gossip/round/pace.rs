@@ -3,7 +3,7 @@
 //!
 //! Evidence from polls renews a lease only when Redis does not. So while Redis proofs arrive on time and the membership
 //! is stable, a node is *calm*: it polls one member with each proof. Otherwise it polls at *full speed*, several
-//! members in every *round* (200 ms by default). The pace never affects safety: fewer polls only yield less evidence.
+//! members in every *round* (`period`, 200 ms by default). Fewer polls only yield less evidence, which is always safe.
 
 use core::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::gossip::Gossip;
 use crate::time::Moment;
 
 /// A feature flag that a member adds to the list of protocol versions that it supports (`speaks`). It says that the
-/// member polls for missing evidence itself when it loses Redis. A member of an older release lacks the flag, and
-/// relies on evidence that the others relay, so they must keep polling at full speed.
+/// member polls for missing evidence itself when Redis becomes unreachable. A member of an older release lacks the
+/// flag, and needs other nodes to relay evidence to it. While there is such a member, all nodes poll at full speed.
 pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
 /// With fewer rounds per lease, a node is never calm: after a missed proof, it could not collect evidence in time.
 const MIN_ROUNDS_PER_LEASE: u32 = 10;
@@ -49,15 +49,15 @@ impl Gossip {
         self.pace = Pace::FullSpeed { until, was_calm };
     }
 
-    /// When the next Redis proof counts as missed: after 1.2 s by default, since a proof is due every second.
+    /// When the next Redis proof counts as missed: by default 1.2 s after the last one, as one is due every second.
     pub(in crate::gossip) fn proof_deadline(&self) -> Moment {
         let max_age = self.config.lease / 5 * 2;
         self.view.own_proof.map_or(Moment::ORIGIN, |at| at.plus(max_age))
     }
 
     /// Whether Redis renews this node's lease, and carries its invalidations to the members. This needs a recent proof,
-    /// a registration in Redis that all members know (`vouched`), that this node was not removed from the cluster
-    /// (`forgotten`), and that Redis has all of its invalidations of whole channels (none is `dirty`).
+    /// and a membership record in Redis that all members know (`vouched`). The node must not have been removed from the
+    /// cluster (`forgotten`), and no invalidation of all cache entries of a channel may still wait for Redis (`dirty`).
     pub(in crate::gossip) fn relies_on_redis(&self, now: Moment) -> bool {
         now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.dirty.is_empty()
     }
@@ -82,14 +82,14 @@ impl Gossip {
         }
     }
 
-    /// Whether every member has a current release, no reachable member is *unsettled*, and the sequence numbers of
-    /// received messages have no *gaps*. An unsettled member has never responded, may not know this node, or may not
-    /// know that another member was removed.
+    /// Whether every member has [`FETCHES_EVIDENCE`], no reachable member is *unsettled*, and the sequence numbers of
+    /// received revocations and invalidations have no *gaps*. An unsettled member has never responded, may not know
+    /// this node, or may not know that another member was removed.
     fn may_be_calm(&self, now: Moment) -> bool {
-        let needs_polls = self.view.iter().any(|(origin, member)| {
+        let needs_polls = self.view.iter().any(|(id, member)| {
             let versions = &member.speaks.versions;
-            let is_older = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);
-            is_older || member.is_up && self.is_unsettled(origin, member)
+            let is_older_release = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);
+            is_older_release || member.is_up && self.is_unsettled(id, member)
         });
         let has_enough_rounds = self.config.lease / MIN_ROUNDS_PER_LEASE >= self.config.period;
         has_enough_rounds && !needs_polls && self.recent.gaps(now).is_empty()

@@ -2,9 +2,9 @@
 //! *name* is its ID, and an `Origin` is the ID of a member.
 //!
 //! A *push* is a direct request (a *poll*) that carries statements, which the member confirms in its response. It costs
-//! two datagrams for each member. A broadcast costs about sixteen, because every member relays it, but it also gets
-//! around lost datagrams and broken links. So while Redis works, the node (then called *calm*) pushes first, and
-//! broadcasts only if a member does not respond.
+//! two datagrams per member. A SWIM broadcast costs about sixteen per member, because every member relays it, but it
+//! also gets around lost datagrams and broken links. A node is *calm* while Redis works and the membership is stable.
+//! A calm node pushes first, and broadcasts only if a member does not respond.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -16,10 +16,10 @@ use crate::gossip::{Action, Gossip};
 use crate::ident::{Origin, StatementName};
 use crate::time::Moment;
 
-/// How long a broadcast waits for the responses to a push. It waits longer if the log has the statements by then.
+/// How long a broadcast waits for the responses to a push. It waits longer if Redis has the statements by then.
 const BROADCAST_DELAY: Duration = Duration::from_millis(50);
-/// The setting `push_to` is how many members always get a push. More get one only while the pushes of a poll period
-/// stay within this multiple of `push_to`, which is 1,024 datagrams by default.
+/// The setting `push_to` is how many members always get a push. In a larger cluster, all members get one until the
+/// budget is spent: `push_to` times this factor (1,024 pushes by default) in each *round* of polls (`config.period`).
 const PUSH_BUDGET_FACTOR: usize = 64;
 
 /// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
@@ -62,7 +62,7 @@ impl Gossip {
         let mut unanswered = BTreeSet::new();
         for origin in targets {
             let exchange = self.poll_member(now, origin, &names);
-            // Do not wait for a member that is down, because a broadcast would not reach it either.
+            // Wait only for members that SWIM reaches (`hears`), because a broadcast reaches no others either.
             unanswered.extend(exchange.filter(|_| self.hears(&origin)));
         }
         if defers && !unanswered.is_empty() {
@@ -77,7 +77,7 @@ impl Gossip {
         self.next_round = self.next_round.min(now.plus(self.config.period));
     }
 
-    /// Whether `count` members may get a push now.
+    /// Takes `count` pushes from the budget. `false`: the budget is exceeded, so not all members may get a push.
     fn spend_push_budget(&mut self, now: Moment, count: usize) -> bool {
         let (budget, push_to) = (&mut self.push_budget, self.config.push_to);
         if count <= push_to {
