@@ -4,15 +4,15 @@
 //! generate no random numbers and use no unordered maps: time and random numbers are arguments. A whole cluster can
 //! therefore run inside a unit test, and the same seed gives the same trace.
 //!
-//! The crate is `no_std` + `alloc`. Every lint run proves it by linking `probe/` without the standard library.
+//! The crate is `no_std` + `alloc`. The lint task checks that by linking the test crate `probe/` without `std`.
 //!
 //! | module | responsibility |
 //! | --- | --- |
-//! | [`ident`] | the IDs of channels, logs, log entries, nodes, cache entries and revoked values |
-//! | [`crypto`] | the key ring, authenticated encryption (sealing), and keyed hashes of names |
+//! | [`ident`] | the IDs of channels, logs, log entries, nodes, cache entries and revocation targets |
+//! | [`crypto`] | the key ring, authenticated encryption (sealing), and keyed hashes of cache keys and claims |
 //! | [`wire`] | how values are encoded: bincode with limits |
 //! | [`statement`] | the messages that carry revocations and cache invalidations |
-//! | [`log`] | the entries of a channel's revocation log, and its state after each entry |
+//! | [`log`] | the entries of a channel's revocation log, and the log's state after each entry |
 //! | [`marks`] | the in-memory revocation table |
 //! | [`lifetimes`] | how long revocations live |
 //! | [`freshness`] | whether a cached entry may still be served |
@@ -21,13 +21,13 @@
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
 //! | [`gossip`] | whether this node has applied everything that the other nodes (*members*) have |
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
-//! | [`member`] | what a node says about itself when it registers |
-//! | [`announced`] | the clock and the limits that a node announces to the other nodes |
+//! | [`member`] | a node's record in the list of members in Redis |
+//! | [`announced`] | the time and the settings that a node announces to the other nodes |
 //! | [`notice`] | messages between members through Redis |
 //! | [`observe`] | how the background consistency check compares the members of a cluster |
 //! | [`outage`] | whether a node that has loaded no revocations may serve requests |
 //! | [`record`] | the format of values in the L2 cache |
-//! | [`hot`] | which hot entries a new node loads first |
+//! | [`hot`] | which frequently used cache entries a new node preloads |
 //! | [`snapshot`] | how a node keeps its revocations on disk |
 //! | [`keys`] | when an issuer's JWKS is fetched, and how long it is trusted |
 #![no_std]

@@ -1,8 +1,9 @@
 //! Decides whether a node that has never loaded the revocations is in an outage, and so may serve without them.
 //!
 //! A Redis that rejects the node (password, version, key ring) or is still loading does respond, so it is not an
-//! outage. Only *silence*, the time during which calls get no response, counts as an outage. Time during which the node
-//! was suspended does not count. Silence is no outage either if there is evidence that revocations exist.
+//! outage. Only *silence* counts: time during which calls to Redis get no response and no other node (*member*) is
+//! heard. Time during which the process was suspended does not count. If there is evidence that revocations exist, the
+//! node never starts to serve without them, however long the silence lasts.
 
 use core::time::Duration;
 
@@ -49,13 +50,13 @@ impl Outage {
     /// Records the end of a call. `is_answered`: Redis, or a member that may have the revocations, responded, even if
     /// with an error. Returns whether the node may now serve without the revocations.
     pub fn asked(&mut self, now: Moment, is_answered: bool) -> bool {
-        let step = now.since(self.last_call_at).min(MAX_SILENCE_PER_CALL);
+        let elapsed = now.since(self.last_call_at).min(MAX_SILENCE_PER_CALL);
         self.last_call_at = self.last_call_at.max(now);
-        // After a change, the time since the last call counts as silence, but not as time with responses.
+        // A new streak of silence starts at the previous call. A new streak of responses starts now.
         self.streak = match self.was_last_call_answered == is_answered {
-            true => self.streak.saturating_add(step),
+            true => self.streak.saturating_add(elapsed),
             false if is_answered => Duration::ZERO,
-            false => step,
+            false => elapsed,
         };
         self.was_last_call_answered = is_answered;
         self.is_cut_off = match self.is_cut_off {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! "authmesh marks" (14) | version (1) | snapshot ID (16) | parts
-//! part: length (4) | envelope of the kind `Snapshot`
+//! part: length (4) | envelope
 //! ```
 //!
 //! Sizes are in bytes. An *envelope* is an encrypted and authenticated value: *sealing* creates it, and *opening*
@@ -53,7 +53,7 @@ pub enum SnapshotError {
     Truncated,
     /// More bytes follow the last part.
     TrailingBytes,
-    /// A part does not open: it was altered or moved, or belongs to another cluster or key.
+    /// A part does not open: it was altered or reordered, or was sealed for another cluster or with an unknown key.
     Sealed(OpenError),
     /// A part opens, but is malformed.
     Wire(WireError),
@@ -99,7 +99,7 @@ pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
 
 impl Part {
     /// Returns the part as the file stores it: its length, then its envelope. `number` is the part's index in the
-    /// snapshot. The envelope has wire version 2 if version 1 cannot express one of the revocations.
+    /// snapshot. The part is encoded in wire version 1 (`VERSION`), unless one of its revocations needs version 2.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self.marks.iter().map(Mark::version).max().unwrap_or(VERSION);
@@ -123,6 +123,7 @@ impl Part {
     pub fn open(sealer: &Sealer, id: &SnapshotId, number: u64, envelope: &[u8]) -> Result<Self, SnapshotError> {
         let opened = sealer.open(Kind::Snapshot, &context(id, number), envelope);
         let plaintext = opened.map_err(SnapshotError::Sealed)?;
+        // The envelope's first byte is the wire version of its content, which may be newer than the file's version.
         let part = match envelope.first() {
             Some(&VERSION) => wire::decode(&plaintext),
             _ => wire::decode::<(bool, Vec<Version2<Mark>>)>(&plaintext).map(|(last, marks)| Self {
@@ -131,7 +132,7 @@ impl Part {
             }),
         };
         let part = part.map_err(SnapshotError::Wire)?;
-        // A valid revocation expires at a full hour.
+        // Expiry times (Unix seconds) are always rounded up to a full hour, so any other value is malformed.
         if part.marks.iter().all(|mark| mark.expires.is_multiple_of(3600)) {
             Ok(part)
         } else {
@@ -140,7 +141,7 @@ impl Part {
     }
 }
 
-/// The associated data of a part. Parts do not expire, so the expiry field carries the part number.
+/// The AEAD associated data of a part. Parts do not expire, so its expiry field is reused for the part number.
 fn context(id: &SnapshotId, number: u64) -> Context {
     Context::new().name(id).expires(number)
 }

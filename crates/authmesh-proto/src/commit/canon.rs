@@ -2,8 +2,9 @@
 //! alike get the same (*canonical*) hash. Times are hashed relative to `now`. `age` returns `None` for a time that
 //! is too old to matter.
 //!
-//! Each commit writes one *statement*: a revocation or an invalidation. A statement is `foreign` if another node made
-//! it, `passed` once this node has read it in the log, and `announced` if it reached the log but not the table or L2.
+//! Each commit writes one *statement*: a revocation or an invalidation. It is `foreign` if another node made it,
+//! and `is_stored` once it has taken effect in Redis. `unpassed` has the committed statements that this node has not
+//! read back from the log. `completed` has the recently finished invalidations, and `evicted` notes its overflows.
 
 use core::hash::{Hash, Hasher};
 
@@ -33,9 +34,9 @@ impl Commits {
             let PendingCommit {
                 statement: _,
                 replicas,
-                passed,
+                is_seen_in_log,
                 is_stored,
-                announced,
+                had_log_only_attempt,
                 foreign,
                 needs_search,
                 deferrals,
@@ -43,10 +44,10 @@ impl Commits {
                 in_flight,
                 failed_attempts,
             } = commit;
-            (name, replicas, passed, is_stored, announced).hash(hasher);
+            (name, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
             (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
-            // Only the commit of another node's statement is deferred, while that node (its origin) is active.
+            // Only foreign statements are deferred: they are left to their maker (`origin`) while it is committing.
             if *foreign {
                 (deferrals, age(now, last_seen.get(&name.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
             }

@@ -1,7 +1,8 @@
 //! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
 //! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
-//! log of its *channel* (shard). The *follower* applies the logs, and its *watermark* is the last applied entry. It
-//! *adopts* a new *epoch* (a new ID of a log) after Redis has lost writes. A *tag* names a group of cache entries.
+//! log of its channel, known once this node has read it there. The *follower* applies the logs, and its *watermark* is
+//! the last applied entry. After Redis has lost writes, a log gets a new ID (*epoch*), which the follower *adopts*.
+//! An invalidation targets one cache key or one *tag*, which names a group of cache entries.
 //!
 //! A commit appends the statement to the log and applies its *effect*: it updates the revocation table in Redis, or
 //! deletes the L2 entry. A statement's `name` is its ID, and a *foreign* or *held* statement is another node's.
@@ -18,8 +19,8 @@
 //! | the commit failed, but the follower has passed the statement | done: only the response was lost |
 //! | the commit failed | commit again after a wait |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
-//! | another node's statement, whose origin is committing others | leave it to the origin, for 10 s at most |
-//! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: members tell a new node all their recent statements |
+//! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
+//! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
 //! | a key or tag invalidation is done, and soon afterwards the follower adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
 //!
 //! Completed token revocations need not be remembered: a node that adopts a new epoch commits every revocation that the
@@ -59,15 +60,15 @@ pub struct CommitConfig {
     /// How long a completed key or tag invalidation is remembered, in case Redis turns out to have lost it. Longer than
     /// Redis takes to depose a primary. Default: 60 s.
     pub remember: Duration,
-    /// How many completed invalidations are remembered. If evicted ones may have been lost, their whole channel is
-    /// invalidated. Default: 4,096.
+    /// How many completed invalidations are remembered. If evicted ones may have been lost, all cached entries of
+    /// their channel are invalidated. Default: 4,096.
     pub remembered: usize,
-    /// How many statements of other nodes are committed at once. Default: 64.
+    /// How many commits of statements of other nodes may be in flight. Default: 64.
     pub held_at_once: usize,
     /// How far back the log is searched for statements of other nodes. Default: 20 min, twice as long as gossip keeps a
-    /// statement: the member that sent it may itself have received it when it joined.
+    /// statement: the sender may have received it only when it joined, and then kept it for as long again.
     pub past: Duration,
-    /// How long such a search may take. Default: 2 s.
+    /// How long a search of the log may take. Default: 2 s.
     pub search: Duration,
 }
 
@@ -116,7 +117,7 @@ pub enum Input {
         /// node started less than [`CommitConfig::past`] ago.
         behind: bool,
     },
-    /// Stop committing this statement of another node. This node has dropped it, and invalidates the channel instead.
+    /// Stop committing this statement of another node. This node invalidates the channel's cached entries instead.
     Forgotten(StatementName),
     /// An attempt to commit a statement ended.
     Answered(StatementName, Attempt),
@@ -136,7 +137,7 @@ pub enum Input {
 /// Actions of [`Commits`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Commit it; respond with [`Input::Answered`].
+    /// Commit a statement; respond with [`Input::Answered`].
     Commit {
         /// What to commit.
         statement: Statement,
@@ -148,15 +149,15 @@ pub enum Action {
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
     Unpositioned(Voids),
-    /// More statements of this channel may be lost than are remembered: invalidate the channel.
+    /// More statements of this channel may be lost than are remembered: invalidate all of its cached entries.
     InvalidateChannel(ChannelId),
     /// An invalidation of this entry or tag now has its position, which tells whether an L2 value is older.
     Positioned(Voids),
-    /// The statement is done, with the number of replicas that confirmed that they hold it.
+    /// The statement is done, with the number of Redis replicas that confirmed the write.
     Done(StatementName, u32),
 }
 
-/// The statements that are not done.
+/// The state machine that commits statements, and tracks each one until it is done.
 #[derive(Debug, Clone)]
 pub struct Commits {
     config: CommitConfig,
@@ -181,14 +182,13 @@ pub struct Commits {
 #[derive(Debug, Clone)]
 struct PendingCommit {
     statement: Statement,
-    /// Replicas that confirmed; `None` until a commit succeeded.
+    /// How many Redis replicas confirmed the write. `None` until a commit has succeeded; 0 if its response is missing.
     replicas: Option<u32>,
-    /// The follower has read the statement in the log.
-    passed: bool,
+    is_seen_in_log: bool,
     /// The follower has read the statement in a log entry whose commit also updated the table or L2.
     is_stored: bool,
-    /// An attempt ended with [`Attempt::Announced`].
-    announced: bool,
+    /// An attempt reached the log, but not the table or L2 ([`Attempt::Announced`]).
+    had_log_only_attempt: bool,
     /// Another node made the statement.
     foreign: bool,
     /// The statement may predate this node's start, and the log has not been searched for it yet.
@@ -206,9 +206,9 @@ impl PendingCommit {
         Self {
             statement,
             replicas: None,
-            passed: false,
+            is_seen_in_log: false,
             is_stored: false,
-            announced: false,
+            had_log_only_attempt: false,
             foreign,
             needs_search: false,
             deferrals: 0,
@@ -306,7 +306,7 @@ impl Commits {
         should_defer
     }
 
-    fn note_active(&mut self, now: Moment, origin: Origin) {
+    fn record_origin_activity(&mut self, now: Moment, origin: Origin) {
         if self.last_seen.insert(origin, now).is_none() {
             self.last_seen.retain(|_, at| now.since(*at) < ACTIVE_WINDOW);
         }
@@ -321,8 +321,7 @@ impl Commits {
         }
     }
 
-    /// One read of a log serves all pending statements of its channel. A statement that is not found in time is
-    /// committed.
+    /// Starts one search per channel for all statements that need one. Those not found in time are committed.
     fn search(&mut self, now: Moment) {
         let deadline = now.plus(self.config.search);
         let mut names = BTreeSet::new();
@@ -355,7 +354,7 @@ impl Commits {
     /// the position at which the search continues, unless it has ended.
     ///
     /// Entries after the watermark are ignored. So are entries from before the newest epoch, because the new epoch has
-    /// invalidated the whole channel. The caller must treat the watermark as the position of each statement, because
+    /// invalidated the channel's cache. The caller must treat the watermark as the position of each statement, because
     /// the statement may have been committed again between the entry that was found and the watermark.
     #[must_use]
     pub fn found(&self, entries: Vec<OpenedEntry>, watermark: &Head) -> (Vec<(Statement, bool)>, Option<Position>) {
@@ -368,7 +367,7 @@ impl Commits {
             },
             ..last
         });
-        // `incarnation` is the epoch.
+        // `entry.head` has the entry's position and its epoch (`incarnation`).
         let in_range = entries
             .into_iter()
             .filter(|entry| entry.head.incarnation == watermark.incarnation && entry.head.position.id <= end);
@@ -388,8 +387,8 @@ impl Commits {
             Input::Held {
                 statement,
                 wait,
-                behind,
-            } => self.add_foreign(now, statement, wait, behind),
+                behind: needs_search,
+            } => self.add_foreign(now, statement, wait, needs_search),
             Input::Forgotten(name) => self.forget_foreign(name),
             Input::Answered(name, attempt) => self.on_answer(now, name, attempt),
             Input::Passed { name, whole: is_stored } => self.on_passed(now, name, is_stored),
@@ -420,7 +419,7 @@ impl Commits {
     fn forget_foreign(&mut self, name: StatementName) {
         if let Some(commit) = self.pending.get(&name).filter(|commit| commit.foreign) {
             // The statement will never get a position here, so stop blocking L2 reads for its entry or tag.
-            if !commit.passed {
+            if !commit.is_seen_in_log {
                 let target = Voids::of(&commit.statement.body);
                 self.actions.extend(target.map(Action::Positioned));
             }
@@ -444,7 +443,7 @@ impl Commits {
             }
             self.actions.push_back(Action::Commit {
                 statement: commit.statement.clone(),
-                announced: commit.announced,
+                announced: commit.had_log_only_attempt,
             });
         }
     }
@@ -483,7 +482,7 @@ impl Commits {
                 self.finish_if_done(now, name);
             }
             Attempt::Announced | Attempt::Failed => {
-                commit.announced |= attempt == Attempt::Announced;
+                commit.had_log_only_attempt |= attempt == Attempt::Announced;
                 let backoff = self
                     .config
                     .backoff_floor
@@ -500,15 +499,15 @@ impl Commits {
     }
 
     fn on_passed(&mut self, now: Moment, name: StatementName, is_stored: bool) {
-        self.note_active(now, name.origin);
+        self.record_origin_activity(now, name.origin);
         let Some(commit) = self.pending.get_mut(&name) else {
             return;
         };
-        if !commit.passed {
+        if !commit.is_seen_in_log {
             let target = Voids::of(&commit.statement.body);
             self.actions.extend(target.map(Action::Positioned));
         }
-        commit.passed = true;
+        commit.is_seen_in_log = true;
         commit.is_stored |= is_stored;
         let awaits_attempt = commit.due.is_some() || (!commit.in_flight && commit.replicas.is_none());
         if commit.is_stored && awaits_attempt {
@@ -523,7 +522,7 @@ impl Commits {
         for name in self.unpassed.remove(&channel).unwrap_or_default() {
             if let Some(commit) = self.pending.get_mut(&name) {
                 commit.replicas = None;
-                commit.announced = false;
+                commit.had_log_only_attempt = false;
             }
             self.attempt(name);
         }
@@ -634,7 +633,7 @@ impl Unpositioned {
         *self.0.entry(target).or_insert(0) += 1;
     }
 
-    /// Records that one of these statements has its position.
+    /// Records that one of the statements that invalidate `target` now has its position.
     pub fn positioned(&mut self, target: &Voids) {
         if let Some(count) = self.0.get_mut(target) {
             *count -= 1;

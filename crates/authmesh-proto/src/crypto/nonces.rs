@@ -1,11 +1,11 @@
 //! Stateless DPoP server nonces that every node of the cluster recognizes (RFC 9449 section 9).
 //!
 //! ```text
-//! key ID (8) | period (8, big-endian) | HMAC-SHA256 over the cluster and the fields before it, first 16 bytes
+//! key ID (8 bytes) | period (8 bytes, big-endian) | HMAC-SHA256 of cluster name, key ID and period (first 16 bytes)
 //! ```
 //!
-//! Nonces are made with the first encryption (*sealing*) key of the key ring, and accepted under any of those keys. So
-//! a key rotation invalidates no nonce.
+//! The key ring has a list of encryption (*sealing*) keys. Nonces are made with the first, and accepted under any of
+//! them, so a key rotation invalidates no nonce. A *period* is the number of the time window in which a nonce was made.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -20,7 +20,7 @@ use super::ring::{KeyRing, SealKeyId, new_mac};
 /// Length of a nonce, in bytes.
 pub const SERVER_NONCE_BYTES: usize = 32;
 
-const TAG_OFFSET: usize = 16;
+const MAC_OFFSET: usize = 16;
 
 /// Makes and recognises the nonces of one cluster.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ pub struct ServerNonces {
 }
 
 impl ServerNonces {
-    /// The nonces of the cluster `cluster`.
+    /// Derives the MAC keys from `ring`. `cluster` is the name of the cluster.
     #[must_use]
     pub fn new(ring: &KeyRing, cluster: &str) -> Self {
         let keys = ring.sealing().iter().map(|(id, secret)| {
@@ -45,18 +45,17 @@ impl ServerNonces {
         Self { keys: keys.collect() }
     }
 
-    /// The nonce for `period`, a number that identifies a time window. All nodes with the same first key make the same
-    /// one.
+    /// The nonce for `period`. All nodes with the same first key make the same nonce.
     #[must_use]
     pub fn make(&self, period: u64) -> [u8; SERVER_NONCE_BYTES] {
         // The ring is never empty: `KeyRing::new` rejects that.
         let (id, mac) = &self.keys[0];
         let mut nonce = [0; SERVER_NONCE_BYTES];
         nonce[..8].copy_from_slice(&id.0);
-        nonce[8..TAG_OFFSET].copy_from_slice(&period.to_be_bytes());
+        nonce[8..MAC_OFFSET].copy_from_slice(&period.to_be_bytes());
         let mut mac = mac.clone();
-        mac.update(&nonce[..TAG_OFFSET]);
-        nonce[TAG_OFFSET..].copy_from_slice(&mac.finalize().into_bytes()[..SERVER_NONCE_BYTES - TAG_OFFSET]);
+        mac.update(&nonce[..MAC_OFFSET]);
+        nonce[MAC_OFFSET..].copy_from_slice(&mac.finalize().into_bytes()[..SERVER_NONCE_BYTES - MAC_OFFSET]);
         nonce
     }
 
@@ -67,10 +66,10 @@ impl ServerNonces {
         let nonce: &[u8; SERVER_NONCE_BYTES] = nonce.try_into().ok()?;
         let (_, mac) = self.keys.iter().find(|(id, _)| id.0 == nonce[..8])?;
         let mut mac = mac.clone();
-        mac.update(&nonce[..TAG_OFFSET]);
-        mac.verify_truncated_left(&nonce[TAG_OFFSET..]).ok()?;
+        mac.update(&nonce[..MAC_OFFSET]);
+        mac.verify_truncated_left(&nonce[MAC_OFFSET..]).ok()?;
         let mut period = [0; 8];
-        period.copy_from_slice(&nonce[8..TAG_OFFSET]);
+        period.copy_from_slice(&nonce[8..MAC_OFFSET]);
         Some(u64::from_be_bytes(period))
     }
 }

@@ -11,7 +11,7 @@ use crate::ident::{ChannelId, Epoch, Position};
 use crate::log::Head;
 use crate::time::Moment;
 
-/// Remembered positions distinguish a duplicate from a gap, and this log from one that a failover discarded.
+/// Recent log positions are kept to tell a duplicate from a gap, and this log from one that a failover discarded.
 const MAX_RECENT_POSITIONS: usize = 1024;
 
 /// Past epochs are remembered to detect a rollback: a log that shows one again has lost the start of a later epoch.
@@ -28,7 +28,7 @@ pub(super) struct ChannelState {
     pub(super) phase: Phase,
     /// The instant before the newest read that proved the watermark current.
     pub(super) proven_at: Option<Moment>,
-    /// The table was read at least once, even if there was no log.
+    /// The revocation table was read at least once, even if there was no log.
     pub(super) table_read: bool,
     /// Whether the log existed at the last read. `None`: not read yet.
     pub(super) has_log: Option<bool>,
@@ -41,7 +41,7 @@ pub(super) struct ChannelState {
     /// A cached value is outdated, but no invalidation will be logged for it. This node starts a new epoch, which
     /// invalidates all cached values of the channel. Until then, the channel's L2 values may not be used.
     pub(super) dirty: bool,
-    /// The channel was dirty when this node last requested a new epoch.
+    /// The channel was dirty when this node last requested a new epoch, and the node does not follow that epoch yet.
     pub(super) dirty_before_new_epoch: bool,
     /// Number of recommits in flight. A recommit writes the revocations that the table in Redis lacks.
     pub(super) recommits: u32,
@@ -73,9 +73,9 @@ pub(super) enum LoadPurpose {
         /// The watermark is gone from the log: the epoch was started because entries were lost.
         has_loss: bool,
     },
-    /// The log was trimmed past the watermark, or a commit has to be repeated.
+    /// The log was trimmed past the watermark, or the table may still lack revocations (`reload_at`).
     Reload,
-    /// The log lost writes, or the channel is dirty.
+    /// This node is about to start an epoch, because the log lost writes (`has_loss`) or the channel is dirty.
     BeforeNewEpoch {
         /// The epoch that needs a successor; `None`: there was no log.
         epoch: Option<Epoch>,
@@ -84,8 +84,8 @@ pub(super) enum LoadPurpose {
 }
 
 impl LoadPurpose {
-    /// The action that invalidates the channel's cached entries. `BumpChannel` invalidates all of them, and `Lost` all
-    /// except the introspection responses.
+    /// The action that invalidates the channel's cached entries. `BumpChannel` invalidates all of them. `Lost` spares
+    /// introspection responses, which stay usable until they expire, except on sensitive routes.
     pub(super) const fn invalidation(self, id: ChannelId) -> Action {
         match self {
             Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => Action::Lost(id),
@@ -128,6 +128,7 @@ impl ChannelState {
         }
     }
 
+    /// The earliest time at which this node may start another epoch. `Moment::ORIGIN` is the clock's zero: at once.
     pub(super) fn next_epoch_start(&self, config: &FollowerConfig) -> Moment {
         self.last_epoch_start
             .map_or(Moment::ORIGIN, |at| at.plus(config.mint_period))
@@ -148,7 +149,7 @@ impl ChannelState {
         self.find_recent(position).is_some()
     }
 
-    /// Stream IDs only grow along a log, so the positions are sorted.
+    /// The index in `recent`. It is sorted, because a position's `id` is a Redis stream ID, and those only grow.
     fn find_recent(&self, position: &Position) -> Option<usize> {
         let index = self.recent.partition_point(|(entry, _)| entry.id < position.id);
         self.recent
@@ -157,7 +158,7 @@ impl ChannelState {
             .then_some(index)
     }
 
-    /// Whether an entry directly follows the watermark.
+    /// Whether the entry that `head` describes directly follows the watermark.
     pub(super) fn is_next(&self, head: &Head) -> bool {
         self.watermark.is_some_and(|watermark| {
             watermark.incarnation == head.incarnation && head.previous == Some(watermark.position)
@@ -204,7 +205,6 @@ impl ChannelState {
         self.watermark.is_some_and(|watermark| watermark.incarnation == epoch)
     }
 
-    /// Whether the channel follows this epoch, or did so earlier.
     pub(super) fn has_followed(&self, epoch: Epoch) -> bool {
         self.follows(epoch) || self.past_epochs.contains(&epoch)
     }

@@ -1,7 +1,7 @@
-//! Decides which nodes may bootstrap (found) a cluster that has no Redis. Without the log in Redis, nothing else shows
-//! whether a cluster already exists. A node has *joined* once every member of its view (the nodes that it knows)
-//! also knows it. In names, *marks* are revocations. A node `awaits_cluster` while it lacks revocations that are known
-//! to exist, and `has_stored_marks` if it has loaded some from its snapshot.
+//! Decides which nodes may bootstrap (*found*) a cluster for which no Redis is configured. In such a cluster, only
+//! gossip shows whether it already exists. A node's *view* is its list of the other nodes (*members*). It has *joined*,
+//! and so belongs to a cluster, once all of them know it. A node `awaits_cluster` while it lacks revocations that are
+//! known to exist, and `has_stored_marks` if it has loaded revocations (*marks*) from its snapshot.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -19,15 +19,15 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(10);
 /// node that has met at most half of the seeds may have missed it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seeds {
-    /// Whether every seed could be resolved.
+    /// Whether DNS resolved the host name of every seed.
     pub resolved: bool,
     /// For each address, the ID of the node that last responded there, possibly this node; `None`: no node responded.
     pub addresses: Vec<Option<Origin>>,
 }
 
 impl Gossip {
-    /// Records that the node has applied revocations from its snapshot. The list of recent changes, which members poll,
-    /// lacks them, so every member must compare its whole table with this node's.
+    /// Records that the node has applied revocations from its snapshot. They are not in the list of recent changes that
+    /// members poll. Discarding that list makes every member compare its whole revocation table with this node's.
     pub(crate) fn restored(&mut self) {
         self.view.has_stored_marks = true;
         self.recent.discard_changes();
@@ -38,8 +38,8 @@ impl Gossip {
         self.view.awaits_cluster = should_wait;
     }
 
-    /// Whether, without Redis, a reachable member has not confirmed that it knows this node. A member withholds
-    /// that confirmation on purpose if it knows that revocations are missing, in order to block the bootstrap.
+    /// Whether a reachable member has not confirmed that it knows this node. Always `false` if Redis is configured
+    /// (`has_log`). A member that knows that revocations are missing withholds the confirmation to block the bootstrap.
     pub(crate) fn has_unaware_member(&self) -> bool {
         let mut members = self.view.iter();
         !self.config.has_log && members.any(|(_, member)| member.is_up && !member.knows_me)
@@ -48,27 +48,27 @@ impl Gossip {
 
 impl View {
     /// Whether this node keeps others from bootstrapping: it knows that revocations exist, but has none from its
-    /// snapshot, and no member belongs to a cluster. These nodes would form a coherent cluster with an empty table.
+    /// snapshot, and no member belongs to a cluster. The new cluster would be coherent, yet lack those revocations.
     pub(super) fn blocks_founding(&self) -> bool {
         self.awaits_cluster && !self.has_stored_marks && !self.members.values().any(|member| member.joined)
     }
 
     /// Whether this node and the nodes that it has met may bootstrap a cluster. The expected number of nodes must be
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
-    /// have applied everything that the others have.
+    /// have applied all revocations that they have.
     pub(super) fn may_found(&self, now: Moment, config: &GossipConfig) -> bool {
         // `synced`: this node has once fetched everything from the member. That may have been long ago, which is
         // safe, because the node gets a lease only from recent responses.
         let is_ready_to_found = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
-        let is_complete = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
-        !self.awaits_cluster && is_complete && self.members.values().all(is_ready_to_found)
+        let are_all_present = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
+        !self.awaits_cluster && are_all_present && self.members.values().all(is_ready_to_found)
     }
 
     /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. Without the wait, new nodes that
     /// outnumber a running cluster could meet each other first, and found a second cluster.
     ///
-    /// A node that no seed refers to does not count itself. Otherwise two such nodes, each with one half of the seeds,
-    /// would both found a cluster.
+    /// This node counts toward the majority only if it is a seed itself. Otherwise two nodes that are not seeds could
+    /// each meet half of the seeds, and both found a cluster.
     fn has_met_seeds(&self, now: Moment) -> bool {
         let Some(seeds) = &self.seeds else { return true };
         let responders = seeds.addresses.iter().flatten();

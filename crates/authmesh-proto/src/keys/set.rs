@@ -1,7 +1,8 @@
-//! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*). To *seal* a
-//! value is to encrypt and authenticate it, and to *open* it is to decrypt it. A *place* is the state of the revocation
-//! log when an L2 value was written: its *epoch*, which changes when Redis loses writes, and a counter that is
-//! unrelated to the generation of a JWKS. A change of either normally outdates the value. An `EntryName` is an L2 key.
+//! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*).
+//!
+//! To *seal* a value is to encrypt and authenticate it, and to *open* it is to decrypt it. A sealed value is bound to
+//! its L2 key (`name`), its expiry and its `place`. The place is a pair that the revocation log supplies: an *epoch*,
+//! which changes when Redis loses writes, and a counter. A change of either invalidates ordinary L2 values.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,11 +19,11 @@ use crate::wire::{self, WireError};
 
 /// The longest JWKS document, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 512 * 1024;
-/// The longest entity tag, in bytes.
+/// The longest `ETag` header, in bytes.
 pub const MAX_ETAG_BYTES: usize = 256;
 
-/// Follows the version byte, and distinguishes JWKS messages from the other requests between nodes. No other request
-/// has these two bytes there: it has a bincode number, possibly after one 0xff, and no such number begins with 0xff.
+/// Follows the wire version byte, and identifies a JWKS message. Other requests between nodes have at most one 0xff
+/// there, followed by a bincode integer. Such an integer never begins with 0xff, so the prefix is unambiguous.
 const PREFIX: [u8; 2] = [0xff, 0xff];
 
 /// An issuer's JWKS, as one node fetched it for all others.
@@ -44,7 +45,7 @@ pub struct KeySet {
 }
 
 impl KeySet {
-    /// The age at `now`, by the reader's wall clock; `None`: the fetch time is more than `max_skew` in the future.
+    /// The age at `now`, by this node's wall clock. `None`: the fetch time is more than `max_skew` in the future.
     #[must_use]
     pub const fn age(&self, now: Unix, max_skew: Duration) -> Option<Duration> {
         if self.asked > now.saturating_add(max_skew.as_secs()) {
@@ -72,11 +73,11 @@ impl KeySet {
         seal_as(Kind::KeySet, self, sealer, name, place, expires, nonce)
     }
 
-    /// Opens what [`KeySet::seal`] sealed. Pass the `place` that is stored with the JWKS, even if the log has another
-    /// one by now: [`KeySet::generation`] already reveals an outdated JWKS.
+    /// Opens what [`KeySet::seal`] sealed. Pass the `place` that is stored with the JWKS, even if the log's place has
+    /// changed since. That is safe, because an outdated JWKS is detected by its [`KeySet::generation`] instead.
     ///
     /// # Errors
-    /// If it was altered or moved, is sealed with an unknown key, or is too long.
+    /// If the value was altered, was copied from another L2 key, is sealed with a key outside the ring, or is too long.
     pub fn open(
         sealer: &Sealer,
         name: &EntryName,
@@ -98,7 +99,7 @@ impl KeySet {
 /// A short-lived L2 record with the outcome of the last JWKS fetch, so that other nodes do not repeat that fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Ticket {
-    /// The nonce of the single-flight lock (the *lease*) under which the JWKS was fetched.
+    /// The nonce of the single-flight lock under which the JWKS was fetched. Unrelated to the coherence lease.
     pub lease: Nonce,
     /// `None`: the fetch succeeded. `Some`: it failed, and no node may fetch for this many milliseconds from when the
     /// ticket was written.
@@ -142,16 +143,16 @@ impl Ticket {
     }
 }
 
-/// A request to a member about an issuer's keys.
+/// A request to a member for an issuer's JWKS.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct KeyQuestion {
     /// The keyed hash that identifies the issuer's JWKS.
     pub issuer: ScopeId,
     /// The generation and the fetch time of the requester's current JWKS; zeros if it has none.
     pub have: (u64, Unix),
-    /// The lowest generation that is wanted; 0: any.
+    /// The lowest [`KeySet::generation`] that the requester accepts; 0: any.
     pub generation: u64,
-    /// The kid that is wanted.
+    /// The key ID that the requester needs the JWKS to contain, if any.
     pub kid: Option<String>,
     /// Whether the member must fetch the JWKS again, rather than return one from before this request.
     pub afresh: bool,
@@ -175,7 +176,7 @@ pub enum KeyAnswer {
 
 impl KeyQuestion {
     /// A value for [`KeyQuestion::have`] that means "send whatever JWKS you hold". The member immediately returns its
-    /// trusted JWKS, or [`KeyAnswer::Nothing`]. Older members may call the issuer if they have none.
+    /// cached JWKS, or [`KeyAnswer::Nothing`]. A member of an older release may call the issuer if it has no JWKS.
     pub const HELD: (u64, Unix) = (u64::MAX, 0);
 
     /// Whether `request` is a JWKS request.

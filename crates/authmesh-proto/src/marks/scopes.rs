@@ -17,7 +17,8 @@ pub struct TokenScopes {
 }
 
 impl TokenScopes {
-    /// The scopes of a token of `issuer`. Each value is hashed together with the issuer.
+    /// The scopes of a token of `issuer`. `namer` hashes each of the token's `values` together with the issuer.
+    /// One more scope is added, which covers all tokens of the issuer.
     #[must_use]
     pub fn new<'a>(
         namer: &Namer,
@@ -46,14 +47,14 @@ impl TokenScopes {
         self
     }
 
-    /// Adds a scope that is already hashed.
+    /// Adds a scope that is already hashed. It goes first, so that the issuer's scope stays last.
     #[must_use]
     pub fn with(mut self, kind: ScopeKind, scope: ScopeId) -> Self {
         self.scopes = [(kind, scope)].into_iter().chain(self.scopes).collect();
         self
     }
 
-    /// The scopes of the whole issuer, one for each spelling of its URL.
+    /// The scopes that cover all tokens of the issuer, one for each spelling of its URL.
     pub fn issuers(&self) -> impl Iterator<Item = ScopeId> + '_ {
         let issuers = self.iter().filter(|(kind, _)| *kind == ScopeKind::Issuer);
         issuers.map(|(_, scope)| scope)
@@ -68,10 +69,10 @@ impl TokenScopes {
         }
     }
 
-    /// The scope of the whole issuer, for the spelling that was given to [`TokenScopes::new`].
+    /// The scope that covers all tokens of the issuer, for the URL that was given to [`TokenScopes::new`].
     #[must_use]
     pub fn issuer(&self) -> ScopeId {
-        // The constructor puts it last.
+        // The constructor puts it last, so the list is never empty and the default is never used.
         self.scopes.last().map_or(ScopeId([0; 16]), |(_, scope)| *scope)
     }
 

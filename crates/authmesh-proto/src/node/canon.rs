@@ -1,7 +1,7 @@
 //! Support for the model checker, which explores every state of a [`NodeMachine`] and recognizes states by their hash.
 //!
 //! States that will behave alike get the same (*canonical*) hash. The `follower` reads the revocation logs, and
-//! `commits` writes them. `unpositioned` has the invalidations whose position in the log is not known yet.
+//! `commits` writes them. `unpositioned` has the cache invalidations that the node has not read from the log yet.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -24,10 +24,10 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Hashes all state that affects behavior from `now` on. `reads` are the L2 reads in flight. `may_recur` says
-    /// whether an applied log entry may be delivered again. Call it once [`NodeMachine::poll`] is empty.
+    /// whether an applied log entry may be delivered again. Call this only after [`NodeMachine::poll`] returns `None`.
     ///
-    /// The fields that the pattern ignores are constant in the checked scenarios. These begin after the node has
-    /// joined, have intact tables and no waiting callers, and end before revocations expire.
+    /// The fields that the pattern ignores are constant in the model checker's scenarios. In those, the node has
+    /// already joined the cluster, no revocation table is damaged, no caller waits, and no revocation expires.
     #[doc(hidden)]
     pub fn canonical(
         &self,
@@ -58,7 +58,8 @@ impl<S: Rules> NodeMachine<S> {
             standing,
             has_snapshot: _,
             awaits_cluster: _,
-            sent_to_gossip: _,
+            forwarded_dirty_channels: _,
+            forwarded_proof_time: _,
             confirmed_time: _,
             next_guarantee: _,
             unguaranteed_since: _,
@@ -70,7 +71,7 @@ impl<S: Rules> NodeMachine<S> {
         } = self;
         let uncommitted_count = self.waiting();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
-        // `asked` is the send time of the read.
+        // An L2 read also returns the last entry of the log that its key (`name`) hashes to. `asked` is its send time.
         let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.asked));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
         follower.canonical(now, &reads, may_recur, hasher);
@@ -84,7 +85,7 @@ impl<S: Rules> NodeMachine<S> {
 }
 
 impl Calls {
-    /// The channel (`None`: all channels) and send time of each pending Redis read that returns the end of a log.
+    /// The channel (`None`: all channels) and send time of each pending Redis call that reads a log's last entry.
     fn reads(&self) -> impl Iterator<Item = (Option<ChannelId>, Moment)> {
         self.pending.values().filter_map(|(purpose, sent_at)| match purpose {
             CallPurpose::Heads => Some((None, *sent_at)),

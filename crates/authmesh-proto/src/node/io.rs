@@ -1,8 +1,9 @@
-//! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes. A *statement*
-//! carries one revocation (*mark*) or invalidation. In Redis, each channel has a *log* of statements, whose last entry
-//! is its *head*, and a *table* of revocations. A new *epoch* of a log invalidates the whole channel. An *origin*
-//! identifies one run of a node, and a *member* is a node of the cluster. *Opened* means decrypted. A node's
-//! *registration* is its record in the list of members in Redis, which it rewrites periodically.
+//! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes.
+//!
+//! A *statement* carries one revocation (*mark*) or cache invalidation, and its *name* is its ID. In Redis, each
+//! channel has a *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a
+//! log invalidates all cached entries of the channel. *Opened* means decrypted. A *member* is a node of the cluster,
+//! and an *origin* identifies one run of a node. Each node periodically rewrites its *registration* in Redis.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -52,7 +53,7 @@ pub enum Action {
     Notify(Origin, Notice),
     /// The progress of a statement of this node.
     Progress(StatementName, Progress),
-    /// A statement needs no more commits: it is committed, or its whole channel was invalidated instead.
+    /// A statement needs no more commits: it is committed, or all cached entries of its channel were invalidated.
     Ended(StatementName),
     /// A report for operators.
     Report(Report),
@@ -61,19 +62,19 @@ pub enum Action {
 /// A call to Redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// Read, from primaries, all heads and whether this node is in the member registry. Response: [`Answer::Heads`].
+    /// Read, from primaries, all heads and whether this node is registered. Response: [`Answer::Heads`].
     Heads,
     /// Read a log from a position on. Response: [`Answer::Log`].
     Log(ChannelId, Position),
-    /// Read the head and the revocation table at the same time, without the buckets (parts of the table) that have
-    /// these digests. Response: [`Answer::Table`].
+    /// Read the head and the revocation table at the same time. Skip the *buckets* (parts of the table) whose digests
+    /// equal the given ones, because this node already has them. Response: [`Answer::Table`].
     Table(ChannelId, Option<Box<Digests>>),
     /// Commit a statement. Response: [`Answer::Committed`] or [`Answer::LogOnly`].
     Commit {
         /// What to commit.
         statement: Statement,
-        /// Whether the log already has the statement. If so, it is not appended again while the channel's Redis Cluster
-        /// slot migrates.
+        /// Whether an earlier attempt appended the statement to the log, but could not update the table because of a
+        /// Redis Cluster slot migration. If so, the statement is not appended again during the migration.
         announced: bool,
     },
     /// Remove forged table entries, which no node with the key ring has written. Response: [`Answer::Done`].
@@ -83,7 +84,7 @@ pub enum Call {
     StartEpoch(ChannelId, Option<Epoch>),
     /// Write this node's registration. Response: [`Answer::Registered`].
     Register {
-        /// Grows with each registration.
+        /// Grows with each write, which shows the members that this node is alive.
         sequence: u64,
         /// The members that this node knows by gossip.
         view: Vec<Origin>,
@@ -125,7 +126,7 @@ pub enum Answer {
 /// The heads of all channels, from one read.
 #[derive(Debug, Clone, Default)]
 pub struct Heads {
-    /// In the order of the channels.
+    /// In the order of the channels. `None`: the channel has no log.
     pub heads: Vec<Option<Head>>,
     /// Whether this node was registered.
     pub registered: bool,
@@ -165,7 +166,7 @@ pub struct Table {
     pub log_only: Vec<(Mark, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
     pub garbage: Vec<StoredMark>,
-    /// Whether the table matches the digest in the head. If not, revocations are missing.
+    /// Whether the table is complete: it matches the checksum (digest) in the head. If not, revocations are missing.
     pub whole: bool,
     /// Whether the read proves that the table is current, because the server is a writable primary. If not, the
     /// revocations are valid, but the newest may be missing.
@@ -173,7 +174,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether [`Table::log_only`] has this revocation, or a later one for the same target.
+    /// Whether the log has this revocation, or a later one for the same target, according to [`Table::log_only`].
     #[must_use]
     pub fn announces(&self, mark: &Mark) -> bool {
         let mut log_only = self.log_only.iter();
@@ -188,7 +189,7 @@ pub enum Message {
     Broadcast(Vec<u8>),
     /// To one member. Its response is [`gossip::Input::Answered`].
     Ask {
-        /// The ID of the exchange.
+        /// The ID that pairs the request with its response.
         exchange: u64,
         /// The recipient.
         to: Peer,
@@ -209,13 +210,14 @@ pub enum Message {
 /// The progress of a statement of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// Set once this node has read the statement in the cluster's log: the number of replicas that confirmed it.
+    /// Set once this node has read the statement back from the log in Redis: how many replicas confirmed the write.
     pub logged: Option<u32>,
     /// Another member has applied it.
     pub confirmed: bool,
-    /// Every coherent node has applied it.
+    /// The whole cluster, that is, every coherent node, has applied it.
     pub whole: bool,
-    /// It is committed: every coherent node has it within one lease.
+    /// Every coherent node is guaranteed to have it within one lease. This is more than a write to Redis: either the
+    /// statement is `logged` and all members know this node (so it wrote to their log), or `whole` is set.
     pub committed: bool,
 }
 
@@ -230,7 +232,7 @@ impl Progress {
 /// A report for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// From following the logs.
+    /// From the state machine that reads the logs.
     Log(follower::Event),
     /// From gossip.
     Gossip(gossip::Event),

@@ -1,9 +1,10 @@
-//! Decides which L2 values are valid. A value is read together with the *head* (the last entry) of its channel's log.
-//! An invalidation has a *position* once this node has read it from that log, and a channel is *settled* while it needs
-//! no repair. A *statement* is the message that carries an invalidation, and a *tag* invalidates a group of entries.
-//! A head's *place* is its epoch (`incarnation`), which changes when Redis loses writes, and its generation, a counter.
-//! A change of either invalidates the channel's values. The *follower* applies the logs and knows their positions.
-//! Each `Rule` is a safety check that is always on, except when the simulator shows why it is needed.
+//! Decides which L2 values are valid.
+//!
+//! A *statement* carries an invalidation of one cache entry, or of a *tag*, which labels a group of entries. It has a
+//! *position* once the *follower*, which applies the channels' logs, has read it there. A channel is *settled* while
+//! the follower has nothing to catch up on. A value is read together with the *head* (last entry) of its channel's log.
+//! A head's *place* is the log's epoch (`incarnation`), which changes when Redis loses writes, and a counter
+//! (`generation`). A change of either invalidates the channel's values. Only the simulator turns a safety `Rule` off.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -33,7 +34,7 @@ pub enum Judgement {
     Counts(Record, Unix),
     /// The value has expired or was invalidated, so a fill may replace it.
     Void,
-    /// The source of the key is being written, so nothing may be cached.
+    /// A writer is changing the key's data in the database, so nothing may be cached.
     OnHold,
     /// The bytes are not an L2 value of this wire version.
     Malformed(WireError),
@@ -43,8 +44,7 @@ pub enum Judgement {
 
 impl<S: Rules> NodeMachine<S> {
     /// Begins an L2 read. `None`: treat it as a miss, because an invalidation of the entry has no log position yet.
-    /// The response may be older than a statement that gets its position during the read, so this is checked both
-    /// before the read *and* by [`judge`].
+    /// [`judge`] checks that too, but would miss an invalidation that gets its position while the read is in flight.
     #[must_use]
     pub fn begin_read(&self, now: Now, name: EntryName) -> Option<L2Read> {
         let is_blocked = self.awaits_position(Voids::Entry(name)) && self.rules.on(Rule::PositionBeforeRequest);
@@ -55,20 +55,19 @@ impl<S: Rules> NodeMachine<S> {
     /// Whether this node has applied everything up to the head that was read with a value. The log must not have lost
     /// writes, and no invalidation of the entry may await its position. The channel must also be settled, because the
     /// head does not show a pending invalidation of the whole channel.
-    fn proves_entry(&self, read: &L2Read, head: &Head) -> bool {
+    fn is_caught_up_for(&self, read: &L2Read, head: &Head) -> bool {
         let channel = read.name.slot().channel;
         let is_proven = self.follower.settled(channel).is_some() && self.follower.proves(channel, head, read.asked);
         (is_proven || !self.rules.on(Rule::HeadBesideValue)) && !self.awaits_position(Voids::Entry(read.name))
     }
 
-    /// Whether no tag of a record was invalidated since the node that wrote the record read the source. `None`: this
-    /// node cannot tell.
+    /// Whether no tag of a record was invalidated since its writer loaded the value. `None`: this node cannot tell.
     ///
     /// For each tag, the record has the log position that its writer had `applied`. If the tag was ever invalidated,
-    /// this node must have applied that position too, because after a failover the positions of the lost log look like
-    /// those of the surviving one. The tag's channel must also be settled, because a revocation table from the new
-    /// primary may have been merged while this node still has the old positions.
-    fn tags_allow(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
+    /// this node must have applied that very entry too. After a failover, the position may belong to a log that was
+    /// lost, and comparing it with the surviving log would be meaningless. The tag's channel must also be settled:
+    /// otherwise this node may have the new primary's invalidations, but still the old primary's positions.
+    fn are_tags_valid(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
         if tags.iter().any(|tag| self.awaits_position(Voids::Tag(tag.tag))) {
             return None;
         }
@@ -77,7 +76,7 @@ impl<S: Rules> NodeMachine<S> {
             tags.iter().map(state).collect()
         });
         let mut all_valid = true;
-        for (TagPosition { tag, applied }, (was_invalidated, is_newer)) in tags.iter().zip(tag_states) {
+        for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
             let channel = tag.slot().channel;
             if was_invalidated && self.rules.on(Rule::SettledTags) {
                 self.follower.settled(channel)?;
@@ -85,7 +84,7 @@ impl<S: Rules> NodeMachine<S> {
             if was_invalidated && self.rules.on(Rule::KnownTags) {
                 all_valid &= applied.is_some_and(|(_, position)| self.follower.knows(channel, &position));
             }
-            all_valid &= is_newer;
+            all_valid &= is_value_newer;
         }
         Some(all_valid)
     }
@@ -110,11 +109,11 @@ pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     shared: &impl SharedState,
 ) -> Judgement {
     let (expires, sealed) = match Stored::decode(value) {
-        // A value from another epoch or generation is outdated. Redis sees that too, and lets a fill replace it.
+        // A value from another epoch or generation is outdated. Not `Void`: Redis lets a fill replace it anyway.
         Ok(stored) if (stored.incarnation, stored.generation) != head.place() => return Judgement::Nothing,
         // A hold (a writer is changing the source) needs no check against the log, since it only delays caching.
         Ok(stored) if matches!(stored.content, Content::Hold(_)) => return Judgement::OnHold,
-        _ if !machine().proves_entry(read, head) => return Judgement::Nothing,
+        _ if !machine().is_caught_up_for(read, head) => return Judgement::Nothing,
         Ok(Stored {
             content: Content::Record { expires, sealed },
             ..
@@ -126,10 +125,10 @@ pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
         Ok(record) => record,
         Err(judgement) => return judgement,
     };
-    let is_live = expires > now.wall && record.tags.iter().any(|tag| tag.tag == namespace_tag);
-    match machine().tags_allow(&record.tags, shared) {
+    let is_usable = expires > now.wall && record.tags.iter().any(|tag| tag.tag == namespace_tag);
+    match machine().are_tags_valid(&record.tags, shared) {
         None => Judgement::Nothing,
-        Some(tags_valid) if tags_valid && is_live => Judgement::Counts(record, expires),
+        Some(tags_valid) if tags_valid && is_usable => Judgement::Counts(record, expires),
         Some(_) => Judgement::Void,
     }
 }

@@ -3,14 +3,15 @@
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
-//! A *statement* carries one revocation or invalidation, and is appended to the Redis log of one of the 64 *channels*.
-//! A *mark* is a stored revocation. A *run* lasts from a node's start until it stops, and its ID is its *origin*. Each
-//! run keeps a *registration* in Redis. The *follower* applies the logs, and its *watermark* is the last entry that it
-//! has applied. A *proof* is a read that shows that it has missed nothing. A log gets a new *epoch* (`incarnation`)
-//! when it has lost writes, which invalidates (*voids*) the channel's cached entries. `now.boot` is the monotonic
-//! clock, and `Moment::ORIGIN` is its zero. *Rules* are safety rules that only tests switch off. A statement has a
-//! *position* once the node has read it from the log. The *ports* are the adapters for Redis and gossip, and the
-//! *driver* is the event loop.
+//! - A *statement* carries one revocation (*mark*) or cache invalidation, and is appended to the log of its channel.
+//!   It has a *position* once this node has read it from that log. Its `name` is its ID.
+//! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
+//! - The *follower* applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
+//!   that shows that it has missed nothing.
+//! - A log gets a new *epoch* (`incarnation`) when it has lost writes. That invalidates (*voids*, *bumps*) the cached
+//!   entries whose keys or *tags* (labels for group invalidation) hash to the channel.
+//! - The *driver* is the event loop, and the *ports* are the adapters for Redis and gossip.
+//! - `now.boot` is the monotonic clock, and `Moment::ORIGIN` is its zero. Only tests switch a safety *rule* off.
 //!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
@@ -76,7 +77,7 @@ use tables::Tables;
 /// How long an earlier run of this node must be silent in gossip before it is removed.
 const OLD_RUN_SILENCE: Duration = Duration::from_secs(5);
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After a log has lost writes, how long members get to show that this node has missed none. Less than a lease.
+/// After a log has lost writes, how long this node waits for members to supply what it lacks. Less than a lease.
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Periods and limits of a node.
@@ -93,8 +94,8 @@ pub struct NodeConfig {
     pub outbox: usize,
     /// How often the node writes its registration. Default: 10 s.
     pub register_period: Duration,
-    /// The longest lifetime of tokens that the node accepts. `None`: it publishes no lifetime, and its revocations live
-    /// as long as the longest possible token.
+    /// The longest lifetime of tokens that the node accepts. `None`: it announces no limit to the members, and its
+    /// revocations get the maximum lifetime.
     pub max_token_lifetime: Option<Duration>,
     /// The node's name, if no other node of the cluster has the same one. Default: none.
     pub unique_name: Option<String>,
@@ -152,18 +153,19 @@ pub struct NodeMachine<S = AllOn> {
     has_snapshot: bool,
     /// Whether the node must get the revocations from Redis or a member, and may not bootstrap without them.
     awaits_cluster: bool,
-    /// What was last forwarded to gossip: the channels that wait for a new epoch, and the newest Redis proof.
-    sent_to_gossip: (Vec<ChannelId>, Option<Moment>),
+    /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
+    forwarded_dirty_channels: Vec<ChannelId>,
+    forwarded_proof_time: Option<Moment>,
     /// The wall-clock time as a second clock (of Redis or the members) confirms it, to decide what has expired.
     confirmed_time: ConfirmedTime,
-    /// When to check whether this node must publish a *guarantee* of how long revocations live (see `expiry`).
+    /// When to check whether this node must publish a *guarantee*: a promise of the minimum lifetime of revocations.
     next_guarantee: Moment,
-    /// Since when the node has been waiting for a missing lifetime guarantee.
+    /// Since when the node has been waiting for members to write a lost guarantee back to Redis.
     unguaranteed_since: Option<Moment>,
     /// When to remove expired revocations next, and from which channel.
     next_collect: Moment,
     collect_cursor: usize,
-    /// When to compare the next channel's table in Redis with this node's revocations.
+    /// When to *audit* the next channel: to compare its table in Redis with this node's revocations.
     next_audit: Moment,
     work: VecDeque<Work>,
     actions: VecDeque<Action>,
@@ -194,7 +196,8 @@ impl<S: Rules> NodeMachine<S> {
             standing: Standing::default(),
             has_snapshot: false,
             awaits_cluster: false,
-            sent_to_gossip: (Vec::new(), None),
+            forwarded_dirty_channels: Vec::new(),
+            forwarded_proof_time: None,
             confirmed_time: ConfirmedTime::default(),
             next_guarantee: now,
             unguaranteed_since: None,
@@ -209,7 +212,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Adds gossip. Call it before the first [`NodeMachine::tick`].
     pub fn join(&mut self, mut config: GossipConfig, me: Peer) {
-        // The list of supported statement kinds also carries this node's maximum token lifetime.
+        // Members learn this node's maximum token lifetime from its list of supported message types (`speaks.kinds`).
         if !config.speaks.kinds.is_empty() {
             config.speaks.kinds.extend(self.announced_lifetime());
         }
@@ -237,7 +240,7 @@ impl<S: Rules> NodeMachine<S> {
         &self.config
     }
 
-    /// The follower of the logs.
+    /// The state machine that reads the revocation logs.
     #[must_use]
     pub const fn follower(&self) -> &Follower {
         &self.follower
@@ -280,14 +283,14 @@ impl<S: Rules> NodeMachine<S> {
         self.unpositioned.len()
     }
 
-    /// Whether all statements are committed. Without Redis, the members must also have confirmed every statement that a
-    /// caller waits for.
+    /// Whether all statements are committed. If no Redis is configured, the members must also have confirmed every
+    /// statement that a caller waits for.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.commits.is_empty() && (self.log_covers_all() || self.unconfirmed() == 0)
     }
 
-    /// Tells gossip which addresses the seeds resolve to. See [`Gossip::set_seeds`].
+    /// Tells gossip which nodes respond at the configured seed addresses. See [`Gossip::set_seeds`].
     pub fn set_seeds(&mut self, seeds: gossip::Seeds) {
         if let Some(gossip) = &mut self.gossip {
             gossip.set_seeds(seeds);
@@ -336,8 +339,8 @@ impl<S: Rules> NodeMachine<S> {
             Input::Answer(id, answer) => {
                 self.on_answer(now, id, answer, shared);
                 self.drain_work(now, shared);
-                // If a channel is up to date and the follower has not read a committed statement, it never will: a load
-                // of the table has skipped that log entry, or the log has lost it.
+                // If the follower is up to date (`settled`) and still has not read a committed statement, it never
+                // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
                 let channels_with_unread = self.commits.unpassed();
                 let channels = channels_with_unread.filter(|channel| self.follower.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
@@ -375,8 +378,8 @@ impl<S: Rules> NodeMachine<S> {
         self.announce_leave();
     }
 
-    /// Invalidates a whole channel without a statement: at once on this node, and on the others by a new epoch and by
-    /// gossip.
+    /// Invalidates all cached entries of a channel without a statement: at once on this node, and on the other nodes by
+    /// a new epoch and by gossip.
     pub fn invalidate(&mut self, now: Now, channel: ChannelId, shared: &impl SharedState) {
         self.invalidate_channel(channel, shared);
         self.run(now, shared);
@@ -404,11 +407,11 @@ impl<S: Rules> NodeMachine<S> {
     /// Runs all queued work, then publishes the node's [`Standing`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
-        // These complete the work that waits for a condition: that all members know this node, that a lease has passed
-        // since a commit, and that the members have responded after a log lost writes.
+        // Logged statements count as committed once all members know this node (it is *vouched* for).
         self.settle_unvouched(now);
+        // One lease after its commit, a revocation counts as applied by every coherent node.
         self.settle_after_lease(now);
-        self.settle_deferred(now, shared);
+        self.resolve_deferred_invalidations(now, shared);
         self.read_members(now);
         self.renew_guarantee(now, shared);
         self.drain_work(now, shared);
@@ -460,15 +463,15 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Reports an event. If the follower switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
-    /// invalidated the channel, and members must do so too.
+    /// invalidated the channel's cached entries. Members must do so too, and identify that invalidation by its ID.
     fn on_follower_event(&mut self, event: follower::Event) {
         let head = |channel| self.follower.watermark(channel);
-        let log_switch = match event {
+        let invalidation = match event {
             follower::Event::Adopted(channel) => head(channel).map(|head| (channel, *head.incarnation.as_bytes())),
             follower::Event::Reloaded(channel) => head(channel).map(|head| (channel, *head.position.nonce.as_bytes())),
             _ => None,
         };
-        if let Some((channel, invalidation_id)) = log_switch {
+        if let Some((channel, invalidation_id)) = invalidation {
             self.tell_gossip(gossip::Input::Voided(channel, VoidId(invalidation_id)));
             self.work.push_back(Work::Commit(commit::Input::Adopted(channel)));
         }
@@ -493,6 +496,7 @@ impl<S: Rules> NodeMachine<S> {
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
             || name.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&name));
+        // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
         match &statement.body {
             _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
             Body::Mark(mark) if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(mark)) => {
@@ -501,6 +505,7 @@ impl<S: Rules> NodeMachine<S> {
             _ => {}
         }
         if should_apply && !is_expired {
+            // `applies` only notifies observers. `shared::apply` makes the change.
             shared.applies(statement, StatementSource::Log);
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
@@ -529,13 +534,13 @@ impl<S: Rules> NodeMachine<S> {
         }
         let channels = self.follower.ids();
         let dirty: Vec<ChannelId> = channels.filter(|channel| self.follower.is_dirty(*channel)).collect();
-        if dirty != self.sent_to_gossip.0 {
-            self.sent_to_gossip.0.clone_from(&dirty);
+        if dirty != self.forwarded_dirty_channels {
+            self.forwarded_dirty_channels.clone_from(&dirty);
             self.work.push_back(Work::Gossip(gossip::Input::Dirty(dirty)));
         }
         let proven = self.follower.proven().filter(|_| self.follower.loaded());
-        if proven > self.sent_to_gossip.1 {
-            self.sent_to_gossip.1 = proven;
+        if proven > self.forwarded_proof_time {
+            self.forwarded_proof_time = proven;
             self.work
                 .extend(proven.map(|at| Work::Gossip(gossip::Input::Proven(at))));
         }
@@ -550,7 +555,7 @@ impl<S: Rules> NodeMachine<S> {
         }
         while let Some(action) = self.commits.poll() {
             match action {
-                // The commit would create the log without the cluster's revocations. It fails, and is retried later.
+                // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
                 commit::Action::Commit { statement, .. } if self.follower.awaits_log(statement.name.channel) => {
                     let failed = commit::Input::Answered(statement.name, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
@@ -619,6 +624,7 @@ impl<S: Rules> NodeMachine<S> {
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
                 gossip::Action::Merge(mut marks) => {
                     self.read_members_clocks(now, shared);
+                    // If no second clock confirms the time, this schedules a later check for expired revocations.
                     self.note_unchecked_marks();
                     let expiry_cutoff = self.past_before(now);
                     marks.retain(|mark| mark.expires >= expiry_cutoff);
@@ -640,13 +646,15 @@ impl<S: Rules> NodeMachine<S> {
                         new_buckets.map(|(channel, bucket)| Work::Gossip(gossip::Input::Merged(channel, bucket))),
                     );
                 }
+                // `BumpChannel` affects only this node, and `InvalidateChannel` all nodes.
                 gossip::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
+                // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
                 gossip::Action::Forget(name) => {
                     self.actions.push_back(Action::Ended(name));
                     self.work.push_back(Work::Commit(commit::Input::Forgotten(name)));
                 }
-                gossip::Action::Confirmed { name, whole } => self.on_confirmed(now, name, whole),
+                gossip::Action::Confirmed { name, whole: by_all } => self.on_confirmed(now, name, by_all),
                 gossip::Action::Tell(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();
@@ -680,6 +688,7 @@ impl<S: Rules> NodeMachine<S> {
             true => commit_wait(shared.random()),
             false => Duration::ZERO,
         };
+        // `past` is how far back the log is searched for a statement that is older than this run.
         let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.past;
         self.work.push_back(Work::Commit(commit::Input::Held {
             statement,
@@ -718,31 +727,29 @@ fn commit_wait(random: [u8; 16]) -> Duration {
     Duration::from_millis(2000 + random * 4000 / 65_536)
 }
 
-/// Invalidations after a log lost writes. They are cancelled if the members show that this node lacks no statement.
+/// Invalidations after a log lost writes. They are cancelled if all members respond in time.
 #[derive(Debug, Clone)]
 struct DeferredInvalidations {
     invalidations: Vec<Invalidation>,
-    /// When the newest invalidation was deferred.
-    since: Moment,
-    /// When to decide without all answers.
-    until: Moment,
-    /// The instant of this node's last Redis proof before the loss.
-    proven: Option<Moment>,
+    last_deferred_at: Moment,
+    /// When to stop waiting for the members, and invalidate.
+    deadline: Moment,
+    last_proof_before_loss: Option<Moment>,
 }
 
 // Removal of this node's earlier runs, if node names are unique.
 //
 // The other members cannot tell whether an earlier run has died or is cut off, and would wait for it. This run has
-// replaced it. If the earlier run is still alive, it must lose both leases. It loses the Redis lease with its
-// registration, which is removed first. It loses the gossip lease because members stop confirming that it is up to date
-// (`gossip::removed`).
+// replaced it. If the earlier run is still alive, it must be unable to renew its lease. Redis stops renewing it once
+// its registration is removed, which happens first. Gossip stops renewing it because the members no longer confirm
+// that the run is up to date (`gossip::removed`).
 impl<S: Rules> NodeMachine<S> {
     /// How long an earlier run's registration must be unchanged. A live node would have rewritten it by then.
     fn old_run_timeout(&self) -> Duration {
         self.config.register_period.saturating_mul(3) / 2
     }
 
-    /// Removes earlier runs from the views of all members when they are silent in gossip and in Redis.
+    /// Removes earlier runs from every node's member list, once those runs are silent in gossip and in Redis.
     fn remove_old_runs(&mut self, now: Now) {
         let (Some(name), Some(gossip)) = (&self.config.unique_name, &self.gossip) else {
             return;
@@ -796,7 +803,7 @@ impl<S: Rules> NodeMachine<S> {
             .map(|(origin, unchanged_for)| (origin, unchanged_for > max_age));
         let stale = decrypted.chain(undecryptable).filter(|(origin, has_lapsed)| {
             let is_removed = gossip.is_some_and(|gossip| gossip.has_removed(origin));
-            // Keeps a live member that cannot write to Redis. If removed, it would have to rejoin through all members.
+            // A member that still gossips is kept, because after a removal every member would have to confirm it again.
             let is_heard = gossip.is_some_and(|gossip| gossip.hears(origin));
             *origin != self.origin && (*has_lapsed && !is_heard || is_removed)
         });
@@ -813,8 +820,8 @@ impl<S: Rules> NodeMachine<S> {
 
 // Cached entries after the log has lost statements, any of which may have invalidated an entry.
 //
-// With gossip, the members know whether this node lacks a statement. Until all of them have answered, the node does
-// not renew its lease.
+// With gossip, the members' responses supply every statement that this node lacks, so it can keep its cache. Until all
+// of them have responded, the node does not renew its lease.
 impl<S: Rules> NodeMachine<S> {
     /// Invalidates entries. An invalidation that is needed only if a statement was lost waits for the members.
     fn invalidate_if_missed(&mut self, now: Now, invalidation: Invalidation, shared: &impl SharedState) {
@@ -823,32 +830,34 @@ impl<S: Rules> NodeMachine<S> {
             return shared.invalidate(invalidation);
         };
         gossip.speed_up(now.boot);
-        let proven = self.follower.proven();
+        let last_proof_before_loss = self.follower.proven();
         let deferred = self.deferred.get_or_insert_with(|| DeferredInvalidations {
             invalidations: Vec::new(),
-            since: now.boot,
-            until: now.boot.plus(LOSS_CHECK_TIMEOUT),
-            proven,
+            last_deferred_at: now.boot,
+            deadline: now.boot.plus(LOSS_CHECK_TIMEOUT),
+            last_proof_before_loss,
         });
-        deferred.since = now.boot;
+        deferred.last_deferred_at = now.boot;
         if !deferred.invalidations.contains(&invalidation) {
             deferred.invalidations.push(invalidation);
         }
     }
 
     fn deferred_timeout(&self) -> Moment {
-        self.deferred.as_ref().map_or(Moment::NEVER, |deferred| deferred.until)
+        self.deferred
+            .as_ref()
+            .map_or(Moment::NEVER, |deferred| deferred.deadline)
     }
 
-    fn settle_deferred(&mut self, now: Now, shared: &impl SharedState) {
+    fn resolve_deferred_invalidations(&mut self, now: Now, shared: &impl SharedState) {
         let (Some(deferred), Some(gossip)) = (&self.deferred, &self.gossip) else {
             return;
         };
         let heard_all = match self.rules.on(Rule::AnswersAfterLoss) {
-            true => gossip.heard_all(deferred.since, deferred.proven),
+            true => gossip.heard_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
             false => true,
         };
-        if !heard_all && now.boot < deferred.until {
+        if !heard_all && now.boot < deferred.deadline {
             return;
         }
         let deferred = self.deferred.take().into_iter();

@@ -10,39 +10,39 @@ pub enum Rule {
     PositionBeforeRead,
     /// [`Rule::PositionBeforeRead`] is checked before the read is sent, not only after its response.
     PositionBeforeRequest,
-    /// An L2 value is valid only if this node has applied the channel's log up to the head read along with the value.
+    /// An L2 value is valid only if this node has applied the log up to the head that the same Redis call returned.
     HeadBesideValue,
-    /// An L2 value is only valid if this node is not resynchronizing the channel of any of its tags.
+    /// A tagged L2 value is not used while this node is catching up on the log that has invalidated one of its tags.
     SettledTags,
     /// A tagged L2 value is only valid if this node has applied the same log entries as the node that wrote it.
     KnownTags,
     /// A failed commit is retried until the log has the statement.
     RetryCommits,
-    /// Statements from gossip are applied again when the log has them.
+    /// A statement from gossip is applied again when it is read from the log, which gives it its position.
     ApplyAgainFromLog,
     /// A node keeps other nodes' statements from gossip until the log has them, and commits them itself if necessary.
     HoldUnpositioned,
-    /// The gossip state machine gets the log's statements before the proof that covers them, because it relays both.
+    /// Gossip gets the log's statements before the proof that covers them. Otherwise it could relay the proof alone.
     ChangesBeforeProof,
-    /// Redis proofs are valid only while this node is registered, and only if they are newer than its registration.
+    /// A proof renews the lease only while this node is registered, and only if it is newer than the registration.
     ProofsOfMembers,
     /// A node whose registration was removed gets no lease from Redis until every member has confirmed that it knows
     /// the node.
     RemovedNodesAsk,
-    /// [`Rule::RemovedNodesAsk`] does not apply to a node that renews its registration and finds that it still existed.
+    /// [`Rule::RemovedNodesAsk`] does not apply after a failed renewal, if the next one finds the registration intact.
     RegisteredNodesGoOn,
     /// A revocation is reported as being on every node only after every member has confirmed it.
     AwaitMembers,
     /// The list of members that must confirm a revocation is read from Redis after the revocation's commit.
     MembersAfterCommit,
-    /// After Redis has lost registrations, unlisted nodes may still be coherent. So one lease (3 s) must pass before a
-    /// revocation is reported as being on every node.
+    /// A node whose registration Redis has lost may still be coherent. So after such a loss, one lease (3 s) must pass
+    /// before a revocation is reported as being on every node.
     DoubtLostRegistry,
-    /// After the log has lost statements, a node keeps its cached entries only if every member has since answered a
-    /// gossip poll, and so supplied the lost invalidations.
+    /// After the log has lost statements, a node keeps its cached entries only if every member has since responded
+    /// by gossip. The responses contain any lost invalidations that this node lacks.
     AnswersAfterLoss,
-    /// A revocation is neither applied nor written back to Redis once it has expired by this node's clock and by the
-    /// clock of Redis or of other members.
+    /// A revocation is neither applied nor written back to Redis once it has expired by two clocks: this node's, and
+    /// that of Redis or of other members.
     ExpiredIsPast,
     /// A revocation lives as long as the longest token that any member accepts.
     LongestLifetime,

@@ -1,7 +1,8 @@
-//! Whether a node that has just started has the revocations of its cluster, or may serve without them. The *follower*
-//! reads the revocation logs: from Redis if `shares_log` is set, and otherwise from the node's own memory. `standing`
-//! says whether the node has `loaded` the revocations, or is `cut_off` by an outage and so may serve without them. To
-//! *bootstrap* is to start a new cluster by gossip, with the assumption that no revocations are missing.
+//! Decides whether a node that has just started has the revocations of its cluster, or may serve without them.
+//!
+//! The *follower* reads the revocation logs: from Redis if `shares_log` is set, and otherwise from the node's own
+//! memory. `standing` says whether the node has `loaded` the revocations, or is `cut_off` by an outage and so may serve
+//! without them. A *member* is another node. To *bootstrap* is to start a new cluster by gossip, without Redis.
 
 use super::{NodeMachine, Rules};
 use crate::gossip::Gossip;
@@ -32,8 +33,8 @@ impl<S: Rules> NodeMachine<S> {
         self.outage.expect_revocations();
     }
 
-    /// Records that the snapshot's revocations were applied, so the node may serve before Redis has them. Members fetch
-    /// them from this node.
+    /// Records that the node has applied the revocations of its snapshot. It may then serve even if Redis turns out to
+    /// be empty. Members fetch these revocations from it by gossip.
     pub fn restored(&mut self) {
         self.has_snapshot = true;
         if let Some(gossip) = &mut self.gossip {
@@ -42,12 +43,12 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Whether the node has the revocations of its cluster. A log in this node's own memory counts only if the node is
-    /// alone and expects no revocations.
+    /// alone, and is not known to lack revocations (`awaits_cluster`).
     pub(super) fn has_revocations(&self) -> bool {
-        let log_is_source = self.config.shares_log || self.gossip.is_none() && !self.awaits_cluster;
-        // `has_read_all` also counts channels that have no log in Redis. The snapshot stands in for those.
+        let is_log_authoritative = self.config.shares_log || self.gossip.is_none() && !self.awaits_cluster;
+        // `loaded` needs a log in every channel. With a snapshot, it is enough to have tried each (`has_read_all`).
         let has_read_log = self.follower.loaded() || self.has_snapshot && self.follower.has_read_all();
-        log_is_source && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
+        is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
     /// Detects an outage at startup, after each read of the logs' last entries (*heads*). `has_answered`: Redis
@@ -55,11 +56,11 @@ impl<S: Rules> NodeMachine<S> {
     pub(super) fn on_heads_call_ended(&mut self, now: Now, has_answered: bool) {
         if !self.standing.loaded {
             // A log in this node's own memory shows nothing about other nodes.
-            let by_log = self.config.shares_log && has_answered;
-            // A member that is reachable but has not acknowledged this node (*unaware*) counts as a response too: it
-            // may be blocking the bootstrap because it knows that revocations are missing.
-            let by_gossip = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
-            let has_response = by_log || self.gossip.as_ref().is_some_and(by_gossip);
+            let redis_responded = self.config.shares_log && has_answered;
+            // A reachable member that has not confirmed knowing this node (*unaware*) also rules out an outage. It may
+            // withhold the confirmation to block the bootstrap, because it knows that revocations are missing.
+            let member_responded = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
+            let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
             // `asked` records the result, and returns whether there has been no response for long enough.
             self.standing.cut_off = self.outage.asked(now.boot, has_response);
         }

@@ -1,7 +1,8 @@
-//! Rounds of polls: which members a node polls, and which *statements* (revocations and invalidations) it sends along.
-//! A completed poll gives *evidence* that the node has everything that the member had applied. A node is *calm*, and
-//! polls rarely, while Redis renews its lease. The *view* is the node's list of members, each identified by its
-//! *origin* (a random ID). A node has *joined* once every member in its view knows it.
+//! Rounds of polls: which other nodes (*members*) a node polls, and which *statements* (revocations and invalidations)
+//! it pushes with each poll. A poll requests the member's recent changes. A completed poll gives *evidence* that the
+//! node has everything that the member had applied. A node is *calm*, and polls rarely, while Redis renews its lease.
+//! The *view* is the node's list of members, each identified by its *origin* (a random ID). A node has *joined* once
+//! every member in its view knows it. A member *confirms* a statement by reporting that it has applied it.
 
 mod pace;
 mod push;
@@ -22,7 +23,7 @@ pub(super) use push::{DeferredBroadcast, PushBudget};
 const FRAME_BYTES: usize = 32;
 /// The size of a statement's length prefix.
 pub(super) const LENGTH_BYTES: usize = 3;
-/// The size of an element of [`Ask::confirm`].
+/// The maximum size of one statement ID in [`Ask::confirm`], the list of statements that a member should confirm.
 const MAX_CONFIRMATION_BYTES: usize = 10;
 /// The timeout of a poll, and the interval for polling a member that SWIM does not reach, in multiples of the time
 /// between two rounds (`config.period`).
@@ -79,8 +80,8 @@ impl Gossip {
         (0..reachable.len().div_ceil(MAX_CALM_ROUNDS)).map(next).collect()
     }
 
-    /// `fanout` reachable members. One is chosen at doubling distances, so that evidence of every member reaches all
-    /// others within log2(N) rounds. The others are random, so that no pattern of broken links goes unnoticed.
+    /// `fanout` reachable members. The first is 1, 2, 4, ... places after this node in the sorted list in successive
+    /// rounds, so that evidence spreads in log2(N) rounds. The rest are random, so that no broken link goes unnoticed.
     fn choose_fanout(&mut self) -> BTreeSet<Origin> {
         self.rounds = self.rounds.wrapping_add(1);
         let reachable = self.view.reachable();
@@ -128,7 +129,7 @@ impl Gossip {
         self.choose_some(stale, count.max(self.config.push_to))
     }
 
-    /// The member that has waited longest among those that SWIM does not reach. It may still be running.
+    /// The member that is most overdue for a poll among those that SWIM does not reach. It may still be running.
     fn choose_unreachable(&mut self, now: Moment) -> Option<Origin> {
         let members = self.view.members.iter_mut();
         let due = members.filter(|(_, member)| !member.is_up && now >= member.next_poll && !member.address.is_empty());
@@ -172,11 +173,11 @@ impl Gossip {
         fitting.collect()
     }
 
-    /// Polls one member, and pushes statements to it: `unsent`, or else those whose confirmation a caller waits for.
+    /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
     /// Returns the ID that pairs the request with its response, or `None` if the member has no address.
     fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementName]) -> Option<u64> {
         let to = self.view.peer(&origin).filter(|peer| !peer.address.is_empty())?;
-        // Awaited statements may be many, so only the regular rounds carry them.
+        // `unsent` is empty in a regular round. Only those rounds carry awaited statements, because there may be many.
         let names: Vec<StatementName> = match unsent.is_empty() {
             true => {
                 let awaited = self
@@ -188,9 +189,10 @@ impl Gossip {
             false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
         };
         let pushed = self.pushable(&names);
-        // The member learns three things only by its own polls: statements that did not fit, channels that this node
-        // has invalidated (`dirty`), and removed members. The flag `evidence` makes it poll at full speed.
-        let has_news = pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
+        // The member learns three things only by its own polls: statements that did not fit, channels whose cached
+        // entries this node has invalidated (`dirty`), and removed members. Setting `evidence` makes it poll sooner.
+        let member_should_poll =
+            pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
         let to_confirm: Vec<StatementName> = pushed.iter().map(|(name, _)| *name).collect();
         let request = Request::Ask(Ask {
             since: self.view.get(&origin)?.synced_version,
@@ -199,7 +201,7 @@ impl Gossip {
                 .iter()
                 .map(|name| (name.channel.number(), name.counter))
                 .collect(),
-            evidence: has_news || self.view.needs_evidence(now, &self.config),
+            evidence: member_should_poll || self.view.needs_evidence(now, &self.config),
         });
         let (exchange, request) = (self.allocate_exchange(), request.encode());
         self.polls.insert(exchange, (origin, now, to_confirm));

@@ -1,16 +1,16 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! look: read the issuer's JWKS (the "set") and its ticket (explained below) from L2
+//! look: read the issuer's JWKS (the "set") and its ticket from L2. "Ticket" and "lease" are explained below
 //!   -> the set satisfies this refresh: use it
 //!   -> another node is fetching: wait until its lease has ended -> look
-//!   -> another node has just fetched: take its set, or wait for the minimum interval -> look
+//!   -> another node has just fetched: take its set, or wait for the minimum interval between fetches -> look
 //!   -> no other node: take the lease -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lease
 //!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
 //!        -> this node still has the lease: use the set, announce its version, store it, leave a ticket
 //!        -> the lease is lost: look, and wait if another node is fetching. Use L2's set or the fetched one; no ticket
-//! no L2 -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
-//! no trusted set -> before the fetch and after its failure, ask any other nodes (members) for the set that they hold
+//! L2 absent or down -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
+//! this node has no usable set -> before the fetch and after its failure, ask other nodes (members) for their set
 //! ```
 //!
 //! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a **lease**: a short
@@ -48,7 +48,7 @@ pub struct KeyRefresh {
     has_read_l2: bool,
     /// The lease that existed at the first look. Its fetch began before this refresh.
     initial_lease: Option<Nonce>,
-    /// How often the refresh has yielded to another node's lease or ticket. Limited by [`RefreshConfig::patience`].
+    /// How often the refresh has yielded to another node's lease or ticket; at most [`RefreshConfig::patience`].
     wait_count: usize,
     has_waited_min_interval: bool,
     awaited_lease: Option<Nonce>,
@@ -67,11 +67,10 @@ pub struct KeyRefresh {
     actions: VecDeque<Action>,
 }
 
-/// The fields of [`FetchEnd::Brought`] that are needed after the fetch.
+/// The result of a successful fetch ([`FetchEnd::Brought`]).
 #[derive(Debug, Clone, Copy)]
 struct FetchedSet {
-    /// When the request to the issuer was sent.
-    asked: Moment,
+    requested_at: Moment,
     max_age: Option<Duration>,
     /// Whether the JWKS needs a new *generation*, its cluster-wide version.
     changed: bool,
@@ -80,7 +79,7 @@ struct FetchedSet {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RefreshState {
     ReadingL2,
-    Leasing,
+    AcquiringLease,
     CheckingRateLimit,
     WaitingForLease { until: Moment },
     WaitingMinInterval { until: Moment },
@@ -90,7 +89,7 @@ enum RefreshState {
     Retrying { at: Moment },
     CheckingLease,
     Publishing { is_own_fetch: bool },
-    Over,
+    Finished,
 }
 
 /// What to do if no member has a JWKS. `Refuse` ends without calling the issuer, because of the rate limit
@@ -103,7 +102,7 @@ enum Fallback {
 }
 
 impl KeyRefresh {
-    /// A refresh with its own random nonce. Without L2, owners are asked for the JWKS in a fixed order, and
+    /// A refresh with its own random nonce. If L2 is absent or down, owners are asked for the JWKS in a fixed order.
     /// `preceding_owners` of them come before this node. `has_l2`: whether L2 is configured.
     #[must_use]
     pub fn new(
@@ -180,7 +179,7 @@ impl KeyRefresh {
     /// Whether the refresh has ended and has no action left.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.state == RefreshState::Over && self.actions.is_empty()
+        self.state == RefreshState::Finished && self.actions.is_empty()
     }
 
     /// When to call [`KeyRefresh::tick`] next.
@@ -192,7 +191,7 @@ impl KeyRefresh {
             RefreshState::Fetching => self.fetch_deadline,
             _ => Moment::NEVER,
         };
-        match self.has_lease && self.state != RefreshState::Over {
+        match self.has_lease && self.state != RefreshState::Finished {
             true => state_timeout.min(self.renew_lease_at),
             false => state_timeout,
         }
@@ -209,11 +208,11 @@ impl KeyRefresh {
             RefreshState::WaitingForLease { until } | RefreshState::WaitingMinInterval { until } if now >= until => {
                 self.read_l2()
             }
-            RefreshState::Retrying { at } if now >= at => self.attempt(),
+            RefreshState::Retrying { at } if now >= at => self.send_fetch(),
             RefreshState::Fetching if now >= self.fetch_deadline => self.search_or(now, Fallback::Fail(None)),
             _ => {}
         }
-        if self.has_lease && self.state != RefreshState::Over && now >= self.renew_lease_at {
+        if self.has_lease && self.state != RefreshState::Finished && now >= self.renew_lease_at {
             self.renew_lease_at = now.plus(self.config.lease / 3);
             self.actions.push_back(Action::Renew);
         }
@@ -223,8 +222,8 @@ impl KeyRefresh {
     pub fn handle(&mut self, now: Moment, input: Input) {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::Looked { set, ticket }) => self.on_l2_read(now, set, ticket),
-            (RefreshState::Leasing, Input::Leased(end)) => self.on_lease(now, end),
-            // `Drawn` is the rate limit's response: `None` allows the fetch.
+            (RefreshState::AcquiringLease, Input::Leased(end)) => self.on_lease(now, end),
+            // `Drawn` is the response to `Action::Draw`, the check of the rate limit. `None` allows the fetch.
             (RefreshState::CheckingRateLimit, Input::Drawn(None)) => self.search_or_fetch(now),
             (RefreshState::CheckingRateLimit, Input::Drawn(Some(retry_after))) => {
                 let by_budget = true;
@@ -234,6 +233,7 @@ impl KeyRefresh {
                     self.actions.push_back(Action::Release);
                 }
             }
+            // `Gone`: the other node's lease has ended.
             (RefreshState::WaitingForLease { .. }, Input::Gone) => self.read_l2(),
             (RefreshState::AskingOwner(owner), Input::Answered(answer)) => self.on_owner_response(now, owner, answer),
             (RefreshState::AskingAnyMember(_), Input::Answered(Ok(set))) if self.is_sufficient(&set, false) => {
@@ -241,7 +241,7 @@ impl KeyRefresh {
             }
             (RefreshState::AskingAnyMember(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
-            // `Holds` says whether this node still has the lease.
+            // `Holds` is the response to `Action::Hold`, the check that this node still has the lease.
             (RefreshState::CheckingLease, Input::Holds(true)) => self.use_fetched(),
             (RefreshState::CheckingLease, Input::Holds(false)) => {
                 // Another node may have taken over. A node that wakes up late must not replace newer results.
@@ -249,7 +249,7 @@ impl KeyRefresh {
                 self.read_l2();
             }
             (RefreshState::Publishing { is_own_fetch }, Input::Published(is_stored)) => {
-                self.state = RefreshState::Over;
+                self.state = RefreshState::Finished;
                 if is_stored && is_own_fetch {
                     self.leave_ticket(false);
                 } else if self.has_lease {
@@ -284,8 +284,9 @@ impl KeyRefresh {
             _ if self.fetched.is_some() => self.use_fetched(),
             // L2 is unavailable.
             TicketState::Unknown => self.ask_owner(now, 0),
+            // There is no valid lease or ticket. The new lease may replace an invalid entry with these bytes.
             TicketState::Nothing(stale_bytes) => {
-                self.state = RefreshState::Leasing;
+                self.state = RefreshState::AcquiringLease;
                 self.actions.push_back(Action::Lease(stale_bytes));
             }
             // An operator's request ignores the backoff, because the issuer may be back.
@@ -320,7 +321,7 @@ impl KeyRefresh {
         match answer {
             Ok(set) if self.is_sufficient(&set, set.proof) => self.use_shared_set(now, Source::Member, &set, set.proof),
             Err(Some(retry_after)) => {
-                // This owner may be the only node that cannot reach the issuer.
+                // The owner is backing off. It may be the only node that cannot reach the issuer, so ask the next.
                 self.owner_retry_after = Some(self.owner_retry_after.map_or(retry_after, |wait| wait.min(retry_after)));
                 self.ask_owner(now, owner + 1);
             }
@@ -333,7 +334,7 @@ impl KeyRefresh {
             FetchEnd::Brought { removed: true, .. } if !self.is_confirming_removal => {
                 // The keys may be missing only because a cache served an old JWKS, so a second fetch bypasses caches.
                 self.is_confirming_removal = true;
-                self.attempt();
+                self.send_fetch();
             }
             FetchEnd::Brought {
                 asked,
@@ -342,7 +343,7 @@ impl KeyRefresh {
                 ..
             } => {
                 self.fetched = Some(FetchedSet {
-                    asked,
+                    requested_at: asked,
                     max_age,
                     changed,
                 });
@@ -392,9 +393,9 @@ impl KeyRefresh {
         self.end(end, proof);
     }
 
-    /// Reports the result. `proof` is explained in the module's documentation.
+    /// Reports the result. `proof`: the JWKS was fetched after this refresh began.
     fn end(&mut self, end: End, proof: bool) {
-        self.state = RefreshState::Over;
+        self.state = RefreshState::Finished;
         self.actions.push_back(Action::End { end, proof });
     }
 
@@ -428,6 +429,7 @@ impl KeyRefresh {
         self.state = RefreshState::WaitingMinInterval { until };
     }
 
+    /// Asks the owner with index `owner`. Once all preceding owners have been asked, fetches or gives up.
     fn ask_owner(&mut self, now: Moment, owner: usize) {
         let is_owner = self.preceding_owners < self.config.owners;
         if owner < self.preceding_owners {
@@ -488,10 +490,10 @@ impl KeyRefresh {
             return;
         }
         self.fetch_deadline = now.plus(self.config.deadline);
-        self.attempt();
+        self.send_fetch();
     }
 
-    fn attempt(&mut self) {
+    fn send_fetch(&mut self) {
         self.attempts_made += 1;
         self.state = RefreshState::Fetching;
         self.bypasses_caches = self.is_confirming_removal || self.has_lease || self.request.why.no_cache();
@@ -505,7 +507,7 @@ impl KeyRefresh {
         self.actions.push_back(Action::Take(Source::Issuer));
         // The caller fills in the generation (the JWKS's version), which it knows once it has installed the JWKS.
         let end = End::Fetched {
-            asked: fetched.asked,
+            asked: fetched.requested_at,
             max_age: fetched.max_age,
             generation: 0,
         };
@@ -517,6 +519,7 @@ impl KeyRefresh {
         });
     }
 
+    /// Replaces this node's lease with a ticket (`Action::Settle`) that says whether the fetch `failed`.
     fn leave_ticket(&mut self, failed: bool) {
         if self.has_lease {
             self.actions.push_back(Action::Settle { failed });
