@@ -3,7 +3,7 @@
 //! Each member knows only its own maximum token lifetime. To make all members keep revocations long enough, a member
 //! publishes a [`Guarantee`]: "since T, every revocation lives at least N hours". A guarantee is encoded as a
 //! revocation ([`Mark`]) that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even
-//! members that do not know guarantees store and forward it.
+//! members of older releases, which do not understand guarantees, store and forward it.
 //!
 //! When the maximum token lifetime is raised, earlier revocations may expire before the tokens that they cover. Tokens
 //! issued before the new guarantee therefore keep the previous limit. All such tokens expire within 7 days.
@@ -31,14 +31,14 @@ pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
 pub enum Remembered {
     /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
     ForAWeek,
-    /// One day, and the guarantee applies to all earlier tokens too. Used while the cluster may have members of an
+    /// One day, and the guarantee has no start (`since` is 0). Used while the cluster may have members of an
     /// older release, which do not announce their maximum token lifetime.
     ForADay,
 }
 
 impl Remembered {
     /// The lifetime of a guarantee, and the remaining time at which it is renewed. Members reject a revocation that
-    /// lives longer than 8 days.
+    /// lives longer than 8 days, so one hour is left for rounding the expiry up.
     const fn lifetime_and_renewal_secs(self) -> (u64, u64) {
         match self {
             Self::ForAWeek => (8 * DAY - HOUR, 7 * DAY),
@@ -52,7 +52,7 @@ impl Remembered {
 pub struct Guarantee {
     /// The minimum lifetime of revocations, in hours: 1 to 168.
     pub hours: u16,
-    /// When the guarantee begins. 0: there was no shorter limit before.
+    /// When the guarantee begins, in Unix seconds. 0: it covers all earlier tokens too.
     pub since: Unix,
     /// When the guarantee expires, unless a member renews it.
     pub until: Unix,
@@ -80,8 +80,8 @@ pub const fn expires(from: Unix, hours: u16) -> Unix {
     to_full_hour(from.saturating_add(hours as u64 * HOUR + CLOCK_SKEW_SECS))
 }
 
-/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time and the
-/// last `iat` that it covers.
+/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time
+/// (`note.at`) and the last `iat` that it covers (`not_before`).
 #[must_use]
 pub fn hours_of(mark: &Mark) -> (u16, Unix) {
     let from = mark.note.at.max(mark.not_before);
@@ -89,8 +89,8 @@ pub fn hours_of(mark: &Mark) -> (u16, Unix) {
     (u16::try_from(hours).unwrap_or(u16::MAX), from)
 }
 
-/// Whether a revocation is a guarantee. Guarantees share the kind `KeySet` with the announcements of a new JWKS, but
-/// only guarantees have a condition. In a real revocation, `Except` exempts a session; here it stores the hours.
+/// Whether a revocation is a guarantee. Announcements of a new JWKS are also stored as revocations of the kind
+/// `KeySet`, but have no condition. In a real revocation, `Except` exempts a session; here it stores the hours.
 #[must_use]
 pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
     matches!((kind, condition), (ScopeKind::KeySet, Condition::Except(_)))
@@ -109,7 +109,7 @@ pub fn scope(namer: &Namer) -> ScopeId {
     namer.scope(ScopeKind::KeySet, PSEUDO_ISSUER, b"")
 }
 
-/// The longest lifetime that a token may have by these guarantees. A policy may allow less.
+/// The longest lifetime that these guarantees allow for a token. A verification policy may allow less.
 #[must_use]
 pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Duration {
     // Any token older than the maximum lifetime has expired. A token without `iat` is assumed to be that old.
@@ -121,7 +121,7 @@ pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Du
 }
 
 /// The guarantee that a member with a maximum token lifetime of `hours` must publish now; `None` if the known
-/// `guarantees` suffice. `shorter_at` is when the newest revocation with a shorter lifetime was made
+/// `guarantees` suffice. `shorter_at` is when the newest revocation that lives for less than `hours` was made
 /// ([`Revocations::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
 /// `term` selects how long the new guarantee stays valid.
 #[must_use]

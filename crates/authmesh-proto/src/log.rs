@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Sizes are in bytes. A *position* is the entry's stream ID plus a random nonce, because two primaries may give the
-//! same ID to different entries. The pub/sub message for an entry (a *notification*) has exactly these bytes.
+//! same ID to different entries. The pub/sub message for an entry has exactly these bytes.
 
 use alloc::vec::Vec;
 
@@ -25,15 +25,15 @@ const HEADER_BYTES: usize = 3 + 16 + 8 + 32 + 1 + 32 + 16 + 4;
 /// The state of a channel's log after its last entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// The log's epoch: a random ID that changes whenever the log has lost writes.
+    /// The log's epoch (also called its incarnation): a random ID that changes whenever the log has lost writes.
     pub incarnation: Epoch,
-    /// The L2 generation. Raising it invalidates all L2 values of the channel.
+    /// The L2 generation, a counter. Incrementing it invalidates all L2 values of the channel.
     pub generation: u64,
     /// The position of the last entry.
     pub position: Position,
     /// The position of the entry before it; `None` in the first entry of a log.
     pub previous: Option<Position>,
-    /// The digest of the channel's whole revocation table, once this entry has been applied.
+    /// The root digest: a hash of the channel's whole revocation table, once this entry has been applied.
     pub root: Digest,
 }
 
@@ -62,16 +62,16 @@ pub struct LogEntry {
 pub enum Payload {
     /// An encrypted [`Statement`](crate::statement::Statement): a revocation, or the invalidation of a cache key.
     Statement(Vec<u8>),
-    /// A log-only entry, with an encrypted statement or empty. The channel's Redis Cluster slot was migrating, so
-    /// neither the revocation table nor a single L2 value could be changed. Instead the entry raises the L2 generation,
-    /// which invalidates all L2 values of the channel.
+    /// An entry that was written while the channel's Redis Cluster slot was migrating, when the script could change
+    /// only the log, and not the revocation table or an L2 value. The entry increments the L2 generation instead, which
+    /// invalidates all L2 values of the channel. The bytes are an encrypted statement, or empty.
     Bare(Vec<u8>),
     /// The start of a new epoch. A node writes this entry, for example, when it finds that the log has lost writes.
     Mint,
 }
 
 impl LogEntry {
-    /// The bytes of a notification.
+    /// Encodes the entry as its pub/sub message.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (kind, payload): (u8, &[u8]) = match &self.payload {
@@ -92,10 +92,10 @@ impl LogEntry {
         out
     }
 
-    /// Reads a notification.
+    /// Decodes an entry from its pub/sub message.
     ///
     /// # Errors
-    /// If the bytes are not exactly one entry of this version.
+    /// If the bytes are not exactly one entry in the wire version [`VERSION`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader(bytes);
         let [version] = reader.take()?;

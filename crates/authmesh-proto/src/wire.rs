@@ -19,7 +19,7 @@ pub const EXTENDED: u8 = 2;
 /// The versions that this node reads. Each node announces this list to the other nodes.
 pub const VERSIONS: [u8; 2] = [VERSION, EXTENDED];
 
-/// The longest value that [`decode`] reads, and the most memory that it takes: 1 MiB.
+/// The maximum size of the input of [`decode`], and of the memory that decoding may allocate: 1 MiB.
 pub const DECODE_LIMIT: usize = 1 << 20;
 
 /// Why bytes are rejected.
@@ -55,7 +55,7 @@ impl core::error::Error for WireError {}
 /// Encodes a value.
 #[must_use]
 pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
-    // Encoding into a vector fails only for types with inner borrows or times, which no wire type has.
+    // Encoding into a vector fails only for types such as `RefCell` and `SystemTime`, which no wire type contains.
     encode_to_vec(value, config::standard()).unwrap_or_default()
 }
 
@@ -97,7 +97,7 @@ pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, WireError> {
     }
 }
 
-/// The unread rest of a value with a fixed, big-endian layout. The Lua scripts in Redis cannot use bincode.
+/// A cursor over the unread bytes of a fixed, big-endian layout. Lua scripts in Redis write these, not bincode.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl Reader<'_> {

@@ -1,5 +1,5 @@
 //! The key ring: the secrets that the nodes of a cluster share. *Sealing keys* encrypt (seal) and decrypt (open), and
-//! can be rotated. The *naming key* hashes the names of users and cache entries, and never changes.
+//! can be rotated. The *naming key* is the HMAC key for hashing user IDs and cache keys, and never changes.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -29,7 +29,7 @@ impl fmt::Debug for SealKeyId {
     }
 }
 
-/// The ID of a naming key: eight bytes derived from the key, so that rings can be compared without showing it.
+/// The ID of a naming key: eight bytes derived from the key, so that rings can be compared without revealing it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamingKeyId(pub [u8; 8]);
 
@@ -79,7 +79,7 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// A ring with one naming key and one or more sealing keys. The first sealing key seals, every one opens.
+    /// A ring with one naming key and one or more sealing keys. The first sealing key encrypts, and all can decrypt.
     ///
     /// # Errors
     /// When there is no sealing key, more than 16, or the same secret twice.
@@ -105,20 +105,20 @@ impl KeyRing {
         }
     }
 
-    /// The IDs of the sealing keys. The first one seals.
+    /// The IDs of the sealing keys. The first one is used to encrypt.
     pub fn key_ids(&self) -> impl ExactSizeIterator<Item = SealKeyId> + '_ {
         self.sealing.iter().map(|(id, _)| *id)
     }
 
     /// The ID of the naming key, which a cluster keeps for its whole life: nodes with different naming keys cannot find
-    /// each other's entries.
+    /// each other's cache entries or revocations.
     #[must_use]
     pub fn naming_id(&self) -> NamingKeyId {
         NamingKeyId(derive_key_id(&self.naming, b"authmesh naming key id"))
     }
 
-    /// The HMAC-SHA256 of `parts` under each sealing key, in ring order. Use the first MAC for new values, and accept
-    /// the others too. Each `purpose` has its own subkey.
+    /// The HMAC-SHA256 of `parts` under each sealing key, in ring order. Sign with the first MAC, and accept any of
+    /// them when verifying, so that keys can be rotated. Each `purpose` has its own subkey.
     pub fn macs<'a>(
         &'a self,
         purpose: &'a str,

@@ -34,13 +34,13 @@ pub const ENVELOPE_OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// A revocation or a cache invalidation in a channel's log.
+    /// The message that carries a revocation or a cache invalidation in a channel's log.
     Statement = 1,
     /// A revocation in a channel's revocation table.
     Mark = 2,
     /// A record in L2: the value of a cache entry.
     Record = 3,
-    /// A member's registration.
+    /// A node's registration: the record in Redis that lists it as a member of the cluster.
     Member = 4,
     /// An issuer's JWKS.
     KeySet = 5,
@@ -50,7 +50,7 @@ pub enum Kind {
     Snapshot = 7,
     /// A direct message from one node to another through Redis.
     Notice = 8,
-    /// A member's statistics for operators.
+    /// A node's statistics for operators.
     Figures = 9,
 }
 
@@ -67,7 +67,7 @@ const KINDS: [Kind; 9] = [
 ];
 
 impl Kind {
-    /// `VERSION` is wire version 1. `EXTENDED` is version 2, for revocations by a claim or with a condition.
+    /// `VERSION` is wire version 1. `EXTENDED` is version 2, for the revocations that version 1 cannot express.
     const fn supports_version(self, version: u8) -> bool {
         version == VERSION || (version == EXTENDED && matches!(self, Self::Mark | Self::Snapshot))
     }
@@ -105,8 +105,8 @@ impl Context {
         self.field(2, name.as_bytes())
     }
 
-    /// Binds the epoch of a channel's log, which changes when Redis loses writes, and its generation, which rises when
-    /// the channel is invalidated. A change of either outdates all L2 values of the channel.
+    /// Binds the epoch (or incarnation) of a channel's log, an ID that changes when Redis loses writes, and its
+    /// generation, a counter. A change of either invalidates all L2 values of the channel.
     #[must_use]
     pub fn incarnation(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
@@ -124,7 +124,7 @@ impl Context {
         self.field(6, fingerprint)
     }
 
-    /// Binds any other name: a member's ID, an issuer.
+    /// Binds any other name: a node's ID, or an issuer.
     #[must_use]
     pub fn name(self, name: &[u8]) -> Self {
         self.field(7, name)
@@ -144,7 +144,7 @@ pub enum OpenError {
     Kind(u8),
     /// It is sealed with a key that is not in the ring.
     UnknownKey(SealKeyId),
-    /// Authentication failed: it was altered, or sealed for another cluster or [`Context`], or without the key.
+    /// Authentication failed: it was altered, sealed for another cluster or [`Context`], or forged.
     Forged,
 }
 
@@ -241,7 +241,7 @@ impl Sealer {
         keys.collect()
     }
 
-    /// The IDs of the keys. The first one seals.
+    /// The IDs of the keys. The first one is used to seal.
     pub fn key_ids(&self) -> impl ExactSizeIterator<Item = SealKeyId> + '_ {
         self.keys.iter().map(|(id, _)| *id)
     }

@@ -25,7 +25,7 @@ use core::time::Duration;
 use crate::ident::{Epoch, Nonce};
 use crate::time::Moment;
 
-mod canon; // Hashes the state, for the model checker.
+mod canon; // Hashes the state in a canonical form, for the model checker.
 #[cfg(test)]
 mod tests;
 
@@ -56,7 +56,8 @@ impl Default for FillConfig {
 }
 
 /// The epoch and L2 generation of a channel's log. An L2 value is valid only while the log has the pair that it was
-/// stored with. The epoch changes when the log loses writes, and the generation when the whole channel is invalidated.
+/// stored with. The epoch is an ID that changes when the log loses writes. The generation is a counter that is
+/// incremented to invalidate all L2 values of the channel. Each cache key belongs to one channel.
 pub type Place = (Epoch, u64);
 
 /// The result of an attempt to take the lease in L2.
@@ -64,7 +65,7 @@ pub type Place = (Epoch, u64);
 pub enum LeaseOutcome {
     /// This node has the lease. The value must be stored with this epoch and generation (see [`Place`]).
     Taken(Epoch, u64),
-    /// Another fill has the lease, under this nonce. This is unrelated to [`LeaseOutcome::OnHold`].
+    /// Another fill has the lease. The nonce identifies that fill.
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
@@ -90,7 +91,7 @@ pub enum HoldOutcome {
 /// What an L2 read found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Look {
-    /// A valid value, which counts as a hit. The fill ends.
+    /// A valid value: a cache hit. The fill ends.
     Counts,
     /// The bytes of an outdated value. A fill may replace it, because every up-to-date node rejects it too.
     Void(Vec<u8>),
@@ -114,7 +115,7 @@ pub enum Input {
     },
     /// The response to [`Action::Lease`]. `None`: L2 did not answer.
     Leased(Option<LeaseOutcome>),
-    /// The lease that [`Action::Wait`] named has ended, or L2 did not answer.
+    /// The response to [`Action::Wait`]: the lease has ended, or L2 did not respond.
     Gone,
     /// The loader has ended. `true`: it returned a value.
     Loaded(bool),
@@ -128,17 +129,17 @@ pub enum Action {
     Look,
     /// Take the lease; respond with [`Input::Leased`]. `Some`: the outdated value that the lease may overwrite.
     Lease(Option<Vec<u8>>),
-    /// Wait until this lease has ended; respond with [`Input::Gone`]. Stop waiting when [`Action::Look`] follows.
+    /// Wait until this lease has ended; respond with [`Input::Gone`]. An [`Action::Look`] cancels the wait.
     Wait(Nonce),
     /// Run the loader; respond with [`Input::Loaded`].
     Load,
     /// Renew the lease.
     Renew,
-    /// Store the value in L1 with the invalidation versions from before the last read, and return it to the callers.
+    /// Store the value in L1 with the invalidation versions of the last [`Action::Look`], and return it to the callers.
     Keep,
     /// Return the value to the callers without caching it: the key is on hold.
     Answer,
-    /// Replace the lease with the value, bound to this epoch and generation.
+    /// In L2, replace the lease with the value, bound to this epoch and generation.
     Store(Place),
     /// Release the lease.
     Release,
@@ -171,7 +172,7 @@ enum FillState {
 }
 
 impl Fill {
-    /// A fill under its own random nonce.
+    /// A new fill. `nonce` must be random, and identifies its lease.
     #[must_use]
     pub fn new(config: FillConfig, nonce: Nonce) -> Self {
         Self {
@@ -283,7 +284,7 @@ impl Fill {
                 self.lease_place = Some((epoch, generation));
                 self.load(now);
             }
-            // Waits only once per nonce, because the lease's holder may have died.
+            // Waits only once per nonce, because a holder that still has the lease after a full wait may have died.
             Some(LeaseOutcome::Held(holder)) if !self.waited_for.contains(&holder) => {
                 self.waited_for.push(holder);
                 self.state = FillState::Waiting {
@@ -295,7 +296,7 @@ impl Fill {
                 self.on_hold = true;
                 self.load(now);
             }
-            // L2 has a value that this node cannot validate yet. One more read may be enough.
+            // L2 has a value that the last read missed or could not validate. Read once more before loading.
             Some(LeaseOutcome::Present) if self.waited_for.is_empty() => {
                 self.waited_for.push(self.nonce);
                 self.read_l2();

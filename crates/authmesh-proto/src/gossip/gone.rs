@@ -1,11 +1,11 @@
-//! Gone runs (node processes that left or were removed), and the digests by which members compare their views. A *view*
-//! is the set of members that a node knows, and an *origin* is the ID of a run.
+//! Gone runs, and the digests by which nodes compare their views. A *run* is one process of a node, and its ID is its
+//! *origin*. A run is *gone* once it has left or was removed. A *view* is the set of runs (*members*) a node knows.
 //!
-//! A view's digest covers only its members. Nodes need not agree on the gone runs: after thousands of runs, each node
-//! has evicted different ones. Older releases compare the gone runs as well, so they receive a digest of both.
+//! Normally, a view's digest hashes only its members. Nodes need not agree on the gone runs, because each node keeps
+//! a bounded list and evicts different ones. Older releases compare the gone runs too, so they get a digest of both.
 //!
-//! A member is *unaware* while it may not know that another member was removed. The `merged_view` of a member is the
-//! digests of the view that this node last fetched from it and added to its own.
+//! A member is *unaware* while it may not know that another member was removed. `Member::merged_view` holds the
+//! digests of that member's view, as of when this node last fetched that view and merged it into its own.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ use super::view::View;
 use crate::ident::Origin;
 
 pub(super) const MAX_GONE: usize = 4096;
-/// A feature flag that a member lists among its protocol versions (`speaks`): it compares views by members only.
+/// A feature flag in a member's list of supported versions (`speaks`): the member compares views by members only.
 pub(super) const COMPARES_MEMBERS: u8 = 128;
 
 #[derive(Debug, Clone)]
@@ -92,17 +92,17 @@ fn gone_digest(origin: &Origin) -> u64 {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct ViewDigests {
-    /// Covers the members.
+    /// The digest of the members.
     pub(super) members: u64,
-    /// Covers the members and the remembered gone runs.
+    /// The digest of the members and the remembered gone runs.
     pub(super) all: u64,
 }
 
 impl ViewDigests {
     /// The digests of a view that another member has sent.
     pub(super) fn from_listing<'a>(members: impl Iterator<Item = &'a Origin>, gone: &[Origin]) -> Self {
-        let members = members.fold(0, |sum, origin| sum ^ member_digest(origin));
-        Self::new(members, gone.iter().fold(0, |sum, origin| sum ^ gone_digest(origin)))
+        let members = members.fold(0, |xor, origin| xor ^ member_digest(origin));
+        Self::new(members, gone.iter().fold(0, |xor, origin| xor ^ gone_digest(origin)))
     }
 
     const fn new(members: u64, gone: u64) -> Self {
@@ -112,7 +112,7 @@ impl ViewDigests {
         }
     }
 
-    /// Whether a member that has sent this digest has this view.
+    /// Whether `digest`, which a member has sent, identifies this view. A member may send either kind of digest.
     pub(super) const fn matches_digest(&self, digest: u64) -> bool {
         self.members == digest || self.all == digest
     }
@@ -124,8 +124,8 @@ impl View {
         ViewDigests::new(self.members_digest ^ me.map_or(0, member_digest), self.gone.digest)
     }
 
-    /// The digest to send to a member. If the member is unaware, or still lists a gone run, the digest includes the
-    /// gone runs, so that the member notices the difference and fetches this view.
+    /// The digest to send to a member. If the member is unaware, or its view still has a gone run, the digest
+    /// includes the gone runs, so that the member notices the difference and fetches this view.
     pub(super) fn digest_for(&self, requester: &Origin) -> u64 {
         let digests = self.digests();
         let member = self.members.get(requester);
@@ -137,20 +137,21 @@ impl View {
         }
     }
 
-    /// Whether this view contains all members of the view that `from` identifies by `digest`. If that member may be
-    /// unaware of a removal, the gone runs must match too.
+    /// Whether this node need not fetch the view that the member `from` identifies by `digest`, because this node has
+    /// already merged that view or has an equal one.
     pub(super) fn covers(&self, from: &Origin, digest: u64) -> bool {
-        let last_view = self.members.get(from).and_then(|member| member.merged_view);
-        last_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
+        let merged_view = self.members.get(from).and_then(|member| member.merged_view);
+        merged_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
     }
 
+    /// If `from` is unaware, the gone runs must match too.
     fn has_same_view(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
         digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
     }
 
-    /// Clears a member's `merged_view` once its view equals this node's. If some nodes leave later, the member can have
-    /// that old view again, and this node must then fetch it to learn that they left.
+    /// Clears a member's `merged_view` once its view equals this node's. If nodes leave later, the member's view can
+    /// shrink back to the old digest. A stale `merged_view` would then keep this node from learning that they left.
     pub(super) fn note_digest(&mut self, from: &Origin, digest: u64) {
         if self.has_same_view(from, digest)
             && let Some(member) = self.members.get_mut(from)
@@ -160,21 +161,21 @@ impl View {
         }
     }
 
-    /// Whether the view that `from` identifies by `digest` has exactly this node's members, so that the per-member
-    /// values in its response can be matched to members by position.
+    /// Whether the view that `from` identifies by `digest` has exactly this node's members, so that a list in its
+    /// response with one value per member can be matched to this node's members by index.
     pub(super) fn has_same_members(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
         if self.gone.are_compared {
             return digests.all == digest;
         }
-        let last_view = self.members.get(from).and_then(|member| member.merged_view);
+        let merged_view = self.members.get(from).and_then(|member| member.merged_view);
         digests.matches_digest(digest)
-            || last_view.is_some_and(|view| view.matches_digest(digest) && view.members == digests.members)
+            || merged_view.is_some_and(|view| view.matches_digest(digest) && view.members == digests.members)
     }
 
     /// Records that another member considers a run gone.
     pub(super) fn learn_gone(&mut self, origin: Origin) {
-        // With a full list, a node accepts only runs that it has had as members. Otherwise each new entry would evict
+        // Once its list of gone runs is full, a node adds only its former members. Otherwise each new entry would evict
         // an old one, which the node would then learn again from another member, forever.
         let was_member = self.contains(&origin) || self.dropped.contains_key(&origin);
         // `dropped` has the members whose registration in Redis has lapsed. `forget` removes a run for good.

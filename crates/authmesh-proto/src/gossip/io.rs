@@ -2,10 +2,10 @@
 //!
 //! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
 //!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
-//! - A *statement* carries one revocation (*mark*) or cache invalidation. It has a *position* once the *follower*, the
-//!   part of a node that reads the logs in Redis, has read it there.
-//! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that it has everything
-//!   that a member had applied.
+//! - A *statement* carries one revocation (*mark*) or cache invalidation. Its *name* is its ID. It has a *position*
+//!   (in a log) once the *follower*, the part of a node that reads the logs in Redis, has read it there.
+//! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that the node has applied
+//!   everything that a member had applied at some instant.
 //! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
 //! - An *exchange* is one request to a member, with its response.
 
@@ -25,32 +25,32 @@ pub struct GossipConfig {
     pub period: Duration,
     /// How many members it polls each time. Default: 3.
     pub fanout: usize,
-    /// How many members a new statement is sent to under load. Normally, it is sent to all members. The node is under
-    /// load once it has sent `64 * push_to` datagrams in one `period`. Default: 16.
+    /// How many members a new statement is pushed to under load. Normally, it is pushed to all members. The node is
+    /// under load once it has pushed `64 * push_to` datagrams in one `period`. Default: 16.
     pub push_to: usize,
     /// How long evidence keeps a node coherent. Default: 3 s.
     pub lease: Duration,
     /// How long applied statements stay in the ring buffer from which members fetch them. Default: 10 min.
     pub ring_life: Duration,
-    /// How many statements, and how many entries of the list of recent changes, are kept for members. Default: 32,768.
+    /// The capacity of that ring buffer, and of the list of recent changes that members poll. Default: 32,768.
     pub ring_cap: usize,
     /// For how long after the newest Redis proof a lease can be renewed by gossip alone. Default: 1 h.
     pub redis_limit: Duration,
-    /// How long a node's registration counts after it was written. After that, the node's Redis proofs give no lease,
+    /// How long a node's registration is valid after a write. After that, the node's Redis proofs give no lease,
     /// since the members may have removed the node from their views. Default: 30 s.
     pub registration_life: Duration,
-    /// How long the registration of a member that SWIM does not reach may stay unchanged before the member is dropped.
-    /// Longer than `registration_life`. Default: 35 s.
+    /// How long a member that SWIM does not reach may go without renewing its registration before it is dropped from
+    /// the view. Longer than `registration_life`. Default: 35 s.
     pub gone_after: Duration,
-    /// Whether the cluster has a log (Redis). Without one, no statement ever has a log position. Default: yes.
+    /// Whether Redis, and so a log, is configured. If not, no statement ever has a position. Default: yes.
     pub has_log: bool,
-    /// Without a log: how many nodes must have met before they bootstrap a cluster. More than half of the configured
-    /// join addresses must respond as well. Default: 0 (unset), which is treated as 1.
+    /// If Redis is not configured: how many nodes must have met before they bootstrap a cluster. More than half of the
+    /// configured join addresses must respond as well. Default: 0 (unset), which is treated as 1.
     pub expect: usize,
     /// Maximum number of members. Default: 1,024.
     pub member_cap: usize,
-    /// Maximum number of origins whose statements are tracked. One message must hold the number of applied statements
-    /// for each of them. Default: 2,048.
+    /// Maximum number of origins whose statements are tracked. The limit exists because one message must list the
+    /// applied statements of every origin. Default: 2,048.
     pub origin_cap: usize,
     /// The random seed for choosing which members to poll.
     pub seed: u64,
@@ -89,7 +89,7 @@ pub struct Registered {
     pub still_for: Duration,
     /// Whether this node has seen the member renew the record. A record that was only read once may be a dead node's.
     pub moves: bool,
-    /// Whether the record lists this node as a member.
+    /// Whether the record says that the member's view has this node.
     pub knows_me: bool,
 }
 
@@ -100,38 +100,38 @@ pub enum Input {
     Up(Peer),
     /// SWIM does not reach a member any more.
     Down(Origin),
-    /// A member says that it has left, so it has no lease.
+    /// A member reports that it has left the cluster, and so has given up its lease.
     Gone(Origin),
     /// A member is removed permanently, by an operator or by a new run of the same node. It may still be running.
     Forget(Origin),
-    /// All registrations in Redis, with the instant before the read.
+    /// The instant just before this node read the registrations in Redis, and all registrations that it read.
     Registered(Moment, Vec<Registered>),
     /// This node's registration was missing when it was looked up or written again.
     Unregistered,
-    /// This node's registration was written, with the instant before the write.
+    /// This node's registration was written to Redis. Holds the instant just before the write.
     Announced(Moment),
-    /// The follower's newest proof, see [`Follower::proven`](crate::follower::Follower::proven). All revocations were
-    /// loaded from Redis.
+    /// The instant of the newest Redis proof, see [`Follower::proven`](crate::follower::Follower::proven). This input
+    /// also means that all revocations were loaded from Redis.
     Proven(Moment),
-    /// This node has made a statement, which is in force here.
+    /// This node has created a statement, and has applied it locally.
     Made(Statement),
     /// A caller waits until every member of the view has applied a statement of this node.
     Await(StatementName),
     /// The caller does not wait any more.
     Unawait(StatementName),
-    /// A member without gossip has applied statements of this node.
+    /// A member that does not use gossip has acknowledged these statements of this node.
     Confirmed(Origin, Vec<StatementName>),
     /// The follower has applied a statement, so it has a position.
     Logged(Statement),
-    /// All cached entries of a channel were invalidated here. The ID identifies this invalidation.
+    /// All cached entries of a channel were invalidated on this node. The ID identifies this invalidation.
     Voided(ChannelId, VoidId),
     /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
-    /// The channels whose invalidation on every node is pending, because their new epoch has not started yet.
+    /// The channels whose cached entries must be invalidated on every node, by a new epoch that has not started yet.
     Dirty(Vec<ChannelId>),
     /// A message that a member has sent with [`Action::Broadcast`].
     Item(Vec<u8>),
-    /// A request of a member.
+    /// A member has sent a request to this node.
     Asked {
         /// Identifies the request in [`Action::Answer`].
         token: u64,
@@ -142,7 +142,7 @@ pub enum Input {
         /// The maximum size of the response, in bytes.
         limit: usize,
     },
-    /// The response of a member.
+    /// A member has responded to a request of this node, or has failed to.
     Answered {
         /// The ID of the exchange.
         exchange: u64,
@@ -156,7 +156,7 @@ pub enum Input {
 pub enum Action {
     /// Send a message to all members, best effort.
     Broadcast(Vec<u8>),
-    /// Ask a member by datagram; respond with [`Input::Answered`].
+    /// Send a request to a member by UDP; respond with [`Input::Answered`].
     Ask {
         /// The ID of the exchange.
         exchange: u64,
@@ -165,7 +165,7 @@ pub enum Action {
         /// The request.
         request: Vec<u8>,
     },
-    /// Ask a member by stream, for a large response; respond with [`Input::Answered`].
+    /// Send a request to a member by TCP, for a large response; respond with [`Input::Answered`].
     Pull {
         /// The ID of the exchange.
         exchange: u64,
@@ -181,17 +181,17 @@ pub enum Action {
         /// The response.
         answer: Vec<u8>,
     },
-    /// Apply a statement that came by gossip: change the revocation table first, then raise the invalidation version or
-    /// the revocation counter. If there is a log, the statement has no position yet.
+    /// Apply a statement that came by gossip: change the revocation table first, then increment the counters that
+    /// cache lookups check. The statement has no position yet.
     Apply(Statement),
-    /// Merge these revocations, then give [`Input::Merged`] for each bucket that changed.
+    /// Add these revocations to the table, then send [`Input::Merged`] for each bucket that changed.
     Merge(Vec<Mark>),
     /// Invalidate all of a channel's L1 entries, on this node only.
     BumpChannel(ChannelId),
-    /// A statement that may have invalidated a value of this channel is lost. A new epoch must invalidate the channel
-    /// on every node.
+    /// Start a new epoch, to invalidate the channel's cached entries on every node. A statement that may have
+    /// invalidated one of them is lost.
     InvalidateChannel(ChannelId),
-    /// A statement without a position was dropped and its channel invalidated. Stop committing it.
+    /// Stop committing this statement. It was evicted from the ring buffer before it had a position.
     Forget(StatementName),
     /// A member has confirmed that it applied a statement of this node.
     Confirmed {
@@ -214,7 +214,7 @@ pub enum Event {
     Left(Origin),
     /// This node has joined the cluster, and may be coherent from now on.
     TakenIn,
-    /// An operator has removed this node, or another run has replaced it. The node stays blind until it is restarted.
+    /// An operator has removed this node, or a newer run has replaced it. The node stays blind until it is restarted.
     Forgotten,
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old
     /// copy of itself, such as a virtual machine restored from a memory snapshot. It counts as removed.
@@ -225,26 +225,26 @@ pub enum Event {
     LostStatement(StatementName),
     /// A member sent an invalid message. Nothing was changed.
     Malformed(Origin),
-    /// A member has applied a statement of a kind that this version does not know, so it gives no evidence.
+    /// A member has applied a statement of a kind that this release does not know, so this node gets no evidence of it.
     UnknownKind(Origin, u16),
-    /// A statement was rejected because its expiry or `not_before` is implausible even by its origin's clock.
+    /// A statement was rejected because its times are implausible, even by the clock of the node that created it.
     Absurd(StatementName),
     /// The clock of an origin was ahead of this node's when it made a revocation. Reported once a minute at most.
     ClockAhead {
         /// The origin.
         origin: Origin,
-        /// Its name; empty if it is not in the view.
+        /// The node's configured name; empty if it is not in the view.
         name: String,
         /// By how many seconds.
         seconds: u64,
     },
     /// Members report statements of this origin that it never made.
     Lied(Origin),
-    /// Too many statements have no position. One was dropped and its channel invalidated.
+    /// The ring buffer evicted an invalidation that had no position, so all of its channel's entries are invalidated.
     Overflow(ChannelId),
 }
 
-/// Which members have confirmed a statement.
+/// Which members have acknowledged a statement.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Confirmations {
     /// Members of the view that have applied it; not this node.

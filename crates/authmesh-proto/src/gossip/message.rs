@@ -1,13 +1,13 @@
 //! The messages of gossip: requests, their responses, and broadcast items.
 //!
 //! - A *view* is the set of nodes (*members*) that a node knows. An *origin* identifies one *run* of a node's process.
-//! - A *statement* carries one revocation (*mark*) or invalidation. Its origin, channel and counter identify it.
+//! - A *statement* carries one revocation (*mark*) or invalidation. Its *name* is its origin, channel and counter.
 //! - A member numbers the [`Change`]s that it applies. A *version* is such a number, unless it is a *wire version*.
-//! - *Evidence* of a member means that a node has everything that this member had applied at some instant. A *Redis
-//!   proof* means the same for the logs.
+//! - *Evidence* of a member shows that a node has applied everything that this member had applied at some instant. A
+//!   *Redis proof* shows that a node had read all revocation logs in Redis at some instant.
 //! - A *bucket* is a part of the revocation table.
-//! - The *wire version* is a message's first byte. It is 1 (`VERSION`), or 2 (`EXTENDED`) if the message needs it for a
-//!   revocation that names two IDs (`Condition::Only`), such as one user of one client.
+//! - The *wire version* is a message's first byte. It is 1 (`VERSION`), or 2 (`EXTENDED`) if the message has a
+//!   revocation that version 1 cannot express, such as one for one user of one client (`Condition::Only`).
 //!
 //! All messages are encrypted, and sent between members that have proven that they have the key ring. Their sizes are
 //! limited all the same, since a member may be broken.
@@ -22,7 +22,7 @@ use crate::marks::BUCKETS;
 use crate::statement::{Condition, Mark, MarkKey, Version2};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
-/// Maximum number of confirmations that one [`Ask`] requests. Each takes one bit of the response.
+/// Maximum number of statements in [`Ask::confirm`]. Each takes one bit of the response.
 pub(super) const MAX_CONFIRM: usize = 64;
 /// Maximum size of an [`Ask`] or an [`Item`].
 pub(super) const MAX_DATAGRAM_BYTES: usize = 1200;
@@ -78,8 +78,8 @@ impl Name {
     }
 }
 
-/// Identifies the reason why a whole channel was invalidated: an ID from the channel's log, or a random number. A
-/// second invalidation for the same reason has no effect.
+/// Identifies one invalidation (*void*) of all cached entries of a channel: an ID from the channel's log, or a random
+/// number. A second invalidation with the same ID has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct VoidId(pub [u8; 16]);
 
@@ -95,11 +95,11 @@ pub enum Change {
         /// The bucket.
         bucket: u8,
     },
-    /// A whole channel was invalidated.
+    /// All cached entries of a channel were invalidated.
     Void {
         /// The channel.
         channel: u8,
-        /// The reason.
+        /// The ID of this invalidation.
         id: VoidId,
     },
 }
@@ -109,13 +109,13 @@ pub enum Change {
 pub struct Ask {
     /// The requester has applied the responder's changes up to this version; 0: none.
     pub since: u64,
-    /// Statements of the requester, for the other member to apply.
+    /// Encoded statements of the requester, for the responder to apply.
     pub push: Vec<Vec<u8>>,
-    /// Statements of the requester (channel, counter), which the member should confirm if it has applied them.
+    /// Statements of the requester (channel, counter), which the responder should acknowledge if it has applied them.
     pub confirm: Vec<(u8, u64)>,
-    /// Whether the requester needs evidence of the other members, because it has no fresh Redis proof. Evidence takes
-    /// one byte per member, which adds up in a large cluster. This flag also makes the responder poll at full speed
-    /// for one lease, so the requester sets it as well if it has changes that the responder should fetch.
+    /// Whether to include [`State::evidence`], which costs one byte per member. The requester needs it if it has no
+    /// fresh Redis proof. This flag also makes the responder poll at its highest rate for the length of one lease, so
+    /// the requester sets it as well if it has changes that the responder should fetch.
     pub evidence: bool,
 }
 
@@ -139,7 +139,7 @@ pub struct State {
     pub origin: Origin,
     /// The version of its newest change.
     pub version: u64,
-    /// How many statements the member has made.
+    /// How many statements the member itself has created.
     pub said: u64,
     /// How many of the requester's statements the member has applied.
     pub yours: u64,
@@ -165,7 +165,7 @@ pub struct State {
 pub struct Speaks {
     /// Wire versions. Numbers from 128 on are not versions, but announce optional features.
     pub versions: Vec<u8>,
-    /// Statement kinds. The list also carries numbers that announce settings, such as the lifetime of revocations.
+    /// Statement kinds. The list also has numbers that encode the member's settings, such as its revocation lifetime.
     pub kinds: Vec<u16>,
 }
 
@@ -187,7 +187,7 @@ pub enum Request {
     Changes {
         /// The version.
         since: u64,
-        /// What the requester has applied, so that only the first of many members sends a statement.
+        /// The statements that the requester has applied, so that it does not get the same one from every member.
         counters: Vec<Counted>,
     },
     /// A full sync: everything that the requester lacks, for when the list of changes does not suffice.
@@ -196,14 +196,14 @@ pub enum Request {
         counters: Vec<Counted>,
         /// The digests of the requester's buckets, 32 for each of the 64 channels.
         digests: Vec<Digest>,
-        /// Only statements after this one, for the next page.
+        /// The pagination cursor: send only statements after this one.
         after: Option<Name>,
     },
     /// The revocations of these buckets (channel, bucket, the requester's digest), where the digests differ.
     Buckets {
         /// The buckets.
         buckets: Vec<(u8, u8, Digest)>,
-        /// Only revocations after this one in the first bucket, for the next page.
+        /// The pagination cursor: of the first bucket, send only the revocations after this one.
         after: Option<MarkKey>,
     },
     /// The view.
@@ -236,7 +236,7 @@ pub enum Response {
         next: Option<Name>,
         /// The buckets whose digests differ, as (channel, bucket).
         differing: Vec<(u8, u8)>,
-        /// Channels that the member has invalidated as a whole, which Redis does not show yet.
+        /// Channels in which the member has invalidated all cached entries, which Redis does not record yet.
         dirty: Vec<u8>,
     },
     /// To [`Request::Buckets`].
@@ -256,12 +256,12 @@ pub enum Response {
     },
 }
 
-// The former name, kept for compatibility.
+// An alias, kept for compatibility.
 #[doc(hidden)]
 pub use Response as Answer;
 
 /// The variant index of [`Response::Buckets`] on the wire.
-const BUCKETS_ANSWER: u32 = 3;
+const BUCKETS_VARIANT_INDEX: u32 = 3;
 type BucketsCursor = Option<(u32, Option<MarkKey>)>;
 
 /// The lowest wire version that can express a pagination cursor.
@@ -276,7 +276,7 @@ const fn cursor_version(after: Option<&MarkKey>) -> u8 {
 }
 
 impl Request {
-    /// The lowest wire version for this request: 2 only if the cursor is a version 2 revocation that the member sent.
+    /// The lowest wire version for this request: 2 only if the cursor, from the previous page, needs that version.
     fn version(&self) -> u8 {
         match self {
             Self::Buckets { after, .. } => cursor_version(after.as_ref()),
@@ -324,7 +324,7 @@ impl Response {
         match self {
             Self::Buckets { marks, next } if self.version() == EXTENDED => {
                 let marks: Vec<_> = marks.iter().map(Version2).collect();
-                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_ANSWER, marks, next))
+                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_VARIANT_INDEX, marks, next))
             }
             _ => wire::frame(NO_PREFIX, self),
         }
@@ -337,7 +337,7 @@ impl Response {
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let answer = match bytes.split_first() {
             Some((&EXTENDED, rest)) => match wire::decode::<(u32, Vec<Version2<Mark>>, BucketsCursor)>(rest)? {
-                (BUCKETS_ANSWER, marks, next) => Self::Buckets {
+                (BUCKETS_VARIANT_INDEX, marks, next) => Self::Buckets {
                     marks: marks.into_iter().map(|Version2(mark)| mark).collect(),
                     next,
                 },

@@ -1,10 +1,11 @@
 //! Members that were removed although they may still be running.
 //!
 //! A member that leaves gives up its lease first, but a member that others removed may not know of its removal. It
-//! stays coherent while it can compare revocations with a member that is also unaware, and for one lease after that.
-//! Until then, no revocation counts as confirmed by all nodes. A node's *view* is the set of members that it knows, by
-//! their *origins*: the IDs of their runs, from start to exit. A run is *gone* once it has left or was removed.
-//! A node has *joined* once every member in its view knows it.
+//! stays coherent while it can compare revocations with a member that is *unaware* of the removal, and for one lease
+//! after that. Until that lease ends, no revocation counts as acknowledged by all nodes.
+//!
+//! A *run* is one process of a node, and its ID is its *origin*. A run is *gone* once it has left or was removed. A
+//! node's *view* is the set of runs (*members*) that it knows. A node has *joined* once all its members know it.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -18,29 +19,30 @@ use crate::time::Moment;
 
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct RemovedMembers {
+    /// The removed members that may still hold a lease.
     origins: BTreeSet<Origin>,
     /// Members that may not know that the members in `origins` were removed.
     unaware: BTreeSet<Origin>,
     /// When the removed members' leases end; `None`: some member is still unaware.
     leases_end: Option<Moment>,
-    /// When the leases end of members that were dropped because their membership record in Redis lapsed (was not
-    /// renewed). `None`: these leases have ended.
+    /// The same for members that were dropped from the view because their heartbeat record in Redis lapsed (expired).
+    /// `None`: their leases have ended.
     lapsed_leases_end: Option<Moment>,
 }
 
 impl RemovedMembers {
-    fn add(&mut self, origin: Origin, members: impl Iterator<Item = Origin>) {
+    fn add(&mut self, origin: Origin, remaining_members: impl Iterator<Item = Origin>) {
         self.origins.insert(origin);
-        self.unaware = members.collect();
+        self.unaware = remaining_members.collect();
         self.leases_end = None;
     }
 
     /// Records that a member with a lapsed record was dropped. Its last lease ends by `until`.
-    pub(super) fn note_lapsed(&mut self, until: Moment) {
+    pub(super) fn record_lapsed_lease(&mut self, until: Moment) {
         self.lapsed_leases_end = self.lapsed_leases_end.max(Some(until));
     }
 
-    /// Records that a member knows of all removals, or has left the view.
+    /// Stops counting a member as unaware, because it knows of all removals or is no longer in the view.
     pub(super) fn note_aware(&mut self, member: &Origin) {
         self.unaware.remove(member);
     }
@@ -80,7 +82,7 @@ impl RemovedMembers {
 impl View {
     /// Permanently removes a member that may still be running.
     pub(super) fn forget(&mut self, origin: Origin) {
-        // A node that is still joining cannot have renewed the lease of a member that it did not know.
+        // While this node is joining, it need not wait for a run outside its view: it never renewed that run's lease.
         let may_be_live = origin != self.me && !self.gone.contains(&origin) && (self.joined || self.contains(&origin));
         self.remove(origin);
         if may_be_live {
@@ -93,10 +95,10 @@ impl View {
         // Once its `gone` list is full, a member no longer adds runs that it never had in its view. It is then enough
         // that the removed run is not in that member's view.
         let is_full = gone.len() >= self.gone.cap;
-        let is_known = |origin: &Origin| {
+        let knows_of_removal = |origin: &Origin| {
             gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)
         };
-        if self.removed.origins.iter().all(is_known) {
+        if self.removed.origins.iter().all(knows_of_removal) {
             self.removed.note_aware(member);
         }
     }
@@ -115,12 +117,12 @@ impl Gossip {
         self.view.gone.contains(origin)
     }
 
-    /// Earlier runs of the node with this name, at any address. These are members that existed before this node joined,
+    /// Earlier runs (*starts*) of the node with this name, at any address: members from before this node joined,
     /// that SWIM does not reach, and that have been silent for `silent_for`.
     #[must_use]
     pub fn silent_starts(&self, now: Moment, name: &str, silent_for: Duration) -> Vec<Origin> {
         let silent_runs = self.view.iter().filter(|(_, member)| {
-            // `evidence` is the latest instant for which this node has all of the member's revocations.
+            // `evidence` is an instant at which the member was running, which another member may have relayed.
             let heard_at = member.evidence.unwrap_or_default().max(member.heard_at);
             let is_earlier_run = member.predates_join && member.name == name && !member.address.is_empty();
             is_earlier_run && !member.is_up && now.since(heard_at) >= silent_for

@@ -1,8 +1,11 @@
-//! The view: the members of the cluster, what each of them is known to have applied, and which lease follows from that.
-//! A *run* is one process of a node, and its random ID is its *origin*. Each member keeps renewing a *registration*,
-//! its record in Redis. A *Redis proof* shows that a node had read all revocation logs at some instant. `has_log` means
-//! that the cluster has Redis. A member *confirms* this node by saying that its own view has this node. A *poll* asks a
-//! member for the changes that it has applied, and a *full sync* compares all state with it.
+//! The view: the other nodes (*members*), what each of them is known to have applied, and the lease that follows.
+//!
+//! - A *run* is one process of a node, and its random ID is its *origin*.
+//! - A *registration* is the heartbeat record that each node keeps renewing in Redis.
+//! - A *Redis proof* shows that a node had read all revocation logs at some instant.
+//! - A member *confirms* this node by reporting that its own view has this node.
+//! - A *poll* asks a member for the revocations and invalidations that it has applied since the last poll. A *full
+//!   sync* compares all state with the member.
 //!
 //! **Evidence** of a member: this node has applied everything that the member had applied at some instant. Evidence is
 //! transitive. If this node has applied everything that P had, and P everything that M had, then this node has applied
@@ -57,9 +60,10 @@ pub(super) struct Member {
     pub(super) completed_at: Option<Moment>,
     /// Whether the member was coherent, according to its last response.
     pub(super) coherent: bool,
-    /// Whether the member had joined, according to its last response.
+    /// Whether the member had joined (see `View::joined`), according to its last response.
     pub(super) joined: bool,
-    /// The digests of the member's view as this node last fetched it. Set only if that view differs from this node's.
+    /// The digests of the member's view when this node last fetched it and merged it into its own. While the member
+    /// reports one of these digests, its view need not be fetched again. Cleared once both views are equal.
     pub(super) merged_view: Option<ViewDigests>,
     /// The protocol versions and features that the member supports. Empty before its first response.
     pub(super) speaks: super::message::Speaks,
@@ -92,26 +96,26 @@ pub(super) struct View {
     pub(super) dropped: BTreeMap<Origin, Moment>,
     /// Removed members that may still hold a lease.
     pub(super) removed: RemovedMembers,
-    /// The changes that are not reported yet.
+    /// The additions and removals of members that are not yet reported to the operator.
     pub(super) changes: Vec<ViewChange>,
     /// This node is out of the cluster for good: it has left, was removed, or was replaced by another run.
     pub(super) forgotten: bool,
-    /// This node has joined: every member of its view had it in its own view.
+    /// This node has joined the cluster, which requires that all members have confirmed it once.
     pub(super) joined: bool,
     /// Every member has confirmed this node since this node's registration last lapsed. Only then do this node's Redis
     /// proofs give it a lease.
     pub(super) is_known_to_all: bool,
     /// This node has the revocations of the cluster, from Redis or from a coherent member.
     pub(super) loaded: bool,
-    /// Without Redis: this node lacks revocations that are known to exist, until a coherent member supplies them.
+    /// This node lacks revocations that are known to exist, so it must join a cluster and may not bootstrap one.
     pub(super) awaits_cluster: bool,
-    /// This node has revocations from its own disk, or from the table of a member.
+    /// This node has revocations (*marks*) from its own disk, or from the table of a member.
     pub(super) has_stored_marks: bool,
-    /// The instant of the newest Redis proof that is applied here, this node's own or a relayed one.
+    /// The instant of the newest Redis proof that counts for this node's lease: its own, or one that a member relayed.
     pub(super) newest_proof: Option<Moment>,
     /// The instant of this node's own newest Redis proof.
     pub(super) own_proof: Option<Moment>,
-    /// The instant before this node's registration was last written.
+    /// The instant just before this node's registration was last written. `None`: it is not registered.
     pub(super) registered_at: Option<Moment>,
     /// When this node learned that its lapsed registration had been written again.
     pub(super) reregistered_at: Option<Moment>,
@@ -209,7 +213,7 @@ impl View {
         self.gone.insert_permanently(self.me);
     }
 
-    /// Adds or updates a member. `false`: the peer is this node or is gone, or the view is full.
+    /// Adds or updates a member. `false`: the peer is this node or is gone, or the view (with this node) is full.
     pub(super) fn add_member(&mut self, now: Moment, peer: &Peer, max_members: usize) -> bool {
         if peer.origin == self.me || self.gone.contains(&peer.origin) {
             return false;
@@ -253,24 +257,25 @@ impl View {
         earlier_runs.map(|(origin, _)| *origin).collect()
     }
 
-    /// Removes a member permanently.
+    /// Removes a member permanently: takes it out of the view, and records it as gone.
     pub(super) fn remove(&mut self, origin: Origin) {
         if origin == self.me {
             self.leave();
             return;
         }
-        self.remove_member(origin);
+        self.remove_from_view(origin);
         self.gone.insert(origin);
     }
 
-    /// Takes a member out of the view, without recording why.
-    pub(super) fn remove_member(&mut self, origin: Origin) {
+    /// Takes a member out of the view. The caller records it as either gone or dropped.
+    pub(super) fn remove_from_view(&mut self, origin: Origin) {
         if self.members.remove(&origin).is_some() {
             self.members_digest ^= member_digest(&origin);
             self.changes.push(ViewChange::Left(origin));
-            // A view that was fetched earlier may list that member, so this node must fetch it again to notice.
+            // The views that this node has merged may still list that member, so they must be fetched again.
             self.members.values_mut().for_each(|member| member.merged_view = None);
         }
+        // Stop waiting for this member to learn of the removal of other members.
         self.removed.note_aware(&origin);
     }
 
@@ -313,7 +318,7 @@ impl View {
         }
     }
 
-    /// While this node is joining, drops the unreachable members that are not in another member's view, `members`.
+    /// While this node is joining, drops the unreachable members that a coherent member's view (`members`) lacks.
     pub(super) fn drop_unlisted(&mut self, now: Moment, members: &[Peer], config: &GossipConfig) {
         if self.joined {
             return;
@@ -328,6 +333,7 @@ impl View {
         }
     }
 
+    /// Records this node's own Redis proof for the instant `at`.
     pub(super) fn record_proof(&mut self, now: Moment, at: Moment, config: &GossipConfig) {
         self.own_proof = self.own_proof.max(Some(at));
         self.loaded = true;
@@ -336,7 +342,7 @@ impl View {
         }
     }
 
-    /// Whether the response to a request from `sent_at` can confirm that a member knows this node. If the request is
+    /// Whether the response to a request sent at `sent_at` can confirm this node. If the request is
     /// older than this node's new registration, the member may have dropped this node since.
     pub(super) fn is_after_registration(&self, sent_at: Moment) -> bool {
         self.reregistered_at.is_none_or(|since| sent_at > since)
@@ -386,7 +392,8 @@ impl View {
         !self.is_known_to_all || self.own_proof.is_none_or(|at| now.since(at) > max_age)
     }
 
-    /// The ages of this node's evidence of each member, itself included, sorted by origin. `u8::MAX`: none or too old.
+    /// The age of this node's evidence of each member and of itself (0), sorted by origin, in units of
+    /// `AGE_STEP_NANOS`. `u8::MAX`: there is no evidence, or it is too old.
     pub(super) fn ages(&self, now: Moment) -> Vec<u8> {
         let age = |(_, member): (&Origin, &Member)| {
             let Some(at) = member.evidence else { return u8::MAX };
@@ -420,16 +427,16 @@ impl View {
             && self.registrations_read_at.is_some()
             && self.registrations_read_at >= self.reregistered_at;
         self.is_known_to_all |= knows_all_members;
-        // Updates `known_at`.
-        self.note_known();
+        self.update_known_at();
         if self.joined {
             return false;
         }
-        let has_cluster = self.members.values().any(|member| member.joined);
+        let has_joined_member = self.members.values().any(|member| member.joined);
+        // `has_log`: Redis is configured.
         self.joined = match config.has_log {
-            true => (knows_all_members || has_cluster) && self.loaded,
-            // Joining a cluster does not need as many nodes as bootstrapping (founding) one.
-            false => has_cluster && self.loaded || self.may_found(now, config),
+            true => (knows_all_members || has_joined_member) && self.loaded,
+            // The node joins an existing cluster, or bootstraps (founds) one if enough nodes have met.
+            false => has_joined_member && self.loaded || self.may_found(now, config),
         };
         self.loaded |= self.joined;
         if self.joined {
@@ -439,12 +446,12 @@ impl View {
         self.joined
     }
 
-    /// Whether the node has a lease. `redis_end`: the end of the lease by its own proofs from Redis.
+    /// Whether the node has a lease. `redis_end`: when the lease from this node's own Redis proofs ends.
     pub(super) fn is_coherent(&self, now: Moment, redis_end: Moment, config: &GossipConfig) -> bool {
         now < self.redis_lease_end(redis_end, config) || now < self.gossip_lease_end(now, config)
     }
 
-    /// Limits `redis_end` to the life of this node's registration. No lease until all members confirm the node.
+    /// Caps `redis_end` at the expiry of this node's registration. [`Moment::ORIGIN`] (time zero) means no lease.
     pub(super) fn redis_lease_end(&self, redis_end: Moment, config: &GossipConfig) -> Moment {
         let is_lease_valid = config.has_log && self.joined && self.is_known_to_all && !self.forgotten;
         match self.registered_at {
@@ -453,7 +460,7 @@ impl View {
         }
     }
 
-    /// Whether the view contains every node that may hold a lease, so that no other node needs to acknowledge a
+    /// Whether the view contains every node that may hold a lease, so that only its members need to acknowledge a
     /// revocation. Once the newest Redis proof is too old for a gossip lease, this is uncertain: the rest of the
     /// cluster may have dropped this node and all members that it knows.
     pub(super) fn is_complete(&self, now: Moment, config: &GossipConfig) -> bool {
@@ -469,11 +476,11 @@ impl View {
         }
         let mut evidence: Vec<Option<Moment>> = self.members.values().map(|member| member.evidence).collect();
         if !config.has_log {
-            // A node that is alone depends on no one.
+            // Redis is not configured, so the lease needs evidence of every member. A lone node always has a lease.
             let oldest = evidence.iter().min().copied().unwrap_or(Some(now));
             return oldest.map_or(Moment::ORIGIN, |at| at.plus(config.lease));
         }
-        // A lone node without Redis gets no lease: other nodes may have joined and may consider it gone.
+        // With Redis configured, a lone node gets no gossip lease: other nodes may have joined and dropped it.
         let (Some(proof_at), false) = (self.newest_proof, evidence.is_empty()) else {
             return Moment::ORIGIN;
         };

@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::time::Moment;
 
 /// A token bucket that holds up to `size` fetch attempts, and gains one per `period`. The last `reserve` attempts are
-/// only for [`Spender::Cluster`], so that forged tokens cannot keep a node from following a real key rotation.
+/// only for [`Spender::Cluster`], so that forged JWTs cannot keep a node from following a real key rotation.
 #[derive(Debug)]
 pub(super) struct Budget {
     size: u32,
@@ -17,7 +17,7 @@ pub(super) struct Budget {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spender {
-    /// A token with an unknown key ID, which anyone can send.
+    /// A request whose JWT has an unknown key ID, which anyone can send.
     Request,
     /// Another node, by announcing that a newer JWKS exists.
     Cluster,
@@ -63,7 +63,7 @@ impl Budget {
             self.refilled_at = self.refilled_at.plus(self.period.saturating_mul(earned));
         }
         if self.available == self.size {
-            // A full bucket gains nothing.
+            // Time that passes while the bucket is full must not count towards the next attempt.
             self.refilled_at = now;
         }
     }

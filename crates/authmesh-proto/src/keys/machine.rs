@@ -1,7 +1,9 @@
-//! When a newer JWKS is fetched, and what callers do until it arrives. A *kid* is a key ID. A *generation* is the
-//! cluster-wide version of a JWKS, which the node that fetched it announces to all nodes. The *budget* is the rate
-//! limit for fetches, and [`Moment::ORIGIN`] is the zero of the monotonic clock. A *caller* is a request that needs a
-//! key. The *minimum interval* is the shortest allowed time between two fetches.
+//! Decides when to get a newer JWKS, and what *callers* (requests that need a signing key) do until it arrives.
+//!
+//! A *refresh* gets a JWKS, either from another node or by a *fetch* from the issuer (the identity provider). The
+//! *minimum interval* is the shortest allowed time between two fetches. A *generation* is the cluster-wide version of a
+//! JWKS, which the node that fetched it announces to all nodes. The *budget* is a token bucket that limits the
+//! refreshes for unknown key IDs (*kids*) and for announcements. [`Moment::ORIGIN`] is the monotonic clock's zero.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -27,7 +29,7 @@ pub enum Why {
     Newer(u64),
     /// Another node requested a refresh.
     Asked,
-    /// An operator or the application requested it. Earlier failures do not count, because the issuer may be back.
+    /// An operator or the application requested it. The backoff does not apply, because the issuer may be back.
     Operator,
 }
 
@@ -42,7 +44,7 @@ impl Why {
 /// A request for a newer JWKS. Execute it with a [`KeyRefresh`](super::KeyRefresh), then call [`KeyMachine::ended`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefreshRequest {
-    /// Counts the refreshes of this machine, from 1.
+    /// The sequence number of this refresh, from 1.
     pub number: u64,
     /// The reason.
     pub why: Why,
@@ -59,13 +61,13 @@ pub enum Need {
     Wait {
         /// The number of the refresh.
         refresh: u64,
-        /// Whether the refresh has yet to begin. Only then does its JWKS prove that a missing kid does not exist,
-        /// because a running refresh may have fetched the JWKS before the issuer added the key.
+        /// Whether a kid that is missing from the refreshed JWKS is proven not to exist. `false` if the refresh is
+        /// already running, because it may have fetched the JWKS before the issuer added the key.
         proves: bool,
     },
-    /// A fresh JWKS did not have this kid, so it is unknown.
+    /// The kid does not exist: a recently fetched JWKS did not have it, or it is too long to be valid.
     Absent,
-    /// The issuer must not be called now. Whether the kid exists is unknown.
+    /// The issuer must not be called now. The node cannot tell whether the kid exists.
     NotNow {
         /// How long to wait before asking again.
         retry_after: Duration,
@@ -118,6 +120,7 @@ pub struct KeyMachine {
     planned: Option<(Moment, Why)>,
     fetched_at: Option<Moment>,
     trusted_until: Moment,
+    /// When the periodic refresh is due.
     refresh_at: Moment,
     /// When to check with the issuer that an old JWKS from another node is still current.
     confirm_at: Option<Moment>,
@@ -129,9 +132,9 @@ pub struct KeyMachine {
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
-    /// This node's budget. A part of it is reserved for announcements (`Spender::Cluster`), not for unknown kids.
+    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements (`Spender::Cluster`).
     budget: Budget,
-    /// Until when the budget that all nodes share is spent.
+    /// Until when a second budget, which all nodes share, is spent.
     cluster_budget_refills_at: Moment,
     /// The negative cache: kids that a fresh JWKS did not have, each with the expiry of its entry.
     absent_kids: BTreeMap<Box<str>, Moment>,
@@ -264,7 +267,7 @@ impl KeyMachine {
         must_confirm.then(|| self.begin(Why::Confirm))
     }
 
-    /// Whether a due refresh starts only when the JWKS is used. The first fetch is always started by a timer.
+    /// Whether a due refresh waits for [`KeyMachine::used`]. `tick` always starts the first refresh, however.
     const fn is_on_demand(&self) -> bool {
         self.policy.refresh_ahead_percent == 0 && self.fetched_at.is_some()
     }
@@ -323,7 +326,7 @@ impl KeyMachine {
         self.begin_or_plan(now, earliest.unwrap_or(now), Why::Operator)
     }
 
-    /// Requests a refresh for another node. The back-off and the minimum interval apply.
+    /// Requests a refresh on behalf of another node. The backoff and the minimum interval apply.
     pub fn want_refresh(&mut self, now: Moment) -> Need {
         if let Some(refresh) = self.in_progress {
             return wait_for_running(refresh);
@@ -359,8 +362,8 @@ impl KeyMachine {
                     && generation < target
                     && self.announced_generation == target
                 {
-                    // A fetched JWKS gets at least the generation of any announcement that is still in effect. This one
-                    // got less, so the announcement of `target` has expired, and the node stops waiting for it.
+                    // A fetched JWKS is assigned at least the generation of every unexpired announcement. Its
+                    // generation is lower, so the announcement of `target` has expired. Stop waiting for `target`.
                     self.announced_generation = generation;
                 }
                 self.record_fetch(now, now.since(asked), max_age, generation, jitter);
@@ -372,14 +375,14 @@ impl KeyMachine {
                 generation,
             } => {
                 self.refund(refresh);
-                // If this node had a trusted JWKS, the new one is known to be newer. Otherwise it may be outdated.
+                // A JWKS that replaces a trusted one is known to be newer. Any other may be outdated.
                 let had_no_trusted_jwks = now >= self.trusted_until;
                 self.record_fetch(now, age, max_age, generation, jitter);
                 let limit = self.policy.confirm_within;
                 if age <= limit {
                     self.confirm_at = None;
                 } else if had_no_trusted_jwks {
-                    // At a random time within nine tenths of the limit, so that the response arrives in time.
+                    // A random time in the first 90% of `limit`, which leaves the rest for the issuer to respond.
                     self.confirm_at = Some(now.plus(fraction(limit / 10 * 9, jitter)));
                 }
             }
@@ -404,7 +407,7 @@ impl KeyMachine {
                 if by_budget {
                     self.cluster_budget_refills_at = until;
                 } else {
-                    // Failures of other nodes count too. Otherwise each node would begin its own back-off.
+                    // Failures of other nodes count too. Otherwise each node would begin its own backoff.
                     self.consecutive_failures = self.consecutive_failures.saturating_add(1);
                     self.retry_at = until;
                 }
@@ -416,8 +419,8 @@ impl KeyMachine {
         }
     }
 
-    /// Adds a kid to the negative cache; this is not a query. Call it if a JWKS that was fetched after the caller
-    /// arrived does not have the kid.
+    /// Records that a kid does not exist, by adding it to the negative cache. Despite its name, this is not a query.
+    /// Call it if the kid is missing from a JWKS that was fetched after the request for the kid arrived.
     pub fn is_absent(&mut self, now: Moment, kid: &str) {
         if kid.len() > MAX_KID_BYTES {
             return;
@@ -431,15 +434,15 @@ impl KeyMachine {
         }
     }
 
-    /// Returns the attempt to the budget, since the issuer was not called.
+    /// Returns to the budget what `refresh` took from it, if anything. For refreshes that did not call the issuer.
     fn refund(&mut self, refresh: Option<RefreshRequest>) {
         if refresh.is_some_and(|refresh| matches!(refresh.why, Why::UnknownKid | Why::Newer(_))) {
             self.budget.refund();
         }
     }
 
-    /// Records a JWKS that was fetched `age` ago. The age is subtracted from durations and not from `now`, because the
-    /// monotonic clock may have started after the fetch.
+    /// Records a JWKS that was fetched `age` ago. Deadlines count from `now` and not from `fetched_at`, which is
+    /// clamped to zero if the monotonic clock started after the fetch.
     fn record_fetch(&mut self, now: Moment, age: Duration, max_age: Option<Duration>, generation: u64, jitter: u32) {
         self.consecutive_failures = 0;
         self.retry_at = now;

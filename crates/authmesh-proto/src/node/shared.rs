@@ -18,32 +18,32 @@ const MAX_MARKS_PER_LOCK: usize = 256;
 
 /// The state that other threads read while the machine runs.
 ///
-/// The machine changes the revocations first, and increments the version counters afterwards. Readers load the counters
-/// first, and check the revocations afterwards (see [`freshness`](crate::freshness)). None of these methods may call
-/// the machine.
+/// The machine changes the revocations first, and then increments the counters by which cached entries are checked.
+/// Readers load the counters first, and then check the revocations (see [`freshness`](crate::freshness)). None of these
+/// methods may call the machine.
 pub trait SharedState {
     /// Reads the revocations under their read lock.
     fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T;
     /// Changes the revocations under their write lock.
     fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T;
-    /// Invalidates L1 entries, by incrementing the versions that lookups compare them with.
+    /// Invalidates L1 entries, by incrementing the counters that lookups check.
     fn invalidate(&self, invalidation: Invalidation);
-    /// Tokens in these scopes may be revoked, so cached verdicts must be checked again.
+    /// Reports new revocations in these scopes, so that cached verdicts are checked against the table again.
     fn revoked(&self, scopes: &[ScopeId]);
     /// Publishes whether this node may serve requests.
     fn publish(&self, standing: Standing);
     /// A hook that is called before a statement takes effect on this node, or is applied again because the log has it.
     fn applies(&self, statement: &Statement, from: StatementSource);
-    /// These revocations of tokens were added or extended. Called after the change, and before `publish` announces a
-    /// lease that relies on it.
+    /// A hook for revocations of tokens that were added, or now cover more. Called after the change, and before
+    /// `publish` announces a lease that relies on it.
     fn extended(&self, _revocations: &[MarkKey]) {}
     /// A hook that is called for each revocation (*mark*) that this node applies, even if the node already had it.
     fn enforced(&self, _mark: &Mark) {}
-    /// The clock for commit retries and registrations. It keeps running when a test has stopped the node's clock.
+    /// The clock for retries and for the node's heartbeat in Redis. Unlike `now.boot`, a test cannot stop it.
     fn elapsed(&self, now: Now) -> Moment {
         now.boot
     }
-    /// A lower bound on the clock of Redis. `None`: there is no Redis, or its clock was not read yet.
+    /// A lower bound on the clock of Redis. `None`: Redis is not configured, or its clock was not read yet.
     fn other_clock(&self, _now: Now) -> Option<Unix> {
         None
     }
@@ -56,7 +56,7 @@ pub trait SharedState {
 /// Which cached entries are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Invalidation {
-    /// The entry of this name.
+    /// The entry with this name (hashed cache key).
     Entry(EntryName),
     /// All entries with a tag.
     Tag(ScopeId),
@@ -92,12 +92,13 @@ pub struct Standing {
     pub loaded: bool,
     /// The node could not load the revocations, and neither Redis nor a member responds: an outage.
     pub cut_off: bool,
-    /// The other members consider this node gone. The node stays blind until it is restarted.
+    /// This node was removed from the cluster for good. The node stays blind until it is restarted.
     pub forgotten: bool,
 }
 
 /// Applies a statement: changes the revocations, then invalidates. `is_restated`: the statement repeats an earlier
-/// revocation that Redis lacked. Returns an invalidation that is needed only if this node has missed a statement.
+/// revocation that Redis lacked. If it repeats a known tag invalidation, this returns [`Invalidation::LostTag`], which
+/// the caller needs to execute only if this node has missed a statement.
 #[must_use]
 pub(super) fn apply(
     now: Now,
@@ -128,7 +129,7 @@ pub(super) fn apply(
 }
 
 /// Applies the next batch of `marks` under one lock, and calls `on_new` with the channel and bucket of each new
-/// revocation. Returns the invalidations that are needed only if this node has missed a statement.
+/// revocation. Like [`apply`], returns an [`Invalidation::LostTag`] for each known tag invalidation.
 pub(super) fn merge(
     now: Now,
     marks: &mut impl Iterator<Item = (Mark, Digest)>,

@@ -1,8 +1,11 @@
-//! Loads, audits and repairs the revocation tables in Redis. Each channel has one table, which is split into *buckets*
-//! with a digest each. A revocation is called a *mark* here. The *follower* applies each channel's log, whose last
-//! entry is the *head*. A channel is *settled* while the follower has nothing to repair in it. The *local table* is
-//! this node's own copy of the revocations. An invalidation of a cache tag is stored as a mark too. A *log-only*
-//! mark was appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
+//! Loads, audits and repairs the revocation tables in Redis.
+//!
+//! - Each channel has one *table* in Redis, split into *buckets* with a digest each. The *local table* is this node's
+//!   copy. An *audit* is a periodic comparison of the two, and a *repair* commits what the table in Redis lacks.
+//! - A *mark* is a revocation, or the invalidation of a *tag* (a group of cache entries). A *log-only* mark was
+//!   appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
+//! - The *follower* applies each channel's log, whose last entry is the *head*. The head has the table's digest. A
+//!   channel is *settled* while the follower has nothing to repair in it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,7 +32,7 @@ const MAX_FULL_AUDIT_MARKS: usize = 2000;
 pub(super) struct Tables {
     /// What each table in Redis lacked when it was last loaded.
     repairs: BTreeMap<ChannelId, Repair>,
-    /// Channels whose tables are damaged, so that their bucket digests cannot be trusted.
+    /// Channels whose tables do not match the digest in the head, so that their bucket digests cannot be trusted.
     damaged: BTreeSet<ChannelId>,
     /// Channels with a failed repair that the follower was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
@@ -78,6 +81,7 @@ pub(super) struct Repair {
 impl Repair {
     fn new(missing: Vec<Mark>, table: &Table) -> Self {
         let missing = missing.into_iter().map(|mark| {
+            // `announces`: the mark is among the table's log-only marks.
             let is_in_log = table.announces(&mark);
             (mark, is_in_log)
         });
@@ -105,15 +109,16 @@ struct Merge {
     repair: Repair,
     /// Whether the table matches the digest in the head. If not, the table is damaged.
     is_intact: bool,
-    /// Whether the Redis server accepts commits. If not, its table may lack the newest revocations.
+    /// Whether the table was read from a writable primary. If not, it may lack the newest revocations.
     is_fresh: bool,
     /// The buckets in which this node lacked a revocation.
     new_buckets: Buckets,
 }
 
 impl Merge {
-    /// The table stores no log positions, so its tag invalidations get the head's position, which is at least as new.
-    /// The epoch (`incarnation`) is the ID of the log, and changes when Redis loses writes.
+    /// The log position to record for the table's tag invalidations, which outdate the L2 values from before it. The
+    /// table stores no positions, so this is the head's, which is at least as new. The epoch (`incarnation`) is the ID
+    /// of the log, and changes when Redis loses writes.
     fn position(&self) -> Option<(Epoch, Position)> {
         let head = self.head.filter(|_| self.is_fresh)?;
         Some((head.incarnation, head.position))
@@ -190,7 +195,7 @@ impl<S: Rules> NodeMachine<S> {
             return self.call(now, Call::Table(channel, None), purpose);
         }
         let mut new_buckets = Buckets::NONE;
-        // Until a second clock has confirmed the time, the node may apply expired marks, and must check them later.
+        // Until another machine's clock confirms the time, the node may apply expired marks, and must check them later.
         self.note_unchecked_marks();
         let expiry_cutoff = self.past_before(now);
         // Applies the marks that may be only in the log. An audit skips them: the follower has applied them already.
@@ -201,7 +206,7 @@ impl<S: Rules> NodeMachine<S> {
                 new_buckets.add(bucket_of(mark.expires));
             }
             let log_position = table.proves.then_some((*epoch, *position));
-            // A *restated* mark repeats an earlier one. Its invalidation is needed only if this node missed a message.
+            // `is_restated`: if the mark is already known, invalidate its tag only if this node has missed a message.
             let (body, is_restated) = (Body::Mark(mark.clone()), true);
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
@@ -292,14 +297,14 @@ impl<S: Rules> NodeMachine<S> {
             ReadPurpose::Audit if is_intact => self.repair(channel, merge.repair),
             ReadPurpose::Audit => {
                 // This node's revocations may be complete, but a joining node could not load the damaged table.
-                // Invalidating the channel starts its repair.
+                // Invalidating the channel's cached entries also makes the follower reload and repair the table.
                 self.tables.damaged.insert(channel);
                 self.invalidate_channel(channel, shared);
             }
         }
     }
 
-    /// Applies a mark that no caller waits for, and commits it as a *restatement*: without a sequence number.
+    /// Applies a mark that no caller waits for, and commits it as a *restatement*: a message with no sequence number.
     pub(super) fn restate(&mut self, now: Now, mark: Mark, shared: &impl SharedState) {
         let (channel, bucket) = (mark.key.scope.slot().channel, bucket_of(mark.expires));
         // Only the commit is a restatement. This node applies the mark as a new one.
@@ -307,8 +312,9 @@ impl<S: Rules> NodeMachine<S> {
         let _ = shared::apply(now, &Body::Mark(mark.clone()), log_position, is_restated, shared);
         self.work
             .push_back(Work::Gossip(gossip::Input::Merged(channel, bucket)));
+        let is_in_log = false;
         let repair = Repair {
-            missing: VecDeque::from([(mark, false)]),
+            missing: VecDeque::from([(mark, is_in_log)]),
             ..Repair::default()
         };
         self.repair(channel, repair);

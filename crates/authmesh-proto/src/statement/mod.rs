@@ -22,7 +22,7 @@ pub use mark::{
 /// The wire message for one revocation or one key invalidation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Statement {
-    /// Its ID: the node that made or restated it (its *origin*), the channel, and a sequence number.
+    /// Its ID: the node process that created or restated it (its *origin*), the channel, and a sequence number.
     pub name: StatementName,
     /// The revocation or key invalidation.
     pub body: Body,
@@ -33,8 +33,8 @@ pub struct Statement {
 pub enum Body {
     /// A key invalidation: removes one cache entry.
     Drop(EntryName),
-    /// A revocation or a tag invalidation: invalidates all tokens or cache entries in a scope, such as a user or a tag.
-    /// A *tag* labels a group of cache entries.
+    /// A revocation of all tokens in a *scope*, such as a user. The scope can also be a *tag*, which labels a group of
+    /// cache entries; the mark then invalidates these entries.
     Mark(Mark),
 }
 
@@ -48,8 +48,8 @@ impl Body {
         }
     }
 
-    /// The hash bucket (*slot*) of its key or scope, which is unrelated to the slots of Redis Cluster. A slot belongs
-    /// to one channel, and has a version counter. Incrementing that counter invalidates the slot's L1 entries.
+    /// The hash bucket (*slot*) of its cache key or scope, which is unrelated to the slots of Redis Cluster. A slot
+    /// belongs to one channel, and has a version counter. Incrementing that counter invalidates the slot's L1 entries.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {
@@ -158,7 +158,7 @@ impl Statement {
             }
             other => return Err(StatementError::UnknownKind(other)),
         };
-        // Only revocations can be restated, since nodes keep nothing else.
+        // Only marks can be restated, because nodes do not store key invalidations after applying them.
         let is_invalid_restatement = encoded.counter == StatementName::RESTATED && !matches!(body, Body::Mark(_));
         if body.slot().channel != channel || is_invalid_restatement {
             return Err(malformed);
