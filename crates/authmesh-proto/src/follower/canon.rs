@@ -67,12 +67,12 @@ impl ChannelState {
             phase,
             proven_at,
             // Only affects whether a node that was never coherent may serve requests.
-            table_read: _,
+            has_read_table: _,
             // Only matters while the node waits for others to create logs, which the model checker omits.
             has_log: _,
             next_repair,
             last_epoch_start: _,
-            has_rejected,
+            has_unreadable_entry,
             dirty,
             dirty_before_new_epoch,
             recommits,
@@ -88,7 +88,14 @@ impl ChannelState {
         (proven_at.is_some(), age(now, *proven_at, config.lease)).hash(hasher);
         ms_until(now, *next_repair).hash(hasher);
         ms_until(now, self.next_epoch_start(config)).hash(hasher);
-        (has_rejected, dirty, dirty_before_new_epoch, recommits, recommit_failed).hash(hasher);
+        (
+            has_unreadable_entry,
+            dirty,
+            dirty_before_new_epoch,
+            recommits,
+            recommit_failed,
+        )
+            .hash(hasher);
         reload_at.map(|at| ms_until(now, at)).hash(hasher);
     }
 }

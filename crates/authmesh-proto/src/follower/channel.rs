@@ -29,7 +29,7 @@ pub(super) struct ChannelState {
     /// The instant before the newest read that proved the watermark current.
     pub(super) proven_at: Option<Moment>,
     /// The revocation table was read at least once, even if there was no log.
-    pub(super) table_read: bool,
+    pub(super) has_read_table: bool,
     /// Whether the log existed at the last read. `None`: not read yet.
     pub(super) has_log: Option<bool>,
     /// The earliest time for the next read of the log or table.
@@ -37,7 +37,7 @@ pub(super) struct ChannelState {
     /// When this node last requested a new epoch.
     pub(super) last_epoch_start: Option<Moment>,
     /// This node cannot apply the entry after the watermark. The channel renews no lease until an entry is applied.
-    pub(super) has_rejected: bool,
+    pub(super) has_unreadable_entry: bool,
     /// A cached value is outdated, but no invalidation will be logged for it. This node starts a new epoch, which
     /// invalidates all cached values of the channel. Until then, the channel's L2 values may not be used.
     pub(super) dirty: bool,
@@ -102,11 +102,11 @@ impl ChannelState {
             recent: VecDeque::new(),
             phase: Phase::Suspect { due: now },
             proven_at: None,
-            table_read: false,
+            has_read_table: false,
             has_log: None,
             next_repair: now,
             last_epoch_start: None,
-            has_rejected: false,
+            has_unreadable_entry: false,
             dirty: false,
             dirty_before_new_epoch: false,
             recommits: 0,
@@ -193,7 +193,7 @@ impl ChannelState {
     }
 
     pub(super) fn advance(&mut self, now: Moment, head: Head) {
-        self.has_rejected = false;
+        self.has_unreadable_entry = false;
         self.watermark = Some(head);
         if self.recent.len() == MAX_RECENT_POSITIONS {
             self.recent.pop_front();

@@ -6,7 +6,7 @@
 //! new epoch increments the channel's *generation*, a counter whose change invalidates the channel's L2 values.
 //! To *load* is to merge the table into this node's revocations. To *recommit* is to write those that the table lacks.
 //! A *repair* reads the log or the table to catch up. A *slice* is a read of a log from the watermark on, and a
-//! *notification* is a log entry that arrives by pub/sub. A channel's `has_rejected` means that its next entry cannot
+//! *notification* is a log entry that arrives by pub/sub. A channel's `has_unreadable_entry` means that its next entry cannot
 //! be applied. `Action::Tell` reports an event to the operator. To *invalidate* a channel is to drop its cached values.
 //!
 //! This is a pure state machine. The event loop decrypts the entries, gives them to [`Follower::handle`], executes the
@@ -193,7 +193,7 @@ impl Follower {
     /// missing, other nodes may know revocations that this node lacks.
     #[must_use]
     pub fn has_read_all(&self) -> bool {
-        self.channels.iter().all(|channel| channel.table_read)
+        self.channels.iter().all(|channel| channel.has_read_table)
     }
 
     /// Whether a channel is being repaired, or revocations that its table lacks may not be written yet.
@@ -277,7 +277,7 @@ impl Follower {
             let channel = &mut self.channels[id.index()];
             channel.has_log = Some(head.is_some());
             let is_proof = head.is_some_and(|head| channel.proves(&head, sent_at));
-            if is_proof && !channel.has_rejected {
+            if is_proof && !channel.has_unreadable_entry {
                 channel.record_proof(sent_at);
                 if matches!(channel.phase, Phase::Suspect { .. }) {
                     channel.phase = Phase::Current;
@@ -375,7 +375,7 @@ impl Follower {
         };
         let Some(head) = head else {
             // Waits longer after an unreadable entry: the condition may last, and a table can be large.
-            let wait = match channel.has_rejected {
+            let wait = match channel.has_unreadable_entry {
                 true => self.config.watermark_period,
                 false => self.config.retry_period,
             };
@@ -403,7 +403,7 @@ impl Follower {
             }
             (purpose, _) => purpose,
         };
-        channel.table_read = true;
+        channel.has_read_table = true;
         match (purpose, head) {
             (LoadPurpose::BeforeNewEpoch { .. }, _) | (_, None) => {
                 channel.phase = Phase::Recommitting {
@@ -502,10 +502,10 @@ impl Follower {
         match entry.payload {
             OpenedPayload::Refused(reason) => {
                 let channel = &mut self.channels[id.index()];
-                if !channel.has_rejected {
+                if !channel.has_unreadable_entry {
                     self.actions.push_back(Action::Tell(Event::Refused(id, reason)));
                 }
-                channel.has_rejected = true;
+                channel.has_unreadable_entry = true;
                 channel.retry_after(now, self.config.watermark_period);
                 // A new epoch lets the follower skip an unreadable entry. An unknown kind needs an upgrade instead.
                 let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));

@@ -81,7 +81,7 @@ impl Gossip {
             // `blocks_founding`: this node knows that revocations exist, but lacks them. It then denies knowing the
             // requester, which keeps the requester from bootstrapping a cluster without those revocations.
             knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
-            coherent: self.view.is_coherent(now, self.follower_until, &self.config),
+            coherent: self.view.is_coherent(now, self.redis_lease_until, &self.config),
             joined: self.view.joined,
             view: self.view.digest_for(&requester),
             // Milliseconds since this node or a member last proved that it had everything in Redis.

@@ -60,7 +60,7 @@ impl Gossip {
             dirty,
             is_view_complete,
             last_departure: _,
-            follower_until,
+            redis_lease_until,
             has_left,
             next_clock_warning: _,
         } = self;
@@ -90,7 +90,7 @@ impl Gossip {
         (flush_at.since(now), last_flush.plus(BATCH_DELAY).since(now)).hash(hasher);
         next_round.since(now).hash(hasher);
         recent.if_trimming(next_trim.since(now)).hash(hasher);
-        follower_until.since(now).hash(hasher);
+        redis_lease_until.since(now).hash(hasher);
     }
 }
 
@@ -174,7 +174,7 @@ impl View {
                 completed_at,
                 coherent,
                 joined,
-                merged_view,
+                fetched_view_digests,
                 speaks,
                 announced_at: _,
                 tcp_request,
@@ -187,7 +187,14 @@ impl View {
                 age(now, Some(*last_active), max_idle).hash(hasher);
             }
             age(now, *evidence, lease).hash(hasher);
-            (synced_version, synced, merged_view, speaks, tcp_request.is_some()).hash(hasher);
+            (
+                synced_version,
+                synced,
+                fetched_view_digests,
+                speaks,
+                tcp_request.is_some(),
+            )
+                .hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
             // `completed_at` dates the last fully applied poll. After joining, it is only compared with the time

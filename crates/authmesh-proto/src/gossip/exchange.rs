@@ -106,10 +106,10 @@ impl Gossip {
         };
         // `state.view` is a digest. If it equals this node's, the member is *aware* of every removed run.
         if state.view == self.view.digests().all {
-            self.view.removed.note_aware(&from);
+            self.view.removed.clear_unaware(&from);
         }
         let knows_me = state.knows_you && self.view.is_after_registration(sent_at);
-        self.view.note_digest(&from, state.view);
+        self.view.clear_fetched_view_if_equal(&from, state.view);
         let member = self.view.get_mut(&from)?;
         member.heard_at = member.heard_at.max(sent_at);
         member.coherent = state.coherent;
@@ -194,7 +194,7 @@ impl Gossip {
         if self.view.removed.is_unaware(&from)
             && let Some(member) = self.view.get_mut(&from)
         {
-            member.merged_view = None;
+            member.fetched_view_digests = None;
         }
         let has_all_changes = tell
             .changes
@@ -280,7 +280,7 @@ impl Gossip {
                 let lists_gone_run = members.iter().any(|peer| self.view.gone.contains(&peer.origin));
                 // While the member's view keeps these digests, this node need not fetch the view again.
                 if let Some(member) = self.view.get_mut(&from) {
-                    member.merged_view = Some(digests);
+                    member.fetched_view_digests = Some(digests);
                     member.lists_gone_run = lists_gone_run;
                 }
             }

@@ -4,7 +4,7 @@
 //! Normally, a view's digest hashes only its members. Nodes need not agree on the gone runs, because each node keeps
 //! a bounded list and evicts different ones. Older releases compare the gone runs too, so they get a digest of both.
 //!
-//! A member is *unaware* while it may not know that another member was removed. `Member::merged_view` holds the
+//! A member is *unaware* while it may not know that another member was removed. `Member::fetched_view_digests` holds the
 //! digests of that member's view, as of when this node last fetched that view and merged it into its own.
 
 use alloc::collections::{BTreeSet, VecDeque};
@@ -140,8 +140,8 @@ impl View {
     /// Whether this node need not fetch the view that the member `from` identifies by `digest`, because this node has
     /// already merged that view or has an equal one.
     pub(super) fn covers(&self, from: &Origin, digest: u64) -> bool {
-        let merged_view = self.members.get(from).and_then(|member| member.merged_view);
-        merged_view.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
+        let fetched_view_digests = self.members.get(from).and_then(|member| member.fetched_view_digests);
+        fetched_view_digests.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
     }
 
     /// If `from` is unaware, the gone runs must match too.
@@ -150,13 +150,13 @@ impl View {
         digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
     }
 
-    /// Clears a member's `merged_view` once its view equals this node's. If nodes leave later, the member's view can
-    /// shrink back to the old digest. A stale `merged_view` would then keep this node from learning that they left.
-    pub(super) fn note_digest(&mut self, from: &Origin, digest: u64) {
+    /// Clears a member's `fetched_view_digests` once its view equals this node's. If nodes leave later, the member's view can
+    /// shrink back to the old digest. A stale `fetched_view_digests` would then keep this node from learning that they left.
+    pub(super) fn clear_fetched_view_if_equal(&mut self, from: &Origin, digest: u64) {
         if self.has_same_view(from, digest)
             && let Some(member) = self.members.get_mut(from)
         {
-            member.merged_view = None;
+            member.fetched_view_digests = None;
             member.lists_gone_run = false;
         }
     }
@@ -168,9 +168,9 @@ impl View {
         if self.gone.are_compared {
             return digests.all == digest;
         }
-        let merged_view = self.members.get(from).and_then(|member| member.merged_view);
+        let fetched_view_digests = self.members.get(from).and_then(|member| member.fetched_view_digests);
         digests.matches_digest(digest)
-            || merged_view.is_some_and(|view| view.matches_digest(digest) && view.members == digests.members)
+            || fetched_view_digests.is_some_and(|view| view.matches_digest(digest) && view.members == digests.members)
     }
 
     /// Records that another member considers a run gone.

@@ -110,7 +110,7 @@ pub struct Gossip {
     is_view_complete: bool,
     last_departure: Option<Moment>,
     /// The end of the lease from this node's own Redis proof, as the follower last reported it.
-    follower_until: Moment,
+    redis_lease_until: Moment,
     has_left: bool,
     next_clock_warning: Moment,
 }
@@ -146,7 +146,7 @@ impl Gossip {
             dirty: Vec::new(),
             is_view_complete: false,
             last_departure: None,
-            follower_until: Moment::ORIGIN,
+            redis_lease_until: Moment::ORIGIN,
             has_left: false,
             next_clock_warning: now,
             config,
@@ -359,7 +359,7 @@ impl Gossip {
             }
             Input::Gone(origin) => {
                 self.remove(origin);
-                self.view.removed.note_left(&origin);
+                self.view.removed.forget_lease(&origin);
             }
             Input::Forget(origin) => self.forget(origin),
             Input::Registered(sent_at, list) => {
@@ -372,7 +372,7 @@ impl Gossip {
             // This node has written its own registration. `Registered` is a read of all registrations.
             Input::Announced(sent_at) => self.view.on_registered(at, sent_at),
             Input::Proven(proven) => {
-                self.follower_until = proven.plus(self.config.lease);
+                self.redis_lease_until = proven.plus(self.config.lease);
                 self.view.record_proof(at, proven, &self.config);
                 self.poll_with_proof(at);
             }

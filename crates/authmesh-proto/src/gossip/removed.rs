@@ -43,7 +43,7 @@ impl RemovedMembers {
     }
 
     /// Stops counting a member as unaware, because it knows of all removals or is no longer in the view.
-    pub(super) fn note_aware(&mut self, member: &Origin) {
+    pub(super) fn clear_unaware(&mut self, member: &Origin) {
         self.unaware.remove(member);
     }
 
@@ -52,7 +52,7 @@ impl RemovedMembers {
     }
 
     /// Records that a removed member has announced that it left, so it has no lease.
-    pub(super) fn note_left(&mut self, origin: &Origin) {
+    pub(super) fn forget_lease(&mut self, origin: &Origin) {
         self.origins.remove(origin);
     }
 
@@ -99,7 +99,7 @@ impl View {
             gone.contains(origin) || is_full && !members.iter().any(|member| member.origin == *origin)
         };
         if self.removed.origins.iter().all(knows_of_removal) {
-            self.removed.note_aware(member);
+            self.removed.clear_unaware(member);
         }
     }
 }

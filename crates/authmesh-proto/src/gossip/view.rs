@@ -64,7 +64,7 @@ pub(super) struct Member {
     pub(super) joined: bool,
     /// The digests of the member's view when this node last fetched it and merged it into its own. While the member
     /// reports one of these digests, its view need not be fetched again. Cleared once both views are equal.
-    pub(super) merged_view: Option<ViewDigests>,
+    pub(super) fetched_view_digests: Option<ViewDigests>,
     /// The protocol versions and features that the member supports. Empty before its first response.
     pub(super) speaks: super::message::Speaks,
     /// The send time of the poll whose response set `speaks`.
@@ -273,10 +273,12 @@ impl View {
             self.members_digest ^= member_digest(&origin);
             self.changes.push(ViewChange::Left(origin));
             // The views that this node has merged may still list that member, so they must be fetched again.
-            self.members.values_mut().for_each(|member| member.merged_view = None);
+            self.members
+                .values_mut()
+                .for_each(|member| member.fetched_view_digests = None);
         }
         // Stop waiting for this member to learn of the removal of other members.
-        self.removed.note_aware(&origin);
+        self.removed.clear_unaware(&origin);
     }
 
     /// Updates the view from the list of all registrations, which was requested at `sent_at`.

@@ -41,7 +41,7 @@ pub(super) enum CallPurpose {
     Register,
     Members,
     /// Remove the registration of a member that has stopped renewing it, or that was removed from the cluster.
-    Forget,
+    RemoveRegistration,
     /// Remove the registration that an earlier process with this node's name has left behind.
     RemoveOldRun(Origin),
 }
@@ -171,8 +171,8 @@ impl<S: Rules> NodeMachine<S> {
             }
             (CallPurpose::RemoveOldRun(origin), answer) => self.on_run_removed(now, origin, answer.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.
-            (CallPurpose::Forget, Some(_)) => self.request_members(None),
-            (CallPurpose::Search(_) | CallPurpose::Forget, _) => {}
+            (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
+            (CallPurpose::Search(_) | CallPurpose::RemoveRegistration, _) => {}
         }
     }
 

@@ -140,13 +140,13 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Removes expired revocations from the channels whose turn it is.
     pub(super) fn remove_expired(&mut self, now: Now, shared: &impl SharedState) {
-        if now.boot < self.next_collect {
+        if now.boot < self.next_expiry_sweep {
             return;
         }
         self.read_members_clocks(now, shared);
         // Catches up on missed periods, for example after a suspend.
-        let missed_periods = now.boot.since(self.next_collect).as_secs().min(CHANNELS as u64);
-        self.next_collect = now.boot.plus(COLLECT_PERIOD);
+        let missed_periods = now.boot.since(self.next_expiry_sweep).as_secs().min(CHANNELS as u64);
+        self.next_expiry_sweep = now.boot.plus(COLLECT_PERIOD);
         let stable_cutoff = self.confirmed_time.stable_at(now.boot).saturating_sub(GRACE.as_secs());
         let has_second_clock = self.confirmed_time.readings.is_some();
         for _ in 0..=missed_periods {
@@ -158,8 +158,8 @@ impl<S: Rules> NodeMachine<S> {
                 }
                 false => stable_cutoff,
             };
-            if let Some(channel) = ChannelId::all().nth(self.collect_cursor % CHANNELS) {
-                self.collect_cursor = self.collect_cursor.wrapping_add(1);
+            if let Some(channel) = ChannelId::all().nth(self.expiry_sweep_channel % CHANNELS) {
+                self.expiry_sweep_channel = self.expiry_sweep_channel.wrapping_add(1);
                 shared.change(|revocations| revocations.collect_channel(channel, now, cutoff, shared.namer()));
             }
         }

@@ -163,8 +163,8 @@ pub struct NodeMachine<S = AllOn> {
     /// Since when the node has been waiting for members to write a lost guarantee back to Redis.
     unguaranteed_since: Option<Moment>,
     /// When to remove expired revocations next, and from which channel.
-    next_collect: Moment,
-    collect_cursor: usize,
+    next_expiry_sweep: Moment,
+    expiry_sweep_channel: usize,
     /// When to *audit* the next channel: to compare its table in Redis with this node's revocations.
     next_audit: Moment,
     work: VecDeque<Work>,
@@ -201,8 +201,8 @@ impl<S: Rules> NodeMachine<S> {
             confirmed_time: ConfirmedTime::default(),
             next_guarantee: now,
             unguaranteed_since: None,
-            next_collect: now.plus(COLLECT_PERIOD),
-            collect_cursor: 0,
+            next_expiry_sweep: now.plus(COLLECT_PERIOD),
+            expiry_sweep_channel: 0,
             next_audit: now.plus(config.follower.audit_period),
             work: VecDeque::new(),
             actions: VecDeque::new(),
@@ -307,7 +307,7 @@ impl<S: Rules> NodeMachine<S> {
         self.follower
             .poll_timeout()
             .min(gossip)
-            .min(self.next_collect)
+            .min(self.next_expiry_sweep)
             .min(self.next_audit)
             .min(self.statements.poll_timeout())
             .min(self.deferred_timeout())

@@ -368,7 +368,7 @@ impl<S: Rules> NodeMachine<S> {
         let registered = self.see_members(now, sent_at, members);
         if self.config.shares_log {
             for origin in self.registrations_to_remove(sent_at, &registered) {
-                self.queue_call(Call::Forget(origin), CallPurpose::Forget);
+                self.queue_call(Call::Forget(origin), CallPurpose::RemoveRegistration);
             }
         }
         if self.config.shares_log && self.gossip.is_some() {
