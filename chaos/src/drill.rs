@@ -68,6 +68,7 @@ impl Figure {
         [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
     }
 
+    /// Whether the value is within its limit.
     pub fn met(&self) -> bool {
         self.limit.is_none_or(|limit| self.value <= limit)
     }
@@ -78,7 +79,7 @@ impl Figure {
 pub struct Member {
     /// Identifies one run of a process.
     pub incarnation: String,
-    /// Whether it is the reporting node itself.
+    /// Whether the member is the reporting node itself.
     pub this: bool,
     /// Whether SWIM considers it alive.
     pub found: bool,
@@ -344,7 +345,7 @@ impl Drill {
         self.errors_excused = true;
     }
 
-    /// Waits for a condition and returns how long it took.
+    /// Waits for a condition and returns how long it took. After `deadline`, panics with the description `goal`.
     pub async fn until(&self, goal: &str, deadline: Duration, mut is_met: impl AsyncFnMut() -> bool) -> Duration {
         let began = Instant::now();
         while !is_met().await {
@@ -373,7 +374,7 @@ impl Drill {
         sum
     }
 
-    /// A quantile of the response times since an instant. Events last from `from` to `to`, in microseconds.
+    /// The quantile `fraction` (0 to 1) of the response times since an instant. Event times are in microseconds.
     pub fn latency(&self, since: Instant, fraction: f64) -> Duration {
         let since = self.recorder.moment(since);
         let mut latencies: Vec<u64> = Vec::new();
@@ -481,7 +482,7 @@ impl Drill {
         checker::check(&self.recorder.events(), &self.bounds)
     }
 
-    /// Checks only the events since an instant, and the issuing of earlier tokens, which the checker must know.
+    /// Checks only the events since an instant. Keeps earlier `Issued` events, because the checker needs every token.
     pub fn findings_since(&self, since: Instant) -> Findings {
         let (since, mut events) = (self.recorder.moment(since), self.recorder.events());
         events.retain(|event| event.from >= since || matches!(event.what, EventKind::Issued { .. }));
@@ -547,7 +548,7 @@ impl Drill {
         self.load.sweep(&self.world.fleet.running()).await;
     }
 
-    /// Checks the history. If the scenario panicked, `result` has the message, which is reported as the rule "ended".
+    /// Checks the history. `Err` is the scenario's panic message, which is reported as a violation of rule "ended".
     fn conclude(mut self, result: Result<(), String>) -> Outcome {
         let is_complete = result.is_ok();
         if let Err(message) = result {

@@ -71,7 +71,8 @@ pub(crate) fn origin(n: usize) -> Origin {
     Origin(bytes)
 }
 
-/// The SWIM identity of node `n`. A restart gives a node a new ID, and a higher rank that replaces its old identity.
+/// The SWIM identity of node `n`. A restart gives a node a new ID and a higher `rank`. Of two identities with one
+/// address, the higher rank wins. `renewals` counts how often a running node has raised its rank.
 pub(crate) fn identity(n: usize, restarts: u64) -> Identity {
     let mut origin = origin(n);
     origin.0[0] = restarts as u8;
@@ -105,7 +106,7 @@ pub(crate) struct Mesh {
     seed: u64,
     pub(crate) loss_percent: u32,
     pub(crate) duplicate_percent: u32,
-    /// Pairs of sender and receiver without a connection.
+    /// Pairs of sender and receiver whose datagrams are dropped.
     pub(crate) cut: BTreeSet<(SocketAddr, SocketAddr)>,
     /// All datagrams that were sent.
     pub(crate) recorded: Vec<Packet>,
@@ -154,7 +155,7 @@ impl Mesh {
         let at = me.address;
         let counters = Arc::<Counters>::default();
         let mut engine = Engine::new(me, TIMINGS, seal, Arc::clone(&counters), self.now);
-        // Every node joins through node 0. Here, a seed is such a join address, and not a random seed.
+        // Sets node 0 as the join address, which the engine calls a seed. It is unrelated to the random seed.
         engine.update_seed(0, [address(0)], self.now);
         self.nodes.insert(at, engine);
         self.counters.insert(at, counters);
@@ -169,7 +170,6 @@ impl Mesh {
         self.nodes[&address(n)].member_count()
     }
 
-    /// Counts the matching events of node `n`.
     pub(crate) fn count_events(&self, n: usize, matches: impl Fn(&Event) -> bool) -> usize {
         self.events[&address(n)]
             .iter()

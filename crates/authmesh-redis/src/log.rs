@@ -2,7 +2,8 @@
 //! of revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to
 //! *mint* is to start one. A read is *proven* if a *probe* showed that the server still accepts writes. *Sealed* means
 //! encrypted. A *log-only* entry was appended during a slot migration, so the table may lack its revocation.
-//! A *statement* is the content of a log entry. `link()` sends log reads and commits, and `values()` the rest.
+//! A *statement* is the content of a log entry. Log reads and commits go through `link()`, our own connections to the
+//! primaries. The other commands go through `values()`, the client that L2 uses.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use crate::link::{RouteError, RoutedReply, SlotId, head_command};
 
 /// The hash field that holds a bucket's digest (a 16-byte hash of its content) and earliest expiry hour (8 bytes).
 const SUMMARY_FIELD: &[u8] = b"d";
-/// The length of the rank (the higher one wins in a merge) and digest that precede the encrypted revocation.
+/// The length of the rank and digest before the encrypted revocation. The *rank* is the latest `iat` that it covers.
 const VALUE_HEADER_BYTES: usize = 8 + 16;
 
 impl Log for RedisAdapter {
@@ -146,8 +147,8 @@ type TableRead = (MarkTable, Option<PortError>);
 impl RedisAdapter {
     /// `digests` describe the buckets that the node already has. The reply omits each bucket whose digest matches.
     async fn load_table(&self, channel: ChannelId, digests: Option<Digests>) -> Result<TableRead, PortError> {
-        // A node without any revocations loads the whole table. Plain commands cost a fifth of the script, which
-        // converts every revocation to a Lua value and blocks the server meanwhile.
+        // A node without any revocations loads the whole table. Plain commands do that at a fifth of the cost of the
+        // script, which converts every revocation to a Lua value and blocks the server meanwhile.
         let has_revocations = digests.is_some_and(|digests| digests.iter().any(|digest| *digest != Digest::EMPTY));
         if !has_revocations && let Ok(table) = self.load_by_key(channel, true).await {
             return Ok(table);
@@ -181,7 +182,7 @@ impl RedisAdapter {
         if skips_empty_table {
             script = script.keys(keys.buckets(channel));
         }
-        // Only this read is probed. The second read of the head, below, shows that the table has not changed since.
+        // Only this read needs a probe: the second read of the head, below, shows that the table has not changed since.
         let RoutedReply { value, probe_error, .. } = self.link().read(slot, &script.arg([channel.number()])).await?;
         let [head_before, log_only, bucket_count] = fields(value).ok_or_else(unreadable)?;
         let mut parts = vec![head_before, log_only];

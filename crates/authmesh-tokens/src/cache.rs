@@ -1,6 +1,7 @@
 //! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
-//! entry. L2 also holds the locks for cluster-wide jobs, and *announcements*, which tell nodes without database access
-//! that another node has the database table with an issuer's records.
+//! entry. A *token record* is a row of the database *table*: an API key, a session or a single-use link.
+//! L2 also holds the locks for cluster-wide jobs, and *announcements*, which tell nodes without database access that
+//! another node has the table for an issuer.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 
@@ -104,7 +105,7 @@ impl RecordCache {
         })
     }
 
-    /// The newest records of an owner.
+    /// The newest records of an owner, at most `MAX_ROWS`. Omits signing keys, which are stored in the same table.
     pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<CachedRecord>>, Error> {
         let (store, owner_id) = (Arc::clone(&self.store), owner.to_owned());
         let load = move || async move {
@@ -170,7 +171,7 @@ impl RecordCache {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (sender, mut result) = oneshot::channel();
-        // `write` runs the closure and then waits for the invalidation. The channel delivers the result before that.
+        // `Cache::write` runs the closure, then waits for the invalidation. The channel delivers the result earlier.
         let write = self.records_by_owner.write([owner], || async move {
             // The caller may have been cancelled.
             let _ = sender.send(change.await);
@@ -195,7 +196,7 @@ impl RecordCache {
         Ok(())
     }
 
-    /// Tells nodes without the table that this issuer has a table.
+    /// Tells nodes without database access that this node has the issuer's table.
     pub(crate) async fn announce(&self, issuer: &str, now: Unix) {
         // Ignore errors: while L2 is unavailable, no node could read the announcement either.
         let _ = self.try_lock_job(&announcement_key(issuer, now), DAY).await;

@@ -46,7 +46,7 @@ pub(crate) struct Link(Arc<LinkState>);
 
 struct LinkState {
     config: Arc<RedisConfig>,
-    /// Names this Redis in error messages.
+    /// The name of this Redis server or cluster in error messages.
     peer: String,
     servers: Mutex<BTreeMap<Address, RedisServer>>,
     /// Which server owns each slot. `None` until a server has reported it.
@@ -86,7 +86,7 @@ enum Request<'a> {
     Commit(&'a Call<'a>),
     /// A read-only script, preceded by a primary probe.
     Read(&'a Call<'a>),
-    /// A read-only command on this key, preceded by a primary probe.
+    /// A key and a read-only command on it, preceded by a primary probe.
     ReadKey(&'a str, &'a Cmd),
 }
 

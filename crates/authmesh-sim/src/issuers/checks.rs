@@ -1,6 +1,7 @@
 //! Checks every response to a *caller* (a request with a token) and every JWKS fetch against the documented limits.
 //! An *excuse* is a documented limitation that explains a failed check, so that the run still passes.
 //! An issuer *withdraws* a key by removing it from its JWKS. A `CacheId` names one node's copy of one issuer's JWKS.
+//! `withdrawn_within` is the time within which every node refreshes a JWKS. Messages call a JWKS a *set*.
 
 use std::collections::VecDeque;
 
@@ -31,6 +32,7 @@ pub struct IssuerTally {
     pub unavailable: u64,
     /// Tokens accepted while the issuer had been failing for an hour or longer.
     pub in_outages: u64,
+    /// JWKS requests to issuers.
     pub requests: u64,
     /// How often keys were published or withdrawn.
     pub changes: u64,
@@ -73,7 +75,7 @@ struct IssuerHistory {
     unknown_kid_requests: VecDeque<Nanos>,
     /// Until when forged key IDs use up the rate limit of fetches for unknown keys.
     flooded_until: Nanos,
-    /// The last time that no running node had a trusted JWKS.
+    /// The last time that no running node had a trusted JWKS: one that is younger than [`MAX_TRUST_AGE`].
     jwks_lost_at: Nanos,
 }
 
@@ -107,8 +109,7 @@ impl KeyChecker {
         self.history[issuer].causes.push_back(now);
     }
 
-    /// Records a fault of an issuer or of the link to it. `max_age` is the `Cache-Control` lifetime of its JWKS, and
-    /// `withdrawn_within` the resulting time within which every node refreshes the JWKS.
+    /// Records a fault of an issuer or of the link to it. `max_age` is the `Cache-Control` lifetime of its JWKS.
     pub(super) fn on_fault(&mut self, issuer: usize, max_age: Option<core::time::Duration>, now: Nanos, until: Nanos) {
         let (from, end) = &mut self.history[issuer].fault;
         if now > *end + RECOVERED_WITHIN + withdrawn_within(max_age) {
@@ -132,7 +133,7 @@ impl KeyChecker {
     }
 
     pub(super) fn on_clock_error(&mut self, seconds: i64) {
-        self.clocks_wrong_until = Nanos::MAX / 2;
+        self.clocks_wrong_until = Nanos::MAX / 2; // Until `on_clocks_fixed`. Halved so that sums cannot overflow.
         self.clock_error = self.clock_error.max(seconds.unsigned_abs() * SECOND);
     }
 
@@ -284,8 +285,8 @@ impl KeyWorld {
         let excuse = if is_soon_after(published) {
             Some(Excuse::NewKey)
         } else {
-            let lacked_key = history.stale_at < published + refresh_period + RECOVERED_WITHIN;
-            (lacked_key && is_soon_after(history.stale_at)).then_some(Excuse::LaggingIssuer)
+            let stale_jwks_may_lack_key = history.stale_at < published + refresh_period + RECOVERED_WITHIN;
+            (stale_jwks_may_lack_key && is_soon_after(history.stale_at)).then_some(Excuse::LaggingIssuer)
         };
         let message = format!("refused key {kid}, published at {}", Seconds(published));
         self.excuse_or_fail(excuse, "a published key is never unknown", id, &message);
@@ -340,8 +341,7 @@ impl KeyWorld {
         });
     }
 
-    /// Checks a request to an issuer against the rate limits. Without Redis or with wrong clocks, several nodes may
-    /// fetch.
+    /// Checks a request to an issuer against the rate limits. With wrong clocks, every node may fetch.
     pub(super) fn check_request(&mut self, id: CacheId, why: Why) {
         let now = self.now;
         self.checker.tally.requests += 1;

@@ -7,7 +7,7 @@
 //! last entry of the log. It has an *epoch* (`Incarnation`), which changes after lost writes, a *generation*, which
 //! rises when the whole channel is invalidated, and the *root* digest of the table. An L2 value counts only if it has
 //! the head's epoch and generation. A *log-only entry* was appended during a slot migration, without updating the
-//! table or L2. An `Origin` identifies one run of a node, whose *record* is its registration as a member.
+//! table or L2. An `Origin` identifies one run of a node (a *member*). Its `MemberRecord` is its registration.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -27,7 +27,7 @@ use crate::names;
 
 /// A node that loads the table also gets the log-only entries up to this age.
 const MAX_LOG_ONLY_AGE_MILLIS: u64 = 9 * 24 * 3600 * 1000;
-/// It does not get those that were appended more than this long before the current epoch began.
+/// The node does not get log-only entries that were appended more than this long before the current epoch began.
 const LOG_ONLY_BEFORE_EPOCH_MILLIS: u64 = 600 * 1000;
 
 /// Identifies an element of the revocation table: the hour of its expiry, and the bytes that say what it revokes.
@@ -82,7 +82,7 @@ pub struct Entry {
 #[derive(Debug, Clone)]
 pub enum Effect {
     Append(Rc<Entry>),
-    /// Wrote a value with its expiry.
+    /// Wrote an L2 value with its expiry time.
     Put(EntryName, Vec<u8>, Nanos),
     Delete(EntryName),
     /// Wrote a member's record.
@@ -173,7 +173,7 @@ impl State {
         }
     }
 
-    /// The value under a name, if it has not expired.
+    /// The L2 value under `name` (a hashed cache key), if it has not expired.
     pub fn value(&self, name: &EntryName, now: Nanos) -> Option<&Vec<u8>> {
         self.values
             .get(name)
@@ -314,7 +314,7 @@ impl State {
     }
 
     fn log_only_entries(&self, now_millis: u64) -> Vec<Rc<Entry>> {
-        // Each log-only entry raises the generation.
+        // Each log-only entry raises the generation, so a log at generation 0 has none.
         if self.head().is_none_or(|head| head.generation == 0) {
             return Vec::new();
         }
@@ -335,13 +335,13 @@ impl State {
         entries
     }
 
-    /// Models `commit.lua`. `first_epoch` is used if there is no log yet. `announced`: an earlier attempt has already
-    /// appended a log-only entry.
+    /// Models `commit.lua`. `first_epoch` is used if there is no log yet. `has_log_only_entry`: an earlier attempt
+    /// has already appended one for this statement. `nonce` identifies the new log entry.
     fn commit(
         &self,
         statement: &Statement,
         (nonce, first_epoch): (Nonce, Incarnation),
-        announced: bool,
+        has_log_only_entry: bool,
         key: SealingKey,
         script: ScriptContext,
     ) -> Result<(Answer, Vec<Effect>), CallError> {
@@ -350,7 +350,7 @@ impl State {
         let (epoch, mut generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
         let mut effects = Vec::new();
         if script.is_migrating {
-            let is_repeated = announced && matches!(statement.body, Body::Mark(_));
+            let is_repeated = has_log_only_entry && matches!(statement.body, Body::Mark(_));
             if is_repeated || !script.appends_log_only || previous.is_none() {
                 return Err(CallError);
             }
@@ -364,6 +364,7 @@ impl State {
                     // `toggled` is XOR: it adds an element's digest to the root, or removes it again.
                     let (id, mut digest) = (element.id(), element.digest);
                     match self.marks.get(&id) {
+                        // A revocation covers tokens issued up to `not_before`, so the later one wins.
                         Some(old) if old.mark.not_before >= mark.not_before => digest = old.digest,
                         old => {
                             root = old
@@ -442,7 +443,8 @@ impl State {
         (Answer::EpochStarted(true), vec![Effect::Append(Rc::new(entry))])
     }
 
-    /// Takes the fill lease. It may overwrite a value that equals `replaceable`. `Unborn`: the channel has no log yet.
+    /// Takes the fill lease. It overwrites a cached value (`Content::Record`) only if that equals `replaceable`.
+    /// Returns `Unborn` if the channel has no log yet.
     fn lease(
         &self,
         name: EntryName,

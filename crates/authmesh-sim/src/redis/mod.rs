@@ -7,7 +7,7 @@
 //! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
 //! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A
 //! lease's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and its *record* is its
-//! registration. An `Element` is a revocation in a table.
+//! registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
 
 mod channel;
 
@@ -100,7 +100,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The channel of the call; `None`: all channels of a primary.
+    /// The channel of the call; `None`: all channels of a primary. The members' records are stored with channel 0.
     #[must_use]
     pub fn channel(&self) -> Option<ChannelId> {
         match self {
@@ -168,9 +168,9 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct DeposedPrimary {
     states: Vec<State>,
-    /// By when it should have learned that it was deposed. It may keep responding for longer.
+    /// By when it should have learned that it was deposed.
     pub until: Nanos,
-    /// When it stops responding.
+    /// When it stops responding, which may be later than `until`.
     pub answers_until: Nanos,
     /// Whether it accepts writes while it responds.
     pub writes: bool,
@@ -219,7 +219,7 @@ impl Shard {
         }
     }
 
-    /// Like [`Shard::new`], with a history ID that is derived from `number`.
+    /// Like [`Shard::new`], but shards with a different `number` have different replication history IDs.
     #[must_use]
     pub fn numbered(number: u32, cap: usize) -> Self {
         let history_id = number << 16;
@@ -241,7 +241,7 @@ impl Shard {
         ((START_TIME + skipped) as i64 * 1000 + (now / MS) as i64 + self.ahead) as u64
     }
 
-    /// Runs a call about one channel, at the primary or the deposed one. Also returns the appended log entries.
+    /// Runs `op` at the primary, or with `at_deposed` at the deposed one. Also returns the appended log entries.
     pub fn run(
         &mut self,
         op: &Op,
@@ -313,7 +313,7 @@ impl Shard {
         }
     }
 
-    /// The replica takes over without the newest `lose` scripts. Returns the lost entries.
+    /// The replica takes over without the writes of the newest `lose` scripts. Returns the lost log entries.
     pub fn fail_over(&mut self, lose: usize) -> Vec<Rc<Entry>> {
         let lose = lose.min(self.replication_backlog.len());
         while self.replication_backlog.len() > lose {
@@ -385,7 +385,7 @@ impl Shard {
         self.history_id += 1;
     }
 
-    /// An operator removes a member (a node). The members' records are stored with channel 0.
+    /// An operator deletes a member's record. The members' records are stored with channel 0.
     pub fn remove_member(&mut self, origin: &Origin) {
         for state in [&mut self.states[0], &mut self.replica[0]] {
             state.remove_member(origin);

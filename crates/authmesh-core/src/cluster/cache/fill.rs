@@ -35,7 +35,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An entry name with the invalidation versions of the entry and its namespace.
 type FlightKey = (EntryName, [Stamp; 2]);
-/// The value, or an error of the type that the first caller expects. `None`: the flight has no result (yet).
+/// The value, or the type-erased error of the caller that started the flight. `None`: the flight has no result (yet).
 type FlightResult = Option<Result<Arc<Entry>, Arc<dyn Any + Send + Sync>>>;
 
 pub(super) type Flights = Mutex<HashMap<FlightKey, watch::Receiver<FlightResult>>>;
@@ -68,7 +68,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             (result, _) => result,
         };
         match result {
-            // The loader is unused if both attempts joined another caller's flight.
+            // The loader is unused, so both attempts joined other callers' flights. Give up if the value is rejected.
             Some(Ok(entry)) if loader.is_some() && !is_acceptable(&entry) => Err(CacheError::NoAnswer),
             Some(Ok(entry)) => Arc::clone(&entry.value).downcast().map_err(|_| CacheError::NoAnswer),
             Some(Err(error)) => Err(error
@@ -150,13 +150,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let filter = loader.value_filter();
         let mut loader = Some(loader);
         let mut permit = None;
-        // An L2 value that only this caller rejects. The lease overwrites it, so it is put back if nothing is stored.
+        // A valid L2 value that this caller's filter rejects, and its expiry. The lease overwrites the value, so it is
+        // put back if nothing is stored.
         let mut displaced = None;
         let mut loaded = None;
         let mut result = None;
-        // Set if the value goes to L2. A *place* is the pair of versions with which the value is stored: the log's
-        // *epoch*, which changes when Redis loses writes, and its *generation*, which rises when the whole channel is
-        // invalidated.
+        // Set if the value goes to L2. A *place* is the pair that is stored with the value: the log's *epoch*, which
+        // changes when Redis loses writes, and its *generation*, which rises when the whole channel is invalidated.
         let mut store_place = None;
         while let Some(action) = fill.poll() {
             let input = match action {
@@ -164,7 +164,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     captured = shared.capture();
                     displaced = None;
                     let is_acceptable = |value: &V| passes_filter(&filter, Some(value));
-                    // `Void`: an outdated value. `OnHold`: the source is being written, so nothing may be cached.
+                    // `Void`: an outdated value. `OnHold`: a write to the data source is in progress.
                     let look = match self.read_l2(&name, |slot| captured.stamp(slot), is_acceptable).await {
                         L2Lookup::Valid(entry) => return Ok(entry),
                         L2Lookup::Void(bytes) => fill::Look::Void(bytes),
@@ -226,7 +226,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                         .map(|prepared| Ok(shared.keep_in_l1(&name, |slot| captured.stamp(slot), prepared)));
                     continue;
                 }
-                // The source is being written, so the callers get the value, but it is not cached.
+                // A write to the data source is in progress, so the callers get the value, but it is not cached.
                 Action::Answer => {
                     result = loaded
                         .as_ref()

@@ -28,7 +28,7 @@ const HIT_SAMPLE_INTERVAL: u32 = 4;
 pub(crate) trait Row: Send + Sync + 'static {
     fn state(&self) -> &RowState;
 
-    /// The row's memory, without [`ROW_OVERHEAD`].
+    /// The row's size in bytes, without [`ROW_OVERHEAD`].
     fn bytes(&self) -> usize;
 
     fn alias(&self) -> Option<&RowKey> {
@@ -56,7 +56,7 @@ pub(crate) struct RowState {
     serial: u64,
     /// The bytes that the row counts towards the limit. 0 until it is inserted.
     weight: AtomicU32,
-    /// The number of mini-moka's references to the row, and the [`GONE`] flag.
+    /// The number of mini-moka's references (*handles*) to the row. The top bit is the [`GONE`] flag.
     handles: AtomicU32,
 }
 
@@ -128,7 +128,7 @@ impl<R: Row> Store<R> {
 
     /// Looks a row up, and passes it to `serve`, which returns `None` if the row is not valid any more.
     ///
-    /// `serve` may use the store, since no lock is held that could block it.
+    /// `serve` may use the store: only the thread's cache is locked, and a nested lookup bypasses a locked cache.
     #[inline]
     pub(crate) fn hit<T>(&self, key: &RowKey, serve: impl FnOnce(&Arc<R>) -> Option<T>) -> Option<T> {
         let mut thread_cache = self.thread_caches.try_lock_for(thread::number());
@@ -170,7 +170,7 @@ impl<R: Row> Store<R> {
         pool_guard.insert(Arc::clone(&row) as _, self.index.downgrade());
         drop((write_guard, pool_guard));
         drop(old_row);
-        // Drops the evicted rows, for which no lock may be held either.
+        // Drops the rows that mini-moka has evicted. This can run user code too, so no lock may be held.
         self.pool.free_released();
     }
 

@@ -65,7 +65,7 @@ pub struct Member {
 impl Node {
     /// Records the time that Redis reported for a request sent at `sent_at`. Logs changes of the clock skew.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
-        // Skip without Redis, where both clocks are this host's, or if the host was suspended and the response is old.
+        // Without Redis (`has_log`), both clocks are this host's. A response this late means the host was suspended.
         if !self.ports.has_log || self.monotonic_now().since(sent_at) > 2 * CALL_TIMEOUT {
             return;
         }
@@ -83,8 +83,8 @@ impl Node {
         }
     }
 
-    /// Decrypts (*opens*) the records of members, and gives their addresses to gossip. Records that cannot be decrypted
-    /// are returned as `sealed`.
+    /// Decrypts (*opens*) the records of members, and gives their addresses to gossip. For a record that cannot be
+    /// decrypted, the result's `sealed` has only its last bytes.
     pub(super) fn open_members(&self, entries: &[MemberEntry]) -> Members {
         let mut members = Members::default();
         for entry in entries {
@@ -241,7 +241,7 @@ impl Node {
             self.ports.members.forget(id.to_vec()).await?;
             return Ok(true);
         }
-        // Remove the registration before telling the others: while it exists, a running member stays coherent.
+        // Remove the registration before telling the other nodes: while it exists, a running member stays coherent.
         if let Err(error) = self.ports.members.forget(id.to_vec()).await {
             tracing::warn!(
                 target: "authmesh::node::members",

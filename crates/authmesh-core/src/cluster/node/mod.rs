@@ -6,6 +6,7 @@
 //! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster. A *scope* is
 //! the keyed hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness.
 //! An *epoch* identifies a stretch of a channel's log without lost writes. The *follower* reads those logs.
+//! *Invalidation versions* are counters that invalidations increment. An L1 entry is valid while its own are unchanged.
 
 mod codec;
 mod driver;
@@ -93,7 +94,7 @@ pub(crate) struct Node {
     pub(crate) statements: statements::Statements,
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
-    /// The node's request rates, for operators.
+    /// The statistics that the node publishes for operators, such as request rates.
     figures: Mutex<Figures>,
     /// Latency histograms. Set if metrics are enabled.
     timings: OnceLock<Timings>,
@@ -148,7 +149,7 @@ impl Deref for Tasks {
 
 pub(crate) struct NodeParts {
     pub(crate) name: String,
-    /// Whether no other node has this name.
+    /// Whether the deployment guarantees that no other node has this name.
     pub(crate) unique_names: bool,
     pub(crate) address: String,
     pub(crate) ports: Ports,
@@ -220,7 +221,7 @@ impl Node {
         self.ports.clock.now()
     }
 
-    /// The monotonic (boot-time) clock, which keeps counting while the machine is suspended.
+    /// The monotonic (boot-time) clock, which keeps counting while the host is suspended.
     pub(crate) fn monotonic_now(&self) -> Moment {
         self.ports.clock.boot()
     }
@@ -366,7 +367,7 @@ impl Node {
             self.counters.cache_l2_failures.add();
             return None;
         }
-        // Without a log, no other node shares L2, and no call leaves this process.
+        // Without a shared revocation log (`has_log`), L2 is in this process, so the call needs no client span.
         let span = match self.ports.has_log {
             true => span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty),
             false => Span::none(),
@@ -433,11 +434,11 @@ impl Node {
 /// The state that the machine shares with the threads that answer requests. Every request reads the lease.
 #[derive(Debug)]
 pub(crate) struct Validity {
-    /// Invalidation versions for verdicts and provider responses.
+    /// Invalidation versions for verdicts and provider responses. They do not rise when Redis loses statements.
     pub(crate) versions: InvalidationVersions,
-    /// Invalidation versions for all other L1 entries. Unlike `versions`, they also rise when Redis loses statements.
+    /// Invalidation versions for all other L1 entries. They also rise when Redis loses statements.
     data_versions: InvalidationVersions,
-    /// When the node last noticed that Redis had lost statements. 0: never.
+    /// When the node last noticed that Redis had lost statements, in nanoseconds of the monotonic clock. 0: never.
     lost_at: AtomicU64,
     /// The invalidation tag that all verdicts have. `clears` counts its invalidations.
     all_verdicts: OnceLock<ScopeId>,
@@ -604,7 +605,7 @@ impl Node {
         self.validity.revocations.write()
     }
 
-    /// The revocation that covers the token (`Voided`), if there is one.
+    /// Describes the revocation that covers (*voids*) the token, if there is one.
     pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<Voided> {
         let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
         self.revocations().check_claims(token.scopes, read_claims)
@@ -685,9 +686,10 @@ impl SharedState for Node {
             true => Standing::default(),
             false => standing,
         };
-        // Store the flags before the lease: a change of the lease wakes callers, which then read the flags.
+        // The node is not coherent while other nodes are still writing their revocations into an emptied Redis.
         let lease_end = standing.coherent_until.as_nanos();
         let (loaded, lease_end) = self.joining.withhold_while_others_write(standing.loaded, lease_end);
+        // Store the flags before the lease: a change of the lease wakes callers, which then read the flags.
         validity.loaded.store(loaded, Ordering::Release);
         validity.forgotten.store(standing.forgotten, Ordering::Release);
         if validity.cut_off.swap(standing.cut_off, Ordering::AcqRel) != standing.cut_off && !standing.loaded {

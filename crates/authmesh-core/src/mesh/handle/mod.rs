@@ -44,6 +44,7 @@ pub struct AuthMesh(pub(crate) Arc<Inner>);
 
 #[derive(Debug)]
 pub(crate) struct Inner {
+    /// The state that all verifiers share: the node, the issuers and the caches.
     pub(crate) shared: Arc<VerifierState>,
     pub(crate) revoker: Revoker,
     pub(crate) observer: Arc<Observer>,
@@ -205,8 +206,8 @@ impl AuthMesh {
         self.revoked_by(issuer, issued_at, &values).is_some()
     }
 
-    /// The kind of an active revocation that covers a token with these values. For authmesh's own crates, which revoke
-    /// the records of such tokens.
+    /// If an active revocation covers a token with these IDs (`values`), returns the kind of the revoked ID. For
+    /// authmesh's own crates, which revoke the database records of such tokens.
     #[doc(hidden)]
     #[must_use]
     pub fn revoked_by(&self, issuer: &str, issued_at: Unix, values: &[(ScopeKind, &[u8])]) -> Option<ScopeKind> {
@@ -240,7 +241,7 @@ impl AuthMesh {
         sessions.next()
     }
 
-    /// Changes whenever this node learns of a revocation of tokens, and when one has expired.
+    /// A number that changes whenever this node learns of a revocation of tokens, or such a revocation has expired.
     #[doc(hidden)]
     #[must_use]
     pub fn revocations_revision(&self) -> u64 {
@@ -293,7 +294,7 @@ impl AuthMesh {
     /// # Errors
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
-        // Every verdict has the cache tag `all_verdicts`.
+        // Every verdict has the cache tag `all_verdicts`. `tag_mark` builds the message that invalidates a tag.
         let invalidation = cache::tag_mark(self.node(), self.0.shared.all_verdicts);
         let confirmed = self.node().submit_and_wait(invalidation).await?;
         let remove_invalidated = true;
@@ -461,8 +462,8 @@ impl AuthMesh {
         urls.map(|issuer| &**issuer)
     }
 
-    /// The named claims ([`Rules::named_claim`](crate::Rules::named_claim)) of an issuer, of an issuer that matches a
-    /// template, or of a template by its pattern. `None`: the mesh does not know the issuer.
+    /// The named claims ([`Rules::named_claim`](crate::Rules::named_claim)) of an issuer. `issuer` is a configured URL,
+    /// a URL that matches a template, or a template's pattern. `None`: the node does not know the issuer.
     #[must_use]
     pub fn claim_names(&self, issuer: &str) -> Option<&ClaimNames> {
         self.0.shared.claim_names(issuer)
@@ -482,8 +483,8 @@ impl AuthMesh {
         self.0.observer.observe(observation).await
     }
 
-    /// Whether a line may be logged now, under a limit per minute and reason. The number of omitted lines is logged
-    /// later. For authmesh's own crates.
+    /// Whether a line may be logged now, given a limit of `each_minute` lines per minute for each reason. The number of
+    /// omitted lines is logged later. For authmesh's own crates.
     #[doc(hidden)]
     #[must_use]
     pub fn may_log(&self, topic: Topic, reason: &'static str, each_minute: u32) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! Anyone can write a token that names a matching issuer, so an issuer is *on trial* until one of its tokens has been
 //! verified. Issuers on trial share one *budget* (rate limit) for JWKS fetches, and are removed if no valid token
-//! arrives soon. They never evict a verified issuer.
+//! arrives soon. They never evict a verified issuer. An issuer's keys are *trusted* until its JWKS is too old to use.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -119,7 +119,7 @@ impl From<String> for IssuerTemplate {
 /// Makes the JWKS client of an issuer that matches a template.
 pub(crate) type Factory = Box<dyn Fn(&str) -> Result<Arc<dyn KeySource>, UpstreamError> + Send + Sync>;
 
-/// How long an issuer stays on trial after its JWKS was fetched. By default, this is less than half of the shortest
+/// How long an issuer stays on trial after its JWKS was fetched. This is less than half of the shortest default
 /// JWKS refresh interval, so that unused issuers are removed before their next refresh.
 const TRIAL_PERIOD: Duration = Duration::from_secs(10);
 /// A verified issuer is removed if its keys are not trusted and it has had no correctly signed token for this long.
@@ -317,8 +317,8 @@ impl Template {
         Ok(issuer)
     }
 
-    /// Called after an issuer's first valid token. Refunds one fetch, and evicts another verified issuer if verified
-    /// issuers now occupy a slot that is reserved for trials.
+    /// Called after an issuer's first valid token. Refunds one fetch. Evicts another verified issuer if that is needed
+    /// to keep [`trial_slots`] of the `max_issuers` places available for issuers on trial.
     fn promote(&self, node: &Node, issuer: &Issuer) {
         let mut state = self.state.lock();
         if !state.has(issuer) {
@@ -360,7 +360,7 @@ impl Template {
         }
     }
 
-    /// Returns the retry delay. If the table is full, the failure is not stored, but the budget still limits retries.
+    /// Returns the retry delay. If `failures` is full, the failure is not stored, but the budget still limits retries.
     fn remember_failure(
         &self,
         state: &mut TemplateState,

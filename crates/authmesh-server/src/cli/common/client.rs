@@ -26,7 +26,7 @@ use crate::serve::GENERATED_CREDENTIAL_PATH;
 const DEFAULT_URL: &str = "http://127.0.0.1:8500";
 const URL_VARIABLE: &str = "AUTHMESH_ADMIN_URL";
 const TOKEN_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN";
-/// This variable and the next are settings of the node. A command in the node's environment uses them as defaults.
+/// This variable and the next configure the node. A command that runs in its environment uses them as defaults.
 const LISTEN_VARIABLE: &str = "AUTHMESH_ADMIN_LISTEN";
 const TOKEN_FILE_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN_FILE";
 
@@ -253,7 +253,7 @@ impl AdminResponse {
         })
     }
 
-    /// Fails with the node's error message unless the status is 200 or 204. The message omits the `secrets`.
+    /// Fails with the node's error message unless the status is 200 or 204. Redacts `secrets` from the message.
     pub(crate) fn check_status(&self, secrets: &[&str]) -> Result<&Self, Failure> {
         match self.status {
             200 | 204 => Ok(self),
@@ -314,7 +314,7 @@ fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Url, Option<String>
     Ok((url, Some(credential)))
 }
 
-/// Returns the URL, and the credential if available, of the node whose environment this command runs in.
+/// Returns the URL, and the credential if available, of the local node, from the environment variables that it uses.
 fn local_endpoint(io: &Io<'_>) -> Result<(Url, Option<String>), Failure> {
     let file = io.var(CONFIG_VARIABLE).map(Path::new);
     // Ignore errors, because only the node's user may be able to read the configuration and its secrets.

@@ -12,7 +12,7 @@ use crate::names;
 
 /// Maximum number of values in a list. It equals the default capacity of a node's revocation table.
 pub(super) const MAX_VALUES: usize = 1_000_000;
-/// Spreadsheets round long numeric IDs, which then end in zeros. Up to one in this many real IDs does too.
+/// Spreadsheets round long numeric IDs, which then end in zeros. Up to one in this many intact IDs does so by chance.
 const IDS_PER_FALSE_POSITIVE: usize = 20;
 /// A column counts as rounded only if an ID has lost `MIN_LOST_DIGITS` digits, or `MIN_ROUNDED_ROWS` rows look rounded.
 const MIN_LOST_DIGITS: usize = 5;
@@ -64,8 +64,8 @@ pub(super) struct List {
     pub(super) warnings: Vec<RowNote>,
 }
 
-/// Parses a file. Unless it is JSON, it is a table with a header if `column` is set, and otherwise has one value per
-/// line. `exact` skips the checks for damaged IDs. A row without a usable ID is skipped, and is not an error.
+/// Parses a file: JSON, a table with a header (if `column` is set), or a list with one value per line.
+/// `exact` disables the checks for damaged IDs. A row without a usable ID is skipped, and is not an error.
 pub(super) fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<List, String> {
     let text = text::decode(bytes).map_err(|error| {
         format!(
@@ -121,7 +121,7 @@ impl List {
         let mut lines = (row.line..).zip(split_lines(row.text)).peekable();
         let Some((_, first_text)) = lines.next() else { return };
         while let Some((line, text)) = lines.next() {
-            // If the first line has too few columns, the last line has the remaining ones, so it is no hidden row.
+            // If the first line is not a complete row, the last line holds its remaining cells and is not a hidden row.
             let continues_this_row = lines.peek().is_none() && !looks_like_row(first_text);
             if !text.trim().is_empty() && looks_like_row(text) && !continues_this_row {
                 self.skip(line, REASON);
@@ -177,6 +177,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
         }
         let is_header =
             list.entries.is_empty() && COMMON_HEADERS.iter().any(|header| value.eq_ignore_ascii_case(header));
+        // A spreadsheet error such as `#N/A` is not a comment. `check_ids` reports it as damaged.
         if is_header || value.starts_with('#') && names::damage(&value).is_none() {
             let reason = "looks like the name of a column or a comment, and was revoked as an ID";
             list.warnings.push(RowNote { line, reason });
@@ -203,7 +204,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
             let header = leading_rows.find_map(|row| row.ok().filter(|row| row.cells.iter().any(is_column)))?;
             Some((header, rows))
         });
-    // On a tie, `min_by_key` returns the first candidate, while `max_by_key` would return the last: no separator.
+    // On a tie, prefer the first candidate. `max_by_key` would return the last, which is the one without a separator.
     let header = headers.min_by_key(|(header, _)| Reverse(header.cells.len()));
     let Some((header, mut rows)) = header else {
         return Err(format!(
@@ -300,7 +301,7 @@ struct Rows<'a> {
     rest: &'a str,
     line: usize,
     separators: &'a [char],
-    /// Whether to skip lines that begin with `# `.
+    /// Whether to skip comment lines: a `#` that is followed by white space, another `#` or nothing.
     has_comments: bool,
 }
 

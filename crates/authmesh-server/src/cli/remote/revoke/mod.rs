@@ -1,5 +1,6 @@
 //! `authmesh revoke`: revokes tokens on every node. A *target* selects the tokens, such as those of a subject. It is
 //! *broad* if it covers many users. A `SignOutResult` is a receipt, plus the result of ending sessions at the provider.
+//! `Exit::No` is exit code 1.
 
 mod bulk;
 mod journal;
@@ -264,8 +265,8 @@ struct ConfirmationRequest {
 }
 
 impl RevokeArgs {
-    /// Rejects options that need `--from`. clap does not enforce `requires` here, because `--from` conflicts with the
-    /// other targets.
+    /// Rejects options that need `--from`. clap ignores their `requires = "from"` when another target is given,
+    /// because that target conflicts with `--from`.
     fn reject_list_options(&self) -> Result<(), Failure> {
         let options = [
             ("--as", self.kind.is_some()),
@@ -361,7 +362,7 @@ impl RevokeArgs {
         body
     }
 
-    /// The common fields that the bulk endpoint accepts too.
+    /// The subset of `common_fields` that the bulk endpoint, which `--from` uses, accepts too.
     fn bulk_fields(&self) -> Map<String, Value> {
         let exact = self.exact.then(|| ("exact".to_owned(), true.into()));
         let all_issuers = self.all_issuers.then(|| ("all_issuers".to_owned(), true.into()));

@@ -143,6 +143,7 @@ fn migrate(args: &MigrateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
 fn parse_unless_rejected<T: DeserializeOwned>(response: &AdminResponse, io: &mut Io<'_>) -> Result<Option<T>, Failure> {
     let is_rejected = match response.status {
         200 | 201 => return response.parse().map(Some),
+        // The route exists, but the token or key that the request names does not.
         404 => !response.is_unknown_route(),
         429 => true,
         _ => response.is_rejection(),
@@ -179,7 +180,7 @@ fn create(args: &CreateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(Exit::Yes)
 }
 
-/// A token record. Nodes of other versions may omit fields.
+/// The fields of a token record that `list` shows. Nodes of other versions may omit some.
 #[derive(Deserialize)]
 struct TokenSummary {
     id: String,
@@ -197,7 +198,7 @@ struct TokenSummary {
 }
 
 impl TokenSummary {
-    /// Whether the token is still valid, but has not been used from `since` on.
+    /// Whether the token is still valid, but was last used (or created, if never used) before `since`.
     fn is_unused(&self, since: Unix, now: Unix) -> bool {
         let is_live = self.ended_at.is_none() && self.expires_at.is_none_or(|at| now < at);
         is_live && self.used_at.unwrap_or(self.created_at) < since

@@ -1,6 +1,6 @@
 //! Revokes the token records (API keys and sessions in authmesh's own database) that a revocation covers. The
 //! revocation expires after about a day, so the records have to be revoked in the database too. The API and the CLI
-//! call that to *end* them. The *token table* holds the records, and `Revoked` selects the ones to revoke.
+//! call that to *end* them. The *token table* holds the records, and the type `Revoked` selects those to check.
 
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ pub(crate) enum RecordSelector {
     Session(String),
     Subject(String),
     WholeIssuer,
-    /// The records of `within`, narrowed by the revocation's condition on a claim or, with `by_client`, on the client.
+    /// The revocation has a condition on a claim or, with `by_client`, on the client. `within` selects the candidates.
+    /// The condition is not needed here, because `scan_revoked` checks each candidate against the active revocations.
     Filtered {
         within: Box<RecordSelector>,
         by_client: bool,
@@ -91,7 +92,7 @@ pub(crate) struct RecordsOutcome {
 }
 
 impl SignOutService {
-    /// On a node without the database, sets `records.issuer` by verifying the token. Call this before the revocation.
+    /// On a node without the database, sets `records.issuer` by verifying the token, which must not be revoked yet.
     pub(super) async fn find_issuer(&self, records: &mut RecordSet) {
         if let (None, [RecordSelector::FullToken(value)]) = (&self.tokens, &records.selectors[..]) {
             let verdict = self.mesh.verifier().verify(value).await;
@@ -161,8 +162,8 @@ impl SignOutService {
             return None;
         }
         let filters_sessions = !is_api_key && matches!(selector, RecordSelector::Filtered { .. });
-        // `scan_revoked` revokes the records. It also counts the sessions whose claims and client are not recorded, so
-        // that no condition can match them (`unknown_sessions`).
+        // `scan_revoked` revokes the records that an active revocation covers. `unknown_sessions` counts the sessions
+        // that no condition can match, because their claims and client are not recorded.
         match timeout_at(deadline, tokens.scan_revoked(target)).await {
             Ok(Ok(report)) if filters_sessions && report.unknown_sessions > 0 => {
                 let reason = format!(

@@ -30,7 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Exporters {
     traces: Option<SdkTracerProvider>,
     metrics: Option<ExportTarget>,
-    /// The audit trail, which is exported as OTLP logs.
+    /// The audit trail (the log of security events, such as revocations), which is exported as OTLP logs.
     logs: Option<audit::TrailLoggerProvider>,
     /// One client for each file of root certificates.
     clients: Vec<CollectorClient>,
@@ -60,8 +60,8 @@ impl Exporters {
         &self.warnings
     }
 
-    /// Creates the exporters from the configuration and the environment. Must be called within the runtime. Starts one
-    /// thread each for traces, metrics and logs, but sends nothing yet.
+    /// Creates the exporters from the configuration and the environment. Must be called within the runtime. Starts the
+    /// export threads for traces and logs, but sends nothing yet. The export of metrics starts in `add_metrics`.
     pub(crate) fn new(config: &Config, env: impl Fn(&str) -> Option<String>) -> Result<Self, ServeError> {
         let settings = &config.telemetry;
         let variables = Variables::new(env);
@@ -263,7 +263,7 @@ fn exporter_error(error: impl std::fmt::Display) -> ServeError {
     ServeError::new(format!("could not set up the telemetry exporter: {error}"))
 }
 
-/// Reads the collector's root certificates. An unusable setting is an error, and an unusable variable is a warning.
+/// Reads the collector's root certificates. A bad file is an error if a setting names it, else only a warning.
 fn ca_file(
     settings: &Telemetry,
     variables: &Variables<impl Fn(&str) -> Option<String>>,
