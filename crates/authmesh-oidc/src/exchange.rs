@@ -1,4 +1,4 @@
-//! Sends one request, and checks the response.
+//! Sends one HTTP request to an identity provider, and checks the response.
 
 use std::io::Read as _;
 use std::time::{Instant, SystemTime};
@@ -104,8 +104,8 @@ pub(crate) async fn get(
     }
     let settings = &http.settings;
     let is_for_keys = matches!(document, Document::KeySet | Document::Discovery);
-    // Some providers require a bearer token for these documents. `public_only` (no private IP addresses) is set if
-    // the URL may be untrusted, so the token is not sent then.
+    // Some providers require a bearer token for these documents. `public_only` forbids private IP addresses. It is set
+    // where the URL may be untrusted, and such a URL must not receive the token.
     let may_send_token = is_for_keys && !settings.url_policy.public_only;
     if let Some(path) = settings.key_token_file.as_deref().filter(|_| may_send_token) {
         let token = http.jwks_bearer_token.read(path, text::token).map_err(|problem| {
@@ -137,7 +137,7 @@ pub(crate) async fn send(
     }
     let exchange = async {
         let response = match document {
-            // `execute_repeatable` may retry. JWKS fetches avoid it, because the node retries them within a rate limit.
+            // `execute_repeatable` may send a request twice, which would bypass the node's rate limit for JWKS fetches.
             Document::KeySet => client.execute(request).await,
             _ => http.execute_repeatable(request).await,
         };
@@ -280,6 +280,7 @@ async fn read_body(
     let body = decompress(body, limit)
         .map_err(|_| content_failure("a damaged gzip file"))?
         .ok_or_else(|| size_failure(None))?;
+    // A wrong `Content-Type` is tolerated if the body looks like JSON.
     match wrong_content {
         Some(description) if !begins_as_json(&body) => Err(content_failure(&description)),
         _ => Ok(body),

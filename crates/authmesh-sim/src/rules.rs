@@ -1,11 +1,10 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
 //!
-//! A *statement* is the message that carries a revocation or an invalidation. A node knows its *position* once it has
-//! read it from the log in Redis. The *head* is the last entry of a log, and an *epoch* is an unbroken stretch of a
-//! log. A *view* is the members that a node knows. Nodes *register* in Redis to show that they are alive. A *Redis
-//! proof* is a read of all heads that shows that a node has missed nothing. A *tag* invalidates a group of cache
-//! entries. A *scope* is the set of tokens that a revocation names, and its *cutoff* is the latest `iat` that it
-//! covers.
+//! A *statement* is the message that carries a revocation or an invalidation. Its *position* is its place in the log in
+//! Redis, which a node learns by reading it there. The *head* is the last entry of a log. A *view* is the members that
+//! a node knows. Nodes *register* in Redis to show that they are alive. A *Redis proof* is a read of all heads that
+//! shows that a node has missed nothing, and grants a *Redis lease*. A *tag* names a group of cache entries. A *scope*
+//! is the set of tokens that a revocation names, and its *cutoff* is the latest `iat` that it covers.
 
 use authmesh_proto::node::{self, Rule};
 
@@ -22,7 +21,7 @@ pub enum Defect {
     NoCompareAndSet,
     /// The coherence lease starts at the response to a read, instead of before the request.
     LeaseFromAnswer,
-    /// The heads of the logs are never compared.
+    /// A node never compares the heads of the logs with the entries that it has applied.
     HeadsNeverCompared,
     /// The monotonic clock stops while the node is suspended.
     ClockStopsInSuspend,
@@ -30,14 +29,14 @@ pub enum Defect {
     StampsIgnored,
     /// Cached verdicts are served without checking the revocation counter.
     CounterIgnored,
-    /// L2 is read although an invalidation of the key has no position yet.
+    /// L2 is read although an invalidation (*drop*) of the key has no position yet.
     EarlyDropsReadable,
     /// An L2 record is used without checking the head of its channel.
     L2WithoutHead,
     /// An L2 record is used although an invalidation of the key had no position when the read was sent.
     L2OlderThanDrop,
-    /// An L2 record is used although this node may have missed an invalidation of one of its tags, or the node that
-    /// wrote the record had applied other log entries.
+    /// An L2 record is used although this node may have missed an invalidation of one of its tags, or although the
+    /// record's writer had applied log entries that this node has not.
     TagsUnsettled,
     /// Some nodes keep calling a former primary after a failover.
     DeposedFollowed,
@@ -49,7 +48,7 @@ pub enum Defect {
     DedupAcrossTransports,
     /// Being up to date with a majority of the members grants a lease, even without a proof from Redis.
     PlainMajority,
-    /// A majority of the view confirms a statement.
+    /// A statement counts as confirmed once a majority of the view has acknowledged it.
     MajorityConfirms,
     /// A new node uses its Redis proofs before the other nodes know it.
     JoinerAtOnce,
@@ -59,7 +58,7 @@ pub enum Defect {
     ViewsNotCompared,
     /// A Redis lease needs neither a registration nor a confirmation by the other members.
     RedisLeaseUnregistered,
-    /// Members are dropped before their registrations have lapsed.
+    /// Members are removed from the view before their registrations have expired.
     DroppedEarly,
     /// What a member relays about other members counts as fresh, however old it is.
     AgesLost,
@@ -77,7 +76,7 @@ pub enum Defect {
     RemovedNotAwaited,
     /// A node whose registration was removed registers again and keeps serving.
     RemovedGoesOn,
-    /// A node whose registration has lapsed waits until all members confirm that they know it, although it was not
+    /// A node whose registration has expired waits until all members confirm that they know it, although it was not
     /// removed.
     LapsedAsksAll,
     /// A revocation counts as in effect on all nodes as soon as it is committed.
@@ -92,15 +91,16 @@ pub enum Defect {
     LossesForgiven,
     /// A revocation with a condition covers its whole scope.
     ConditionsIgnored,
-    /// The claims of tokens are never read.
+    /// The claims of tokens are never read, so revocations by a claim match nothing.
     ClaimsUnread,
     /// Expired revocations count as missing, and are applied again.
     ExpiredReturn,
-    /// A revocation lives only as long as the tokens that its own node accepts, although others accept longer ones.
+    /// A revocation lasts only for its sender's maximum token lifetime, although other nodes have a higher maximum.
     OwnLifetimes,
     /// A raised lifetime limit also applies to tokens that were issued earlier.
     FormerLimitsForgotten,
-    /// Nothing is re-encrypted after a key rotation, and a table is unreadable if even an expired entry lacks its key.
+    /// Nothing is re-encrypted after a key ring rotation, and even an expired entry under a removed key makes its
+    /// revocation table unreadable.
     KeysNeeded,
     /// Two views count as equal only if they also list the same departed members.
     EndedCompared,
@@ -146,11 +146,11 @@ impl Defect {
     /// Defects that leave nodes blind after an outage.
     pub const FOR_OUTAGES: [Self; 1] = [Self::LapsedAsksAll];
 
-    /// Defects that need more seeds than a test can run: two primaries must alternate while a tag invalidation is
-    /// lost.
+    /// Defects that need more random seeds than a test can run: two primaries must alternate while a tag invalidation
+    /// is lost.
     pub const RARELY_SEEN: [Self; 1] = [Self::TagsUnsettled];
 
-    /// Defects that random faults of a cluster without gossip reveal.
+    /// Defects that show up under random faults in a cluster without gossip.
     pub const FOR_LOG: [Self; 16] = [
         Self::GapsApplied,
         Self::NoBump,
@@ -182,7 +182,7 @@ impl Defect {
         Self::EndedCompared,
     ];
 
-    /// Defects for what only 30-day runs simulate: snapshots and `cluster.existing`.
+    /// Defects in starting with a snapshot or with `cluster.existing`, which only 30-day runs simulate.
     pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
 
     pub fn all() -> impl Iterator<Item = Self> {

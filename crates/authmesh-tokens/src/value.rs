@@ -47,9 +47,9 @@ impl TokenId {
             hasher.update((part.len() as u64).to_be_bytes());
             hasher.update(part);
         }
-        let mut random = [0; 10];
-        random.copy_from_slice(&hasher.finalize()[..10]);
-        Self::new(None, random)
+        let mut hash = [0; 10];
+        hash.copy_from_slice(&hasher.finalize()[..10]);
+        Self::new(None, hash)
     }
 
     /// A lower bound for the IDs of all rows whose deletion time is `time` or later.
@@ -182,7 +182,7 @@ impl ValueKind {
     }
 }
 
-/// The configurable first word of a table's token values, such as `acme` in `acme_key_..`.
+/// The configurable first word of all token values, such as `acme` in `acme_key_..`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Brand(String);
 
@@ -219,8 +219,8 @@ impl Brand {
         Some(TokenId(id))
     }
 
-    /// Extracts the brand from a value without validating the rest. The table's brand may have changed since the value
-    /// was made.
+    /// Extracts the brand from a value without validating the rest. The configured brand may have changed since the
+    /// value was made.
     pub(crate) fn from_value(value: &str) -> Option<Self> {
         Self::new(value.split_once('_')?.0)
     }
@@ -258,7 +258,7 @@ pub(crate) fn api_key_id(value: &str) -> Option<TokenId> {
     Brand::from_value(value)?.parse_id(ValueKind::Key, value)
 }
 
-/// The digest that the table stores. Values have enough entropy that an unsalted hash cannot be reversed.
+/// The digest that the database stores. Values have enough entropy that an unsalted hash cannot be reversed.
 pub(crate) fn digest(value: &str) -> [u8; 32] {
     Sha256::digest(value).into()
 }

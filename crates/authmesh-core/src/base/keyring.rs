@@ -22,7 +22,7 @@ use serde::Deserialize;
 use crate::base::atomic_file::{create_new, replace_file};
 use crate::base::text;
 
-/// A full ring takes about 1,500 bytes.
+/// A ring with the maximum of 16 encryption keys takes about 1,500 bytes.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 type Key = [u8; SECRET_BYTES];
@@ -113,7 +113,7 @@ impl RingFile {
         Ok(ring)
     }
 
-    /// The ring that nodes use.
+    /// Builds the [`KeyRing`] that a node uses from these secrets.
     ///
     /// # Errors
     /// When there is no encryption key, there are more than 16, or one occurs twice.
@@ -227,8 +227,8 @@ fn mode(file: &fs::Metadata) -> u32 {
     }
 }
 
-/// The secret of an introspection client. It is hexadecimal, so it needs no escaping in a header or a form. For
-/// authmesh's own crates.
+/// Derives the secret with which `client` authenticates at the server's introspection endpoint. It is hexadecimal, so
+/// it needs no escaping in a header or a form. For authmesh's own crates.
 #[doc(hidden)]
 #[must_use]
 pub fn client_secret(ring: &KeyRing, cluster: &str, client: &str) -> String {

@@ -10,7 +10,7 @@
 //!
 //! An identity's `origin` is the random ID of a node's process. Of two identities at one address, the one with the
 //! higher `rank` wins, and `renewals` counts how often the node has raised its rank. `incarnation` is SWIM's counter
-//! for refuting a suspicion.
+//! for refuting a suspicion. The `origin` in foca's `Message` is unrelated: it is the member that started a probe.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -30,10 +30,10 @@ pub(crate) enum CodecError {
 }
 
 /// The codec for foca. A joining node knows only the address of a *seed*, the node that it contacts first, so it writes
-/// a placeholder (*unknown*) identity as the receiver. Such a message counts as addressed to this node.
+/// a placeholder (*unknown*) identity as the receiver. The node that decodes such a message is the receiver.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
-    /// Where others reach this node.
+    /// The address that this node advertises to other nodes.
     pub(crate) address: SocketAddr,
 }
 

@@ -1,5 +1,5 @@
 //! Tests whether the Redis user has the permissions that the adapter needs. It is part of the *survey*, the diagnosis
-//! of a Redis setup. The error `Silent` means that the server could not be examined.
+//! of a Redis setup. The *adapter* is authmesh's Redis client. `Silent` is the error if the server cannot be examined.
 
 use redis::{Cmd, RedisError, Value};
 
@@ -15,8 +15,7 @@ const SCRATCH_TTL_SECONDS: usize = 60;
 /// (`client|setinfo`). Each command comes with its name in an ACL.
 fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     let key = |suffix: &str| format!("{key_prefix}{suffix}");
-    // `bell` is a pub/sub channel.
-    let (stream, hash, value, notification) = (key("log"), key("hash"), key("value"), key("bell"));
+    let (stream, hash, value, pubsub_channel) = (key("log"), key("hash"), key("value"), key("bell"));
     let mut commands: Vec<(&'static str, Vec<&str>)> = vec![
         ("ping", vec!["PING"]),
         ("time", vec!["TIME"]),
@@ -41,11 +40,11 @@ fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
         ("eval", vec!["EVAL", "return 1", "1", &value]),
         ("evalsha", vec!["EVALSHA", "0", "1", &value]),
         ("del", vec!["DEL", &value]),
-        ("spublish", vec!["SPUBLISH", &notification, "x"]),
-        // Needed once there are replicas, which may be added later.
+        ("spublish", vec!["SPUBLISH", &pubsub_channel, "x"]),
+        // `WAIT` is needed once there are replicas, which may be added later.
         ("wait", vec!["WAIT", "0", "1"]),
-        ("ssubscribe", vec!["SSUBSCRIBE", &notification]),
-        ("sunsubscribe", vec!["SUNSUBSCRIBE", &notification]),
+        ("ssubscribe", vec!["SSUBSCRIBE", &pubsub_channel]),
+        ("sunsubscribe", vec!["SUNSUBSCRIBE", &pubsub_channel]),
     ];
     if is_cluster {
         commands.push(("cluster|slots", vec!["CLUSTER", "SLOTS"]));
@@ -145,7 +144,7 @@ async fn test_by_sending(
             Err(error) if is_refusal(&error) => {
                 refusals.push((*name, error.detail().unwrap_or_default().to_owned()));
             }
-            // Other errors, such as redirections, come after the permission check.
+            // Redis returns other errors, such as redirections, only after the permission check has passed.
             Err(error) if error.code().is_some() => {}
             Err(error) => return Err(client.to_silent(&error)),
         }

@@ -34,7 +34,7 @@ pub const HEALED_WITHIN: Nanos = 18 * SECOND;
 pub enum Fault {
     /// A node dies, and restarts after this time.
     Crash(usize, Nanos),
-    /// A node submits a cache invalidation and a revocation.
+    /// A node submits a cache invalidation and a revocation. Scheduled just before a fault that may lose them.
     Burst(usize),
     /// A node starts for the first time.
     Join(usize),
@@ -48,11 +48,11 @@ pub enum Fault {
     Limit(usize, u16),
     /// The link between a node and a shard is faulty.
     Link(usize, usize, LinkFault, Nanos),
-    /// A link is slow for the first duration, then cut for the second.
+    /// The link between a node and a shard is slow for the first duration, then cut for the second.
     SlowThenCut(usize, usize, Nanos, Nanos),
     /// A node gets no notifications from a primary, and notices that only afterwards.
     NoNotifications(usize, usize, Nanos),
-    /// The subscriber connection breaks, and the node notices.
+    /// A node's pub/sub connection to a shard breaks, and the node notices.
     Disconnect(usize, usize),
     /// A primary dies, and its replica lacks the newest scripts.
     FailOver {
@@ -91,7 +91,7 @@ pub enum Fault {
     },
     /// Each primary of Redis loses this many of its newest scripts.
     LoseWrites(usize),
-    /// Gossip is cut between two sides.
+    /// The gossip network is partitioned into two sides.
     Split {
         /// The side of each node, one bit each.
         sides: u64,
@@ -147,9 +147,9 @@ pub struct Scenario {
     /// Whether a commit during a slot migration appends to the log without updating the table. Otherwise the commit is
     /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
     pub appends_log_only: bool,
-    /// Whether a former primary accepts writes while it still responds. Off by default, because checks may then fail. A
-    /// cache invalidation is lost if its sender dies before it commits again at the new primary. The nodes may also
-    /// start one more epoch than the checker allows.
+    /// Whether a former primary accepts writes while it still responds. Off by default, because such writes can fail a
+    /// run: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the nodes
+    /// may start one more epoch than the simulation's checker allows.
     pub deposed_writes: bool,
     /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
@@ -157,11 +157,12 @@ pub struct Scenario {
     pub drift: u64,
     /// The longest time that loading a value from its source takes.
     pub max_load_time: Nanos,
+    /// Each fault with its start time.
     pub faults: Vec<(Nanos, Fault)>,
     /// When the faults end and all links work.
     pub faults_end: Nanos,
     pub end: Nanos,
-    /// The conditions of gossip; `None`: there is no gossip.
+    /// The settings and network conditions of gossip, or `None` for a cluster without gossip.
     pub gossip: Option<GossipScenario>,
     /// How many nodes run an older version. That version writes expired revocations back to Redis, and does not tell
     /// other nodes its maximum token lifetime.
@@ -195,7 +196,7 @@ impl Scenario {
 
     fn generate(seed: u64, nodes: usize, mut rng: Rng) -> Self {
         let latency = *pick(&mut rng, &[(MS / 5, MS), (MS / 2, 5 * MS), (2 * MS, 40 * MS)]);
-        // Lost writes cannot be detected in a trimmed log, so no run has both.
+        // Lost writes cannot be detected in a trimmed log, so a run with a small log loses no writes.
         let small_log = rng.per_mille(200);
         let mut scenario = Self {
             seed,

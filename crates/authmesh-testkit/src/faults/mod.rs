@@ -30,7 +30,7 @@
 //! | [`When::fail`], [`When::fail_with`] | not forwarded, returns the error | a notification becomes [`BusEvent::Broken`]; others are lost |
 //! | [`When::lose`] | not forwarded, returns an error with unknown outcome | is lost |
 //! | [`When::lose_answer`] | executed, returns an error with unknown outcome | is lost |
-//! | [`When::hang`] | forwarded when the fault is lifted | arrives when the fault is lifted; an incoming message also holds up all later ones |
+//! | [`When::hang`] | forwarded when the fault is lifted | arrives when the fault is lifted; an incoming message also blocks all later ones |
 //! | [`When::hang_answer`] | executed, returns when the fault is lifted | as `hang` |
 //! | [`When::double`] | executed twice, returns the second response | arrives twice |
 //! | [`When::swap`] | - | an incoming message arrives after the next one |
@@ -63,7 +63,7 @@ pub use when::When;
 use reply::Outcome;
 use rule::Rule;
 
-// Awaits a future, and panics if it takes too long.
+// `soon` awaits a future, and panics if it takes too long.
 use crate::wait::soon;
 
 const MAX_RECORDED_CALLS: usize = 100_000;
@@ -157,7 +157,7 @@ impl Faults {
         }))
     }
 
-    /// Creates a fault for an [`Op`], for several (`[Op::Ask, Op::Pull]`), or for a whole [`Port`].
+    /// Creates a fault for an [`Op`] (a kind of call), for an array of them, or for a whole [`Port`].
     pub fn on(&self, selector: impl Into<Select>) -> When<'_> {
         When::new(self, selector.into())
     }
@@ -302,7 +302,7 @@ impl Faults {
                 }
                 Action::Fail(failure) => return Err(failure.into()),
                 Action::Lose => return Err(Failure::lost().into()),
-                // Only the second response counts, even if this one is an error.
+                // The first of two executions. Its response is discarded, even if it is an error.
                 Action::Double => drop(forward().await),
                 Action::Forward | Action::HangAnswer | Action::LoseAnswer | Action::Swap | Action::Alter(_) => {}
             }
@@ -352,7 +352,7 @@ struct Plan {
 impl Plan {
     /// Adds the actions of the rules that were created after `last_rule`.
     fn add_new_rules(&mut self, faults: &Faults) {
-        // Clone the rules to release the lock, because a rule's closure may use the faults.
+        // Clone the rules to release the lock, because a rule's closure may call methods of `Faults`.
         let rules = faults.0.rules.lock().clone();
         for rule in rules.iter().filter(|rule| rule.number > self.last_rule) {
             let Some(action) = rule.match_call(&self.call) else {

@@ -26,7 +26,7 @@ use super::url::PostgresUrl;
 /// After this long without a response, another attempt starts in parallel. It may reach another address or host.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limit on attempts while hosts do not respond. Every host still gets one attempt.
+/// Limit on the total number of attempts while hosts do not respond. With more hosts than this, each gets one attempt.
 const MAX_ATTEMPTS: usize = 5;
 const MAX_PASSWORD_BYTES: u64 = 4096;
 
@@ -42,14 +42,14 @@ const DESCRIBE_SERVER: &str = "SELECT pg_is_in_recovery(), EXISTS (SELECT FROM p
 
 #[derive(Clone)]
 pub(super) enum Password {
-    /// The driver takes the password from the URL, the environment or `.pgpass`.
+    /// sqlx takes the password from the URL, the environment or `.pgpass`.
     External,
     Text(Zeroizing<String>),
     /// Read for each connection, because the password may be rotated.
     File(PathBuf),
 }
 
-/// The hosts of a database.
+/// Opens connections to one database, whose URL may list several hosts.
 pub(super) struct Server {
     url: PostgresUrl,
     password: Password,
@@ -102,15 +102,15 @@ impl Server {
         let preferred_host = self.preferred_host.load(Ordering::Relaxed);
         let mut attempts = JoinSet::new();
         let (mut attempt_count, mut read_only_fallback, mut last_error) = (0, None, None);
-        let mut is_slow = false;
+        let mut should_hedge = false;
         loop {
-            if attempt_count < host_count || is_slow && attempt_count < MAX_ATTEMPTS {
+            if attempt_count < host_count || should_hedge && attempt_count < MAX_ATTEMPTS {
                 let (server, host) = (Arc::clone(self), (preferred_host + attempt_count) % host_count);
                 attempts.spawn(async move { (host, timeout(CONNECT_TIMEOUT, server.connect(host)).await) });
                 attempt_count += 1;
             }
             let result = timeout(HEDGE_DELAY, attempts.join_next()).await;
-            is_slow = result.is_err();
+            should_hedge = result.is_err();
             // From the outside in: `HEDGE_DELAY`, whether a task ran, its panic, `CONNECT_TIMEOUT`, and its result.
             match result {
                 Ok(Some(Ok((host, Ok(Ok(connection)))))) => {
@@ -163,10 +163,10 @@ impl Server {
         })
     }
 
-    /// The options for the host with this index. Reads the files again, because they may have been replaced.
+    /// The options for the host with this index. Rereads the TLS and password files, which may be rotated.
     fn options(&self, host: usize) -> Result<PgConnectOptions, sqlx::Error> {
         for (parameter, path) in self.url.files() {
-            // Check the file here, because the driver's error would not name it. The value may also be inline PEM.
+            // Check the file here, because sqlx's error would not name it. The value may also be inline PEM.
             if !path.starts_with("-----BEGIN") {
                 File::open(path).map_err(|error| configuration_error(format!("{parameter}: {path}: {error}")))?;
             }

@@ -1,4 +1,4 @@
-//! The SQL statements. PostgreSQL and SQLite share most of them.
+//! The SQL statements for the table of API keys, sessions and links. PostgreSQL and SQLite share most of them.
 
 use authmesh::ports::BoxFuture;
 use authmesh_proto::time::Unix;
@@ -36,7 +36,7 @@ const SWAP: &str = "UPDATE authmesh_tokens \
     WHERE id = $1 AND version = $2 - 1";
 const TOUCH: &str = "UPDATE authmesh_tokens SET used_at = $2 WHERE id = $1";
 
-/// Sets `ended_at` on an owner's valid tokens of two kinds, which revokes or consumes them.
+/// Sets `ended_at` on an owner's valid tokens of kind `$2` or `$3`. `ended_at` is when a token was revoked or consumed.
 /// Rows are locked in key order, so that two callers cannot deadlock. A join is 20 % faster than `id IN (..)`.
 const END_POSTGRES: &str = "WITH live AS (\
         SELECT id FROM authmesh_tokens WHERE owner = $1 AND kind IN ($2, $3) AND ended_at IS NULL AND expires_at > $4 \
@@ -77,7 +77,8 @@ pub(super) trait Statements {
     fn other_writers(&mut self) -> SqlFuture<'_, Option<String>>;
 }
 
-/// The statements that `Tokens::consume_in` runs on the application's connection: `Store::get` and `Store::end`.
+/// `Store::get` and `Store::end` on the application's own connection. `Tokens::consume_in` runs them to consume a
+/// single-use link within the application's transaction.
 pub trait CallerStatements {
     fn row(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>>;
     fn end_rows<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
@@ -109,7 +110,7 @@ impl<'c> PgSession<'c> {
         }
     }
 
-    /// Uses unnamed statements. Only within a transaction.
+    /// Uses unnamed statements. Only within a transaction, so that a pooler keeps the same backend throughout.
     pub(super) fn unnamed(connection: &'c mut PgConnection) -> Self {
         Self {
             connection,

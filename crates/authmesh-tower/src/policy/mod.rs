@@ -91,7 +91,7 @@ pub enum PolicyError {
         "no issuer has a named claim {0:?}: define it in the issuer's rules, as in Rules::named_claim({0:?}, \"/org_id\")"
     )]
     UnknownClaim(String),
-    /// The service's public URL is missing, is not `http` or `https`, or has a user, a query or a fragment.
+    /// The service's configured public URL is missing, is not `http` or `https`, or has a user, a query or a fragment.
     #[error("{0:?} is not an origin: use a URL without user, query and fragment, such as https://api.example.com")]
     NotAnOrigin(String),
     /// Not a JSON pointer (RFC 6901).
@@ -100,7 +100,7 @@ pub enum PolicyError {
     /// [`RoutePolicy::roles_at_claim`] is not followed by a role requirement.
     #[error("roles_at_claim({0:?}) applies to no roles: call it before roles_any and roles_all")]
     NoRolesFollow(String),
-    /// The fraction of requests that should use the cache is not between 0 and 1. Contains the rejected value.
+    /// The middleware's fraction of requests that use the cache is not between 0 and 1. Contains the rejected value.
     #[error("the share of the traffic must be between 0 and 1, not {0}")]
     NotAShare(String),
 }
@@ -198,7 +198,7 @@ impl RoutePolicy {
         self
     }
 
-    /// Combines the requirements of both policies. A public policy adds none.
+    /// Combines the requirements of both policies. The result is public only if both are public.
     pub fn and(mut self, other: Self) -> Self {
         self.deferred_error = self.error().or_else(|| other.final_error());
         self.demands.public &= other.demands.public;

@@ -22,11 +22,11 @@ use super::write_queue::PendingWrite;
 use crate::base::error::RevokeError;
 use crate::base::telemetry::{Timer, Timing, attr_value, span};
 
-/// How long a caller waits for a confirmation. The statement is in effect on this node at once, and is committed even
+/// How long a caller waits for the commit. The statement is in effect on this node at once, and is committed even
 /// after this timeout.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-/// Tracks a submitted statement. While a caller holds the ticket, other nodes are asked to confirm it.
+/// Tracks a submitted statement. While a caller holds the ticket, other nodes are asked to acknowledge it.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     /// `None` if all cache entries of the key's channel were invalidated instead. No progress is reported then.
@@ -131,7 +131,7 @@ impl Statements {
         closed
     }
 
-    /// Wakes all callers, because the driver has ended.
+    /// Wakes all callers by dropping the senders of their progress. Called when the driver has ended.
     pub(super) fn release(&self) {
         self.awaited.lock().clear();
     }
@@ -265,8 +265,9 @@ impl Node {
         Ok(tickets)
     }
 
-    /// Invalidates an entry's whole channel: on this node at once, and on other nodes by restarting the channel's log.
-    /// This needs no room in the commit queue. Revocations have no such fallback.
+    /// Invalidates an entry's whole channel: all cache entries whose invalidations share its log. This takes effect on
+    /// this node at once. Other nodes follow when they see that the log was restarted, so this needs no room in the
+    /// commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> Ticket {
         let channel = name.slot().channel;
         // `soiled` counts these invalidations of a whole channel.
@@ -344,6 +345,7 @@ pub(crate) struct PendingCommits {
 
 #[derive(Debug, Default)]
 struct PendingMarks {
+    /// A `MarkKey` says which tokens a revocation applies to. It is not a cache key.
     by_key: BTreeSet<(MarkKey, StatementName)>,
     by_name: BTreeMap<StatementName, MarkKey>,
 }
@@ -352,7 +354,7 @@ impl PendingCommits {
     /// Adds a statement. Call it before the statement is in effect, so that callers who find its revocation also find
     /// it here.
     pub(super) fn insert(&self, name: StatementName, body: &Body) {
-        // [`Node::submit_once`] is never used for the invalidation of a cache tag.
+        // A `Mark` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are skipped.
         if let Body::Mark(mark) = body
             && mark.kind != ScopeKind::Tag
         {

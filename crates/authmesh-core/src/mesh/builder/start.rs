@@ -2,6 +2,7 @@
 //!
 //! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers. L1
 //! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both.
+//! A *port* is the trait of an external service, such as gossip. The *follower* reads the revocation log from Redis.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -84,14 +85,14 @@ impl Builder {
         let entry_pool = pool(self.entry_bytes);
         let adapters = self.adapters.take().unwrap_or_else(|| {
             let entry_pool = Arc::clone(&entry_pool);
-            // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit is
-            // a quarter of L1's, so both shrink when the container is low on memory.
+            // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit
+            // is a quarter of L1's current limit, so it shrinks with L1 when the container is low on memory.
             let local = memory::Cluster::of_one_node(Arc::clone(&self.clock), move || entry_pool.limit() / 4);
             let local = Arc::new(local);
             // The same adapter serves as the log, pub/sub, L2 and the member list.
             (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
         });
-        let now = self.clock.boot();
+        let now = self.clock.boot(); // Monotonic time.
         // The codec encrypts with the key ring, and its `namer` makes the keyed hashes of IDs and cache keys.
         let codec = Codec::new(&ring, &self.cluster, Arc::clone(&self.entropy));
         let caches = Caches::new(&entry_pool, self.entries_to_warm, &codec.namer, &*self.entropy);
@@ -103,7 +104,7 @@ impl Builder {
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
             follower: self.follower,
-            mark_cap: self.max_revocations,
+            mark_cap: self.max_revocations, // A *mark* is a revocation.
             max_skew: Duration::from_secs(30),
             max_token_lifetime,
             is_alone,
@@ -195,6 +196,7 @@ impl Builder {
             let (state, writer) = snapshot.load(&node, identities).await?;
             (snapshot_state, snapshot_writer) = (state, Some(writer));
         }
+        // `revocation_evidence` is a reason to believe that the cluster has revocations, which the node must wait for.
         node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
         let gossip = match self.gossip {
             Some(port) => Some(open_gossip(&node, port, self.gossip_config).await?),
@@ -203,10 +205,11 @@ impl Builder {
         if let Some(writer) = snapshot_writer {
             node.tasks.spawn(writer.run(Arc::clone(&node)));
         }
-        // Makes this node wait if other nodes are still writing their revocations back to an emptied Redis.
+        // Delays this node's readiness while other nodes are still writing their revocations back to an emptied Redis.
         start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
         node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
+        // Logs changes of coherence, and failing commits.
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
         node.tasks.spawn(reencrypt_on_key_change(Arc::clone(&node)));
         let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
@@ -217,7 +220,7 @@ impl Builder {
                 .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));
         }
         for rechecker in verifier_state.rechecks.values() {
-            // Retries writing to Redis which tokens the provider has reported as inactive.
+            // A *marker* records that the provider has reported a token as inactive. This retries their Redis writes.
             node.tasks.spawn(Arc::clone(&rechecker.markers).keep_sharing());
         }
         // Frees the memory of expired entries.
@@ -226,6 +229,7 @@ impl Builder {
             node.tasks.spawn(resize_to_container(pool, Arc::clone(&node)));
         }
         node.tasks.spawn(keep_publishing_stats(Arc::clone(&node)));
+        // Copies each JWKS to a store that other programs read.
         if let Some(store) = self.key_store {
             for issuer in issuers.values() {
                 let copy_keys = Issuer::copy_keys(Arc::downgrade(issuer), Arc::clone(&node), Arc::clone(&store));
@@ -355,12 +359,12 @@ fn former_identities(ring_file: Option<&Path>, current_ring: &KeyRing, cluster: 
 
 /// A random delay for an issuer's first JWKS fetch. A request that needs the keys does not wait for it. One provider
 /// may serve all issuers, and should not get hundreds of handshakes at once.
-fn first_fetch_delay(issuers: usize, random: u32) -> Duration {
-    if issuers <= MAX_IMMEDIATE_FETCHES {
+fn first_fetch_delay(issuer_count: usize, random: u32) -> Duration {
+    if issuer_count <= MAX_IMMEDIATE_FETCHES {
         return Duration::ZERO;
     }
-    let issuers = u32::try_from(issuers).unwrap_or(u32::MAX);
-    let window = FETCH_WINDOW_PER_ISSUER.saturating_mul(issuers).min(MAX_FETCH_WINDOW);
+    let count = u32::try_from(issuer_count).unwrap_or(u32::MAX);
+    let window = FETCH_WINDOW_PER_ISSUER.saturating_mul(count).min(MAX_FETCH_WINDOW);
     window.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 

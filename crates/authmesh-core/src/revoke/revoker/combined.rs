@@ -61,13 +61,13 @@ impl Claim {
 
     /// A warning if the issuer's tokens probably never have this value.
     pub(super) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
-        // What the claims of the tokens that this node has verified look like.
+        // `id_formats` records the formats of claim values in the tokens that this node has verified.
         let formats = &revoker.verifier.shared.id_formats;
         let pointer = self.pointer(revoker).ok()?;
         formats.doubt(&self.issuer, ScopeKind::Claim, Some(pointer), &self.value)
     }
 
-    /// The JSON pointer of the claim. Fails for a named claim that has two different pointers.
+    /// The JSON pointer of the claim. Fails for a named claim that the issuer's rules map to several pointers.
     fn pointer<'a>(&'a self, revoker: &'a Revoker) -> Result<&'a str, RevokeError> {
         if self.claim.starts_with('/') {
             let is_valid = is_pointer(&self.claim) && self.claim.len() <= MAX_POINTER_BYTES;
@@ -92,7 +92,7 @@ impl Claim {
     }
 }
 
-/// Rejects a revocation if its issuer's revocations would then use more than [`limits::REVOKED_CLAIMS`] claims.
+/// Rejects a new claim if the issuer's active revocations already use [`limits::REVOKED_CLAIMS`] different claims.
 pub(super) fn check_claim_limit<'a>(
     revoker: &Revoker,
     mut claims: impl Iterator<Item = &'a ClaimPlace>,
@@ -174,6 +174,7 @@ impl Scope {
         if first.kind == second.kind && first.kind != ScopeKind::Claim {
             return Err(NOT_COMBINED);
         }
+        // An `audit_id` is the revoked value in plain text, for the audit log.
         let ids: Vec<_> = [first.audit_id, second.audit_id].into_iter().flatten().collect();
         Ok(Self {
             audit_id: Some(ids.join(", ")),
@@ -183,16 +184,17 @@ impl Scope {
         })
     }
 
-    /// Whether a token is in this scope. `namer` computes the keyed hashes of the token's claims.
+    /// Whether a token is in this scope. `token.scopes` has the keyed hashes of its standard IDs, such as the subject.
+    /// `namer` computes those of its other claims.
     pub(super) fn covers(&self, namer: &Namer, token: &Revocable<'_>) -> bool {
         let pointers: Vec<&str> = self.claims.iter().map(|claim| &*claim.pointer).collect();
         let is_same_issuer = self.claims.iter().any(|claim| claim.issuer == token.scopes.issuer());
-        let claims = if is_same_issuer {
+        let claim_scopes = if is_same_issuer {
             token.claim_scopes(namer, &pointers)
         } else {
             Vec::new()
         };
-        let is_in_scope = |scope: ScopeId| token.scopes.contains(scope) || claims.contains(&scope);
+        let is_in_scope = |scope: ScopeId| token.scopes.contains(scope) || claim_scopes.contains(&scope);
         is_in_scope(self.id) && self.only.is_none_or(|(_, only)| is_in_scope(only))
     }
 }

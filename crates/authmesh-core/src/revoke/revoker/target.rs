@@ -50,7 +50,7 @@ macro_rules! targets {
 
             impl From<$name> for Target {
                 fn from(target: $name) -> Self {
-                    let kind = if target.is_exact { TargetKind::Scope } else { TargetKind::AnyForm };
+                    let kind = if target.is_exact { TargetKind::Exact } else { TargetKind::AnyForm };
                     Self(kind(ScopeKind::$kind, target.issuer, target.value))
                 }
             }
@@ -66,8 +66,8 @@ pub struct Target(pub(super) TargetKind);
 #[derive(Clone)]
 pub(super) enum TargetKind {
     /// The kind of ID, the issuer, and the ID in exactly this spelling. The ID is empty for a whole issuer.
-    Scope(ScopeKind, String, String),
-    /// Like `Scope`, for every form (spelling) of the value: as given, unquoted and percent-decoded.
+    Exact(ScopeKind, String, String),
+    /// Like `Exact`, for every form (spelling) of the value: as given, unquoted and percent-decoded.
     AnyForm(ScopeKind, String, String),
     Claim(Claim),
     /// A token must match both targets.
@@ -80,7 +80,7 @@ impl std::fmt::Debug for TargetKind {
     // Subjects, sessions and tokens must not appear in a log.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Scope(kind, issuer, _) | Self::AnyForm(kind, issuer, _) => write!(f, "{kind} of {issuer}"),
+            Self::Exact(kind, issuer, _) | Self::AnyForm(kind, issuer, _) => write!(f, "{kind} of {issuer}"),
             Self::Claim(claim) => claim.fmt(f),
             Self::Both(both) => write!(f, "{:?} and {:?}", both.0, both.1),
             Self::Key(key) => key.fmt(f),
@@ -143,9 +143,9 @@ impl SigningKey {
         }
     }
 
-    /// The scopes of the key's `kid`s. They are revoked too, because services that verify tokens themselves know a key
-    /// only by its `kid`, which no node can look up after the key has left the JWKS. For a key that has already left,
-    /// this assumes that its `kid` was its thumbprint, as it is for the keys of token records.
+    /// The scopes of the key's `kid`s. They are revoked along with its thumbprint, because services that verify tokens
+    /// themselves know a key only by its `kid`. If the key has already left the JWKS, no node can look up its `kid`.
+    /// This then assumes that the `kid` was the thumbprint, as it is for the keys that sign token records.
     fn kid_scopes(&self, revoker: &Revoker) -> Result<Vec<Scope>, RevokeError> {
         let thumbprint = self.resolve_thumbprint(revoker)?;
         let issuer = revoker.verifier.shared.issuer(&self.issuer);
@@ -222,7 +222,7 @@ impl WholeIssuer {
 
 impl From<WholeIssuer> for Target {
     fn from(target: WholeIssuer) -> Self {
-        Self(TargetKind::Scope(ScopeKind::Issuer, target.0, String::new()))
+        Self(TargetKind::Exact(ScopeKind::Issuer, target.0, String::new()))
     }
 }
 
@@ -271,7 +271,7 @@ impl Token {
             }
         };
         // Many revocations of single tokens can *collapse* into one revocation of their subject. That is ruled out if
-        // the issuer's tokens can lack `iat`, because it would also cover all such tokens in the future.
+        // the issuer's tokens can lack `iat`, because a subject's revocation would cover even future tokens without it.
         let collapsible = subject.as_ref().zip(issued_at);
         let collapsible = collapsible.filter(|_| !verifier.accepts_without_issued_at(&issuer));
         // It is also ruled out for an API key, which outlives any revocation. The key's record in the database must be
@@ -328,7 +328,7 @@ pub(crate) struct Scope {
     pub(crate) issuer: String,
     /// The revoked ID, for the audit log. For a token, its subject.
     pub(crate) audit_id: Option<String>,
-    /// The keyed hash of the kind, the issuer and the revoked ID. Revocations store it instead of the ID.
+    /// The keyed hash of the kind, the issuer and the revoked ID, made by the node's `namer`.
     pub(crate) id: ScopeId,
     /// Set for a single token whose revocation may be replaced by a revocation of its subject.
     pub(super) token_subject: Option<TokenSubject>,
@@ -350,7 +350,7 @@ impl Target {
                 return Err(RevokeError::BadValue("the ID is a whole token: revoke it as a token"));
             }
             TargetKind::AnyForm(kind, issuer, value) => {
-                let target = |form| Self(TargetKind::Scope(*kind, issuer.clone(), form));
+                let target = |form| Self(TargetKind::Exact(*kind, issuer.clone(), form));
                 id::forms(value).into_iter().map(target).collect()
             }
             TargetKind::Both(both) => {
@@ -381,7 +381,7 @@ impl Target {
             TargetKind::Both(both) => {
                 return Scope::combine(both.0.resolve_id(revoker)?, both.1.resolve_id(revoker)?);
             }
-            TargetKind::Scope(..) | TargetKind::AnyForm(..) | TargetKind::Claim(_) => {
+            TargetKind::Exact(..) | TargetKind::AnyForm(..) | TargetKind::Claim(_) => {
                 return self.resolve_id(revoker);
             }
             TargetKind::Key(key) => {
@@ -403,7 +403,7 @@ impl Target {
     pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<Doubt> {
         let formats = &revoker.verifier.shared.id_formats;
         match &self.0 {
-            TargetKind::Scope(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
+            TargetKind::Exact(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
             TargetKind::AnyForm(kind, issuer, value) => {
                 let doubts = id::forms(value)
                     .into_iter()
@@ -425,7 +425,7 @@ impl Target {
     /// Resolves a target that is given by an ID or a claim value.
     fn resolve_id(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
         match &self.0 {
-            TargetKind::Scope(kind, issuer, value) | TargetKind::AnyForm(kind, issuer, value) => {
+            TargetKind::Exact(kind, issuer, value) | TargetKind::AnyForm(kind, issuer, value) => {
                 let audit_id = Some(value.clone()).filter(|value| !value.is_empty());
                 if (value.is_empty() && *kind != ScopeKind::Issuer) || value.len() > limits::MAX_REVOKED_VALUE_BYTES {
                     return Err(BAD_LENGTH);

@@ -48,7 +48,7 @@ impl Freshness {
 pub(crate) enum ProviderError {
     #[error("inactive")]
     Inactive,
-    /// The provider is unavailable. This says nothing about the token.
+    /// The provider is unavailable, and `what` says why. This says nothing about the token.
     #[error("{what}")]
     CouldNotAsk { what: String, retry_after: Duration },
 }
@@ -131,7 +131,7 @@ impl Upstream {
         request.l2_filter = Some(Arc::new(move |answer: &ProviderAnswer| {
             let is_fresh = freshness.is_met_by(answer, &upstream.rules, node.now());
             match is_fresh {
-                // An active token, even from L2, shows that the provider does not report every token as inactive.
+                // The node warns if a provider reports every token as inactive. An answer from L2 disproves that too.
                 true => upstream.record_active(&node),
                 false => l2_was_too_old.store(true, Ordering::Release),
             }
@@ -289,18 +289,18 @@ impl ProviderRequest {
         })
     }
 
-    /// Whether this node has a response that reports the token as active, or has seen such a response in L2.
+    /// Whether this node has seen the token as active, or found even a stale answer for it in L2 or in L1 (`holds`).
     fn was_active(&self) -> bool {
         self.is_known || self.l2_was_too_old.load(Ordering::Acquire) || self.upstream.answers.holds(&self.name)
     }
 
     /// Records that the token is inactive. The cluster gets an invalidation only if the token was once active, because
-    /// anyone could otherwise flood it with made-up tokens. A recheck sends its own invalidation.
+    /// made-up tokens could otherwise flood the cluster. A recheck sends its own invalidation.
     fn cache_as_inactive(&self, was_active: bool) {
         if was_active && !self.upstream.is_for_rechecks {
             self.upstream.invalidate_everywhere(&self.node, self.name);
         }
-        // The negative cache stores the key's invalidation version, so that a later invalidation also ends this entry.
+        // The negative cache (`inactive`) stores the key's version, so that a later invalidation expires this entry.
         let version = self.node.validity.versions.capture(self.name.slot());
         self.upstream
             .inactive

@@ -64,7 +64,8 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
             return;
         }
     };
-    // `missing_keys` are the encryption keys that data in Redis uses, but that are not in this key ring.
+    // `missing_keys` are the encryption keys that data in Redis uses, but that are not in this key ring. `members`
+    // counts the records with which nodes register in Redis.
     let (mut revocations, mut other_values) = (0, 0);
     for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;
@@ -319,15 +320,16 @@ fn describe_missing(user: &str, missing: &[&Missing]) -> Vec<(String, String)> {
     problems
 }
 
-/// Reports the failures from the survey's test run, which makes the same calls as a node on scratch keys.
+/// Reports the failures from the survey's test run, which makes the same calls as a node on scratch keys. `refusal` is
+/// the error of an essential call, and `limitations` are those of calls that a node can do without.
 fn report_test_calls(server: &Server, report: &mut Findings) {
     if let Some(reason) = &server.refusal {
         report.fail(format!("a test revocation failed: {reason}"), "");
     }
-    let known_limitations = || server.permissions.missing.iter().filter_map(Missing::limitation);
+    let reported_limitations = || server.permissions.missing.iter().filter_map(Missing::limitation);
     for limitation in &server.limitations {
         // If a missing permission is the cause, `check_permissions` has already warned with better advice.
-        if !known_limitations().any(|known| limitation.starts_with(known)) {
+        if !reported_limitations().any(|reported| limitation.starts_with(reported)) {
             report.warn(limitation.clone(), "");
         }
     }

@@ -28,7 +28,7 @@ pub(crate) struct ApiInfo {
     pub(crate) renamed: &'static [(&'static str, &'static str)],
 }
 
-/// Collects JSON schemas. A type's schema in a request can differ from that in a response, as in required fields.
+/// Collects JSON schemas. A type may have other required fields in a request than in a response.
 pub(crate) struct Schemas {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
@@ -102,7 +102,8 @@ pub(crate) struct Operation {
 
 pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
     let mut schemas = Schemas::new();
-    // Most fields appear only in some problems. A response schema would mark them as required, so use a request schema.
+    // Registers the schema of error responses (*problems*). Most of its fields appear only in some errors. A response
+    // schema would mark them as required, so use a request schema.
     schemas.request_schema::<ProblemSchema>();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     for endpoint in endpoints {
@@ -112,7 +113,7 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
     }
     let mut schemas = schemas.into_definitions();
     let text = json!([paths, schemas]).to_string();
-    // Adds the common schemas that are referenced. `Unsigned` always is, by the `Retry-After` header below.
+    // Adds only the common schemas that are referenced. The `Retry-After` header below always references `Unsigned`.
     schemas.extend(
         common_schemas()
             .into_iter()
@@ -250,7 +251,7 @@ fn simplify(mut schema: Schema) -> Value {
             // Formats such as `uint64` only describe the Rust type.
             schema.remove("format");
         }
-        // Generators treat a field with a default as always present.
+        // Client generators treat a field with a default as always present, so omit defaults that are empty anyway.
         let empty = [json!(null), json!(false), json!(0), json!([]), json!({})];
         if schema.get("default").is_some_and(|value| empty.contains(value)) {
             schema.remove("default");
@@ -275,7 +276,7 @@ fn contains(names: &Value, name: &str) -> bool {
 }
 
 /// Removes `null` from an optional field's schema, because the field is omitted instead. A field that is really sent as
-/// `null` has the marker `nullable`, which this function removes.
+/// `null` has the marker `nullable`. It keeps its `null`, and only the marker is removed.
 fn omit_null(property: &mut Map<String, Value>) {
     if property.remove("nullable").is_some() {
         return;

@@ -26,8 +26,8 @@ pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
 pub(crate) use self::sessions::{PROVIDER_TIMEOUT, SessionOwner, SessionsProgress};
 
-/// A revocation covers the tokens that were issued up to its *cutoff*. The cutoff may lag this far behind the cluster's
-/// time without an error, because both are rounded estimates.
+/// A revocation covers the tokens that were issued up to its *cutoff*. This node's clock is reported as slow only if
+/// the cutoff lags further than this behind the cluster's time. Both times are rounded estimates.
 const CLOCK_TOLERANCE_SECONDS: u64 = 5;
 
 #[derive(Debug, Clone)]
@@ -81,7 +81,7 @@ fn locate_error(requests: &[SignOutRequest], mut error: BatchError) -> BatchErro
     error
 }
 
-/// Which confirmations a revocation waits for, and for how long. A `timeout` of `None` means the SDK's default.
+/// Which acknowledgements a revocation waits for, and for how long. A `timeout` of `None` means the SDK's default.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Wait {
     pub(crate) confirm: Confirm,
@@ -131,13 +131,13 @@ impl SignOutService {
         let cluster_time = self.mesh.cluster_time();
         // If this node has no database, `revoke_all_records` only checks in L2 whether another node has one. That
         // changes nothing, so it can run in parallel with the revocation.
-        let lookups = async {
+        let early_records = async {
             Ok(match self.tokens {
                 None => Some(self.revoke_all_records(&requests).await),
                 Some(_) => None,
             })
         };
-        let outcome = tokio::try_join!(wait.apply(self.mesh.revoke_all(orders)).into_future(), lookups);
+        let outcome = tokio::try_join!(wait.apply(self.mesh.revoke_all(orders)).into_future(), early_records);
         let (receipts, records) = outcome.map_err(|error| locate_error(&requests, error))?;
         let results = requests.iter().zip(receipts);
         let mut results: Vec<_> = results
@@ -188,13 +188,13 @@ impl SignOutService {
         (target, RecordSet { issuer, selectors })
     }
 
-    /// Whether this node's token records use the issuer. They have one for signed tokens and one for API keys.
+    /// Whether this is one of the two issuers of this node's token records: that of signed tokens, or that of API keys.
     pub(crate) fn is_own_issuer(&self, issuer: &str) -> bool {
         let tokens = self.tokens.as_ref();
         tokens.is_some_and(|tokens| [tokens.issuer(), tokens.issuer_of_api_keys()].contains(&issuer))
     }
 
-    /// The result after the first step. `cluster_time` was read before the revocation was made.
+    /// The result before sessions and records are handled. `cluster_time` was read before the revocation was made.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
         // Only a cutoff that this node has just read from its clock can reveal a slow clock. A receipt is `collapsed`
         // if a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
@@ -214,8 +214,8 @@ impl SignOutService {
         }
     }
 
-    /// The last step for every result: looks for the subject at other issuers, and lists the result of each step
-    /// (*effects*).
+    /// The last step for every result: lists the other issuers at which the subject is not revoked, and the outcome of
+    /// each step (*effects*).
     fn complete(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         let issuers = request
             .subjects

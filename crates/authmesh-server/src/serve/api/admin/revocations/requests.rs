@@ -24,7 +24,7 @@ use crate::serve::node::sign_out::{
 pub(super) const MAX_BATCH: usize = 1000;
 pub(crate) const MAX_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Declares a struct whose first fields select a target. With `flatten`, serde would accept unknown fields.
+/// Declares a struct whose first fields select a target. `#[serde(flatten)]` would accept unknown fields.
 macro_rules! target_request {
     ($(#[$doc:meta])* $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* }) => {
         #[derive(Clone, Deserialize, JsonSchema)]
@@ -79,7 +79,7 @@ macro_rules! target_request {
 
             pub(super) fn parse_target(&self, app: &AdminState) -> Result<ParsedTarget, Problem> {
                 if !self.exact {
-                    self.ids().try_for_each(|(field, id)| check_id(field, id))?;
+                    self.ids().try_for_each(|(field, id)| validate_id(field, id))?;
                 }
                 let keys = [("kid", &self.kid), ("thumbprint", &self.thumbprint)].into_iter();
                 let keys = keys.filter_map(|(kind, key)| Some((kind, key.as_deref()?)));
@@ -95,7 +95,7 @@ macro_rules! target_request {
     };
 }
 
-fn check_id(field: &str, id: &str) -> Result<(), Problem> {
+fn validate_id(field: &str, id: &str) -> Result<(), Problem> {
     match names::rejection(id) {
         Some(reason) => Err(Problem::new(problem::BAD_VALUE, format!("`{field}` {reason}"))),
         None => Ok(()),
@@ -169,7 +169,7 @@ struct BroadTarget {
     confirmation: String,
 }
 
-/// `values` has the kind and value of each target field that the request sets. The kind `issuer` is `whole_issuer`.
+/// `values` has the kind and value of each target field that the request sets. `whole_issuer` has the kind `issuer`.
 fn parse_target(
     app: &AdminState,
     values: &[(&'static str, &str)],
@@ -279,7 +279,7 @@ impl RevokeRequest {
     }
 
     /// Returns the first message that `check` produces for an ID, prefixed with the field's name.
-    fn check_ids(&self, check: fn(&str) -> Option<&'static str>) -> Option<String> {
+    fn id_message(&self, check: fn(&str) -> Option<&'static str>) -> Option<String> {
         let mut ids = self.ids().filter(|_| !self.exact);
         ids.find_map(|(field, id)| Some(format!("the {field} {}", check(id)?)))
     }
@@ -297,7 +297,8 @@ impl RevokeRequest {
         let select = |id: &Option<String>, selector: fn(String) -> RecordSelector| {
             Some(self.spellings(id.as_deref()?).into_iter().map(selector).collect())
         };
-        // A client or a claim does not select records by itself. It filters those of another selector, or all records.
+        // A client or a claim only narrows another selector, or else all of the issuer's records. `Filtered` need not
+        // store the value, because each selected record is later checked against the revocation itself.
         let by_client = self.client.is_some();
         let is_filtered = by_client || !self.claims.is_empty();
         let mut selectors: Vec<_> = select(&self.subject, RecordSelector::Subject)
@@ -312,8 +313,8 @@ impl RevokeRequest {
         Some(RecordSet { issuer, selectors })
     }
 
-    /// Returns whose sessions to terminate at the provider. The issuers of token records have no provider. `sender` is
-    /// the authenticated caller of the admin API.
+    /// Returns whose sessions to terminate at the provider. There is no provider if authmesh itself is the issuer.
+    /// `sender` is the authenticated caller of the admin API.
     async fn session_owner(&self, app: &AdminState, sender: &Sender) -> Option<SessionOwner> {
         let ids = match (&self.subject, &self.session) {
             (Some(subject), _) => self.spellings(subject).into_iter().map(ProviderId::Subject).collect(),
@@ -366,7 +367,7 @@ impl RevokeRequest {
                 ..sign_out
             });
         }
-        // An `IdCheck` warns if the ID is unlike the issuer's IDs. With several issuers, one match is enough.
+        // An `IdCheck` warns if the ID does not look like the issuer's IDs. A match at any one issuer is enough.
         IdCheck::accept_any_match(sign_outs.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
         Ok(sign_outs)
     }
@@ -416,10 +417,10 @@ impl RevokeRequest {
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
         let warning = self
-            .check_ids(names::warning)
+            .id_message(names::warning)
             .or(self.revokes_all_api_keys(app).then(api_keys_warning));
-        // A *suspicion* says why the ID probably matches no token.
-        let suspicion = self.check_ids(names::suspicion).or_else(|| self.find_token_as_id());
+        // A *suspicion* says why the ID probably matches no token. A `warning` is only passed on to the receipt.
+        let suspicion = self.id_message(names::suspicion).or_else(|| self.find_token_as_id());
         let id_check = IdCheck::run(&app.node.mesh, &target, suspicion, warning, count_cached).await;
         let sessions = self.session_owner(app, sender).await;
         let records = records.or_else(|| self.records(app));
@@ -433,7 +434,7 @@ impl RevokeRequest {
         }
         if let Some(mut session) = self.except_session {
             if !self.exact {
-                check_id("except_session", &session)?;
+                validate_id("except_session", &session)?;
                 session = id::cleaned(&session);
             }
             order = order.except_session(session);
