@@ -50,7 +50,6 @@ pub struct New {
     pub(crate) kind: String,
     /// `None` means that the token never expires.
     pub(crate) lifetime: Option<Duration>,
-    /// See [`New::retry_for`].
     pub(crate) retry_for: Option<Duration>,
     pub(crate) row_data: RowData,
 }
@@ -133,7 +132,7 @@ impl New {
         self
     }
 
-    /// The settings of the session's access tokens. For the server's token API.
+    /// The settings of the session's access tokens. Only the server's token API calls this.
     #[doc(hidden)]
     pub fn access(mut self, access: Access) -> Self {
         self.row_data.access = Some(access);
@@ -197,7 +196,8 @@ impl New {
     }
 }
 
-/// The time at which a session expires even if it is refreshed. It follows from the deletion time in the row's ID.
+/// The time at which a session expires even if it is refreshed. A row's ID encodes when the row may be deleted, which
+/// is `EXPIRED_RETENTION` after this deadline.
 pub(crate) fn session_deadline(row: &Row) -> Unix {
     let delete_after = row.id.delete_after();
     delete_after.map_or(row.expires_at, |at| at.saturating_sub(EXPIRED_RETENTION.as_secs()))

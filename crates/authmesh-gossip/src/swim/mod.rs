@@ -1,7 +1,7 @@
 //! SWIM membership and failure detection, implemented by the `foca` crate.
 //!
 //! Wraps foca in a state machine that gets the time as an argument. It also stores what foca leaves to its user:
-//! timers, members, and the addresses of former members. An *origin* is a node's ID until it restarts.
+//! timers, members, and the addresses of former members. An `Origin` is a node's ID, new at each restart.
 
 mod codec;
 mod identity;
@@ -66,9 +66,9 @@ pub(crate) struct Swim {
 struct SwimRuntime {
     now: Moment,
     timings: Timings,
-    /// Ordered by due time, then by creation. The flag says that the timer was postponed because this node was slow.
+    /// Keyed by due time and serial number. The `bool` says that the timer was postponed because this node was slow.
     timers: BTreeMap<(Moment, u64), (Timer<Identity>, bool)>,
-    timer_count: u64,
+    last_timer_number: u64,
     /// The factor by which timeouts are lengthened after this node was slow.
     stretch: u32,
     stretch_ends_at: Moment,
@@ -88,7 +88,7 @@ impl Swim {
                 now: Moment::ORIGIN,
                 timings,
                 timers: BTreeMap::new(),
-                timer_count: 0,
+                last_timer_number: 0,
                 stretch: 1,
                 stretch_ends_at: Moment::ORIGIN,
                 outbox: VecDeque::new(),
@@ -142,7 +142,7 @@ impl Swim {
             return self.call_foca(now, |foca, runtime| foca.handle_data(message, runtime));
         }
         // foca rejects messages above `TARGET_BODY_BYTES`, but other releases of authmesh may send larger ones.
-        // So the members that do not fit are cut off, and applied separately.
+        // So the membership updates that do not fit are cut off, and applied separately (`true`: and passed on).
         let Ok((message, cut_off)) = self.codec().shorten(message, TARGET_BODY_BYTES) else {
             return false;
         };
@@ -170,7 +170,7 @@ impl Swim {
         self.call_foca(now, |foca, runtime| foca.leave_cluster(runtime));
     }
 
-    /// Runs the timers that are due, in foca's order.
+    /// Runs the timers that are due, sorted by foca's `Ord` for `Timer` instead of by due time.
     pub(crate) fn run_timers(&mut self, now: Moment) {
         let future_timers = self.runtime.timers.split_off(&(now, u64::MAX));
         let mut due: Vec<_> = std::mem::replace(&mut self.runtime.timers, future_timers)
@@ -280,9 +280,9 @@ impl Runtime<Identity> for &mut SwimRuntime {
             }
             _ => delay,
         };
-        self.timer_count += 1;
+        self.last_timer_number += 1;
         self.timers
-            .insert((self.now.plus(delay), self.timer_count), (event, false));
+            .insert((self.now.plus(delay), self.last_timer_number), (event, false));
     }
 }
 

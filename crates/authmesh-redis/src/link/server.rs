@@ -48,13 +48,13 @@ struct ServerState {
     has_warned_of_split_brain: AtomicBool,
     /// A new connection is being opened while the old one still works.
     is_renewing: AtomicBool,
-    /// Notifies the pub/sub subscriptions that the shared connection was replaced.
+    /// Counts replacements of the shared connection, to notify the pub/sub subscriptions.
     reconnections: Arc<watch::Sender<u64>>,
     /// Locked while connecting, so that only one attempt runs at a time.
     attempts: tokio::sync::Mutex<ConnectBackoff>,
     /// The connections for writes to the revocation log.
     commits: CommitPool,
-    /// The client-side cache of each log's last entry.
+    /// The client-side cache (`CLIENT TRACKING`) of the last entry in each channel of the revocation log.
     tracking: Mutex<TrackingState>,
     /// The connection for L2 values, with the `number` that the shared connection had when this one was opened.
     values_connection: tokio::sync::Mutex<Option<(u64, CommandConnection)>>,
@@ -105,7 +105,7 @@ impl ConnectBackoff {
             .is_some_and(|(when, last)| last == error || when.elapsed() < ERROR_LOG_INTERVAL);
         if !is_suppressed {
             match error {
-                // A rejection does not go away by itself.
+                // Redis has rejected the node or is misconfigured, which does not go away by itself.
                 PortError::Refused(_) => tracing::error!(%error, "cannot connect to Redis; retrying"),
                 _ => tracing::warn!(%error, "cannot connect to Redis; retrying"),
             }
@@ -123,7 +123,7 @@ pub(crate) struct SharedConnection {
     is_renewal_due: bool,
 }
 
-/// The reply to each command. A command that failed had no effect.
+/// The reply to each command of a pipeline. A command whose reply is an error had no effect.
 pub(crate) type Replies = Vec<Result<Value, CallError>>;
 
 /// `is_importing`: the server is still importing the slot of the commands, so each needs `ASKING`.
@@ -204,7 +204,7 @@ impl RedisServer {
         Ok(self.shared_connection().await?.facts)
     }
 
-    /// Runs a script by its hash, or by its code if the server does not know it yet.
+    /// Runs a script by its hash, or by its code if the server does not know it yet. `is_importing`: see [`pipeline`].
     pub(super) async fn script(&self, call: &Call<'_>, is_importing: bool) -> Result<Value, CallError> {
         match self.command(&call.by_hash(), is_importing).await {
             Err(CallError::NoScript) => self.command(&call.by_code(), is_importing).await,
@@ -470,9 +470,8 @@ impl RedisServer {
     /// Opens a connection, and checks that the server meets the requirements.
     async fn establish(&self) -> Result<(CommandConnection, ServerFacts), PortError> {
         let mut connection = self.open_command_connection().await?;
-        // Check every new connection: the address may now lead to another server, or its configuration may have
-        // changed.
-        // The probe script needs some key that the node may access. Both `EVAL` and `EVALSHA` must be allowed.
+        // Check every new connection: the address may now lead to another server, or to a reconfigured one.
+        // To test that `EVAL` and `EVALSHA` are allowed, run the primary probe's script on any key of this node.
         let keys = Keys::new(&self.config().prefix, &self.config().cluster);
         let key = keys.map(|keys| keys.members()).unwrap_or_default();
         let mut checks = redis::pipe();

@@ -1,8 +1,8 @@
 //! Inspects a Redis for an operator, before authmesh nodes use it. The result is plain data for the caller to judge.
 //!
 //! Unlike [`RedisAdapter::connect`](crate::RedisAdapter::connect), the survey also covers a Redis that nodes reject. It
-//! runs the adapter's own scripts on scratch keys, which it then deletes. If there is no other way to test the user's
-//! permissions ([`Tested::Executed`]), the survey writes and deletes more keys.
+//! runs the adapter's own scripts on scratch keys, which it then deletes. If there is no other way to test the Redis
+//! user's permissions ([`Tested::Executed`]), the survey writes and deletes more keys.
 
 mod permissions;
 mod server;
@@ -45,7 +45,7 @@ pub struct Survey {
     pub topology: Option<String>,
 }
 
-/// An address that could not be surveyed.
+/// An address that could not be surveyed: its server did not respond, or responded but is unusable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Silent {
@@ -104,7 +104,7 @@ pub struct Server {
     pub permissions: Permissions,
     /// Why the server rejects revocations or another essential call despite sufficient permissions, and what to change.
     pub refusal: Option<String>,
-    /// What else failed on the server, and why. Nodes can verify and revoke tokens without it.
+    /// The optional features that fail on the server, and why. Nodes can verify and revoke tokens without them.
     pub limitations: Vec<String>,
 }
 
@@ -211,7 +211,7 @@ pub async fn survey(config: &RedisConfig) -> Result<Survey, ConnectError> {
             }
         }
     }
-    // Makes a node's real calls on the scratch keys, and notes on each server what failed.
+    // Makes the same calls as a node, on scratch keys, and records the failures in each `Server`.
     trial::run(config, &keys, &mut report.servers).await?;
     Ok(report)
 }

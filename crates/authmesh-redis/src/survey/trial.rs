@@ -1,5 +1,5 @@
-//! The *trial*: makes a node's calls on scratch keys of one channel (shard) per server, to see if Redis accepts them.
-//! It is part of the *survey*, which inspects a Redis for `authmesh doctor`.
+//! The *trial*: makes the same Redis calls as a node, on scratch keys, to see if each server accepts them. It uses one
+//! channel of the revocation log per server, and is part of the *survey*, which inspects a Redis for `authmesh doctor`.
 //!
 //! Permissions do not show whether a server runs the scripts: managed services forbid some commands only inside scripts,
 //! and a primary may reject all writes. The scratch keys have fixed names, so that a trial deletes what an interrupted
@@ -27,7 +27,7 @@ const VALUE_TTL: Duration = Duration::from_secs(60);
 /// Tries each ready primary that grants the essential permissions. Sets its `refusal` to the error that makes it
 /// unusable, and its `limitations` to the optional features that fail.
 pub(super) async fn run(config: &RedisConfig, keys: &Keys, servers: &mut [Server]) -> Result<(), ConnectError> {
-    // A bad eviction policy must not stop the trial: the survey reports it separately.
+    // The adapter normally rejects a Redis that may evict its keys. The survey reports that separately.
     let config = config.clone().danger_any_eviction_policy(true);
     let adapter = RedisAdapter::with_keys(&config, keys.for_trial())?;
     for server in servers {
@@ -128,7 +128,7 @@ impl ChannelTrial<'_> {
 
     async fn try_log(&self) -> Result<(), PortError> {
         let (adapter, channel) = (self.adapter, self.channel);
-        // Creates the log.
+        // `mint` starts an epoch, which creates the log.
         adapter.mint(channel, None, EPOCH, NONCE).await?;
         // This revocation expired long ago, so the script also runs the commands that remove expired revocations.
         // `hour` is its expiry, in hours since 1970. The other values are arbitrary.
@@ -147,7 +147,7 @@ impl ChannelTrial<'_> {
             nonce: NONCE,
         };
         Log::read(adapter, channel, start, 1).await?;
-        // Passing digests makes the adapter load the table with its script, which is what the trial must test.
+        // With `digests` (checksums of the caller's revocations), `load` runs a script, which the trial must test.
         let digests = std::array::from_fn(|_| Digest([1; 16]));
         adapter.load(channel, Some(digests)).await.map(drop)
     }
@@ -159,7 +159,7 @@ impl ChannelTrial<'_> {
         adapter.renew(entry, NONCE, VALUE_TTL).await?;
         adapter.store(entry, NONCE, PAYLOAD.to_vec(), VALUE_TTL).await?;
         Store::read(adapter, entry).await?;
-        // The first call only creates the counter.
+        // Twice, because creating a counter and adding to an existing one use different commands.
         for _ in 0..2 {
             adapter.increment(entry, 1, VALUE_TTL).await?;
         }
@@ -176,7 +176,8 @@ impl ChannelTrial<'_> {
         arrival.map_err(|_| PortError::Unavailable(format!("{} did not deliver a test message in time", link.peer())))
     }
 
-    /// Deletes each key with its own command, which also works while the slot migrates.
+    /// Deletes each key with its own command, which also works while the slot migrates. A `bucket` is the Redis hash
+    /// with the revocations that expire in one hour.
     async fn delete_keys(&self) -> Result<(), PortError> {
         let (keys, channel, entry) = (self.adapter.keys(), self.channel, self.entry());
         for key in [

@@ -1,7 +1,7 @@
 //! The simulated *callers* that need a node's JWKS: users, operators and other nodes (*members*). They wait for
 //! refreshes as in the SDK. A fetch that began after a caller arrived is a *proof*: if the fetched JWKS lacks the
 //! caller's key, that key does not exist. A `CacheId` identifies one node's cached JWKS of one issuer, and the cache's
-//! `machine` is the real state machine that decides when to refresh.
+//! `machine` is the real state machine that decides when to refresh. A *set* is a JWKS. `boot` is the monotonic clock.
 
 use core::time::Duration;
 
@@ -20,7 +20,7 @@ const MAX_ROUNDS: u8 = 2;
 /// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemberRequest {
-    /// The JWKS must have been fetched (`asked`) after this time, unless a key or a generation is requested.
+    /// The JWKS's fetch time (`asked`) must be after this time. Ignored if `kid` or `generation` is set.
     pub(super) newer_than: Unix,
     /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
     pub(super) generation: u64,
@@ -75,7 +75,7 @@ pub(super) struct Caller {
     pub(super) since: Nanos,
     /// The number of the awaited refresh.
     waits_for: u64,
-    /// Whether that refresh begins after the caller arrived, so that it can be a proof.
+    /// Whether the awaited refresh begins after the caller arrived, so that it can be a proof.
     can_prove: bool,
     /// The number of the last refresh that ended while the caller waited, or 0. Later ones began after it arrived.
     last_refresh: u64,
@@ -163,7 +163,8 @@ impl KeyWorld {
         }
     }
 
-    /// Reports the end of a refresh to the state machine and then to its callers. Returns the earliest retry time.
+    /// Reports the end of a refresh to the state machine and then to the waiting callers. Returns the earliest retry
+    /// time. `proof`: the refresh counts as a proof for the callers that arrived before it began.
     pub(super) fn on_refresh_end(&mut self, id: CacheId, refresh: RefreshRequest, end: End, proof: bool) -> Moment {
         let now = self.local_time(id.node).boot;
         let jitter = self.rng.next() as u32;
@@ -210,7 +211,7 @@ impl KeyWorld {
         if proof && !caller.is_cold {
             let now = self.local_time(id.node).boot;
             if let Goal::Verify(kid) = caller.goal {
-                // Not a query: this adds the key ID to the negative cache.
+                // Despite its name, `is_absent` adds the key ID to the negative cache.
                 self.cache_mut(id).machine.is_absent(now, &kid.to_string());
             }
             return self.respond(id, &caller, KeyOutcome::UnknownKey, true);

@@ -54,7 +54,7 @@ pub struct GossipScenario {
     pub loss: u64,
     /// How many of 1,000 datagrams arrive twice.
     pub duplicates: u64,
-    /// How many of 1,000 members a broadcast misses.
+    /// The chance, in 1,000, that a broadcast does not reach a given member.
     pub misses: u64,
     /// The shortest and the longest latency of a message.
     pub latency: (Nanos, Nanos),
@@ -65,11 +65,11 @@ pub struct GossipScenario {
     /// After how many failed probes SWIM declares a member down.
     pub max_failed_probes: u32,
     pub register_period: Duration,
-    /// How long a registration is valid, and how long it may be unchanged before its member is dropped.
+    /// How long a registration is valid, and how long it may be unchanged before its node leaves the member lists.
     pub registration_life: (Duration, Duration),
     /// How long gossip alone keeps nodes coherent after they have lost Redis.
     pub redis_limit: Duration,
-    /// Set if only Redis fails: the time from which every joined node must be coherent.
+    /// Set if nothing but Redis fails in the scenario: the time from which every node that has joined must be coherent.
     pub must_be_coherent_from: Option<Nanos>,
 }
 
@@ -246,9 +246,11 @@ impl Scenario {
         for _ in 0..rng.below(5) {
             let at = rng.between(3 * SECOND, FAULTS_END - SECOND);
             let node = rng.index(self.nodes);
-            // A node restarts after `Crash`, but not after `Die`. `Leave` is graceful, and `Forget` is by an operator.
+            // A node restarts after `Crash`, but not after `Die`. `Leave` is a graceful shutdown. With `Forget`, an
+            // operator removes the node from the cluster.
             let fault = match rng.below(12) {
                 0..=5 => Fault::Split {
+                    // Bit `n` is the side of node `n`. A `bridge` is a node that still reaches both sides.
                     sides: match rng.per_mille(500) {
                         true => 1 << (node % 64),
                         false => rng.next(),

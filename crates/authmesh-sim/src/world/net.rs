@@ -2,7 +2,8 @@
 //! but that still responds. The *head* is the last entry of a log. The *probe* precedes a read, and checks that the
 //! server is a primary. A `run` is one lifetime of a node: its index, and a counter that changes at each start and
 //! stop. A `job` is the number that pairs a call with its response. A `Defect` is a bug that a test injects on purpose,
-//! and a *statement* carries one revocation or invalidation.
+//! and a *statement* carries one revocation or invalidation. A log starts a new *epoch* (`incarnation`) after it has
+//! lost writes. A *log-only* entry (not `whole`) is appended during a slot migration, without updating the table or L2.
 
 use std::rc::Rc;
 
@@ -42,14 +43,15 @@ impl World {
         }
     }
 
-    /// Whether a node's next call goes to the shard's deposed primary. A link that `alternates` chooses at random.
+    /// Whether a node's next call goes to the shard's deposed primary, as it does until the link's `switch_at`. A link
+    /// that `alternates` chooses between the two primaries at random.
     fn calls_deposed(&mut self, node: usize, shard: usize) -> bool {
         let Some(deposed) = &self.shards[shard].deposed else {
             return false;
         };
-        let is_gone = self.now >= deposed.answers_until;
+        let has_stopped_responding = self.now >= deposed.answers_until;
         let link = &self.hosts[node].links[shard];
-        if is_gone || self.now >= link.switch_at {
+        if has_stopped_responding || self.now >= link.switch_at {
             return false;
         }
         !link.alternates || self.rng.per_mille(500)
@@ -59,7 +61,7 @@ impl World {
         if !self.has_redis() {
             return self.run_on_local_log(run, job, &op);
         }
-        // The timeout is always delivered. The node ignores it if the response came first.
+        // The timeout (`answer: None`) is always delivered. The node ignores it if the response came first.
         self.after(timeout, Event::Deliver(run, Delivery::Response { job, answer: None }));
         match op.channel() {
             Some(channel) => self.send_to(run, job, self.shard_of[channel.index()], op),
@@ -107,8 +109,8 @@ impl World {
     }
 
     fn send_to(&mut self, run: RunId, job: u64, shard: usize, op: Op) {
-        let is_dropped = matches!(op, Op::Register(..)) && self.now < self.hosts[run.0].unregistered_until;
-        if is_dropped || !self.hosts[run.0].links[shard].can_send() {
+        let is_lost_registration = matches!(op, Op::Register(..)) && self.now < self.hosts[run.0].unregistered_until;
+        if is_lost_registration || !self.hosts[run.0].links[shard].can_send() {
             return;
         }
         let delay = self.random_redis_latency(run.0, shard);
@@ -139,7 +141,8 @@ impl World {
         // If the roles were swapped while the call was in flight, it reaches a server with the other role.
         let at_deposed = call.at_deposed != self.roles_swapped(call);
         let is_demoted = at_deposed && self.shards[shard].deposed.as_ref().is_some_and(|server| server.demoted);
-        let needs_probe = matches!(op, Op::Heads | Op::Read(..) | Op::Load(_) | Op::List | Op::IsListed(_));
+        let reads_member_list = matches!(op, Op::List | Op::IsListed(_));
+        let needs_probe = reads_member_list || matches!(op, Op::Heads | Op::Read(..) | Op::Load(_));
         let is_l2_read = matches!(op, Op::Look(_));
         let replica_responds = is_l2_read || needs_probe && self.has_defect(Defect::Unprobed);
         if is_demoted && !replica_responds {
@@ -238,7 +241,7 @@ impl World {
                 topics.extend(self.checker.invalidated_keys(&statement.name).map(Topic::Key))
             }
         }
-        self.trace.record(self.now, &topics, 4, || {
+        self.trace.record(self.now, &topics, /* event kind */ 4, || {
             let content = match &entry.payload {
                 Payload::NewEpoch => "a new epoch".to_owned(),
                 Payload::Statement { statement, whole } => {
@@ -260,12 +263,12 @@ impl World {
             self.check_not_revived(writer, entry);
             self.check_idle_commit(writer, entry);
             let deposed = self.shards[shard].deposed.as_ref();
+            // Nodes may miss the entry until the deposed primary should have noticed the failover.
             let visible_at = deposed.map_or(self.now, |deposed| deposed.until.max(self.now));
             self.checker.on_append(entry, self.now, visible_at);
             if entry.payload == Payload::NewEpoch {
                 self.checker
                     .on_new_epoch((writer, self.hosts[writer].run), entry, visible_at);
-                // A log starts a new *epoch* after it has lost writes.
                 self.tally.epochs += 1;
                 let (started_epochs, _allowed) = &mut self.epoch_starts[entry.channel.index()];
                 *started_epochs += 1;
@@ -300,7 +303,7 @@ impl World {
         }
     }
 
-    /// Wakes the nodes that wait for a single-flight lock on this entry, if that lock has ended.
+    /// Wakes the nodes that wait for a single-flight lock (*lease*) on this cache entry, if that lock has ended.
     fn wake_waiters(&mut self, shard: usize, name: &EntryName) {
         let channel = name.slot().channel;
         let state = self.shards[shard].state(channel);

@@ -198,7 +198,7 @@ impl TestIssuer {
         builder.issuer_with(self.url(), self.source(), Self::eager_keys(), self.rules())
     }
 
-    /// A key policy without a minimum interval between fetches, so that tests need not wait.
+    /// JWKS settings without a minimum interval between fetches, so that tests need not wait.
     #[must_use]
     pub fn eager_keys() -> KeyPolicy {
         KeyPolicy {
@@ -307,7 +307,7 @@ impl TestIssuer {
         self.faults().calls(Op::Fetch)
     }
 
-    /// Waits until there were this many key fetches.
+    /// Waits until the JWKS has been requested this many times in total.
     pub async fn asked(&self, times: u64) {
         self.faults().called(Op::Fetch, times).await;
     }

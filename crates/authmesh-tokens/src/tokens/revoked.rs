@@ -3,6 +3,7 @@
 //! A *record* is a row of the token table in the database. It has every value that a revocation can match. So each node
 //! with that table scans for rows that a revocation covers, and needs no message from the node that revoked them.
 //! A `ScopeKind` is the kind of ID that a revocation names, such as a subject. It is unrelated to OAuth scopes.
+//! `mesh` is this process's authmesh node. A revocation's *cutoff* is the latest `iat` that it covers.
 
 use std::fmt;
 use std::time::Duration;
@@ -75,7 +76,7 @@ impl Tokens {
         Ok(self.scan_revoked(target).await?.ended)
     }
 
-    /// Like [`Tokens::end_revoked`], and counts the sessions that a revocation by claim or by client cannot match.
+    /// Like [`Tokens::end_revoked`], but also counts the sessions that a revocation by claim or by client cannot match.
     ///
     /// # Errors
     /// As [`Tokens::end_revoked`].
@@ -89,7 +90,7 @@ impl Tokens {
                     Some(id) => store.get(id).await?,
                     None => None,
                 };
-                // An imported API key contains no ID, so its ID is derived from its digest.
+                // An API key that was imported from another system contains no ID, so its ID is derived from its hash.
                 let row = match row {
                     None => store.get(imported_id(&digest(value))).await?,
                     row => row,
@@ -104,7 +105,7 @@ impl Tokens {
             Revoked::Owner(owner) => {
                 let mut rows = store.list(owner, Some(API_KEY), MAX_ROWS as u32).await?;
                 rows.extend(store.list(owner, Some(SESSION), MAX_ROWS as u32).await?);
-                // A full list may have been cut short.
+                // A list that has reached the limit may be incomplete.
                 if rows.len() >= MAX_ROWS {
                     return self.scan_table(Some(owner)).await;
                 }
@@ -199,7 +200,7 @@ impl Tokens {
             let (id, row_kind) = (row.id, row.kind.clone());
             if self.mark_row_ended(row).await? {
                 report.ended += 1;
-                // There may be millions of sessions, so they share one log line.
+                // Revoking a whole issuer can end millions of sessions, so they share one log line.
                 if kind == ScopeKind::Issuer && row_kind == SESSION {
                     sessions += 1;
                     continue;

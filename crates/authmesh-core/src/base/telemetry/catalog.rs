@@ -126,7 +126,8 @@ const PROVIDER_ERROR_TYPE: MetricAttribute = described(
     &["unreachable", "timeout", "answer", "configuration"],
     "failures only",
 );
-/// For calls to Redis and to other nodes.
+/// For calls to Redis and to other nodes. `unknown`: the call may have taken effect. `partly`: a commit reached the log
+/// but not the table. `full`: the peer is out of space.
 const CLUSTER_ERROR_TYPE: MetricAttribute = described(
     "error.type",
     &["unavailable", "unknown", "refused", "partly", "full", "timeout"],
@@ -370,6 +371,7 @@ const METRICS: &[Metric] = &[
     metric(Gauge, "authmesh.clock.offset", "s")
         .meaning("Offset of the node's clock from the Redis clock. Positive if the node's clock is ahead")
         .alarm("5 or more in either direction: synchronize the clocks with NTP"),
+    // `suspect`: the node may have missed a log entry. `adopted`: it has switched to a new epoch of a log.
     metric(Counter, "authmesh.channel.events", "{event}")
         .attributes(&[enumerated("event", &["suspect", "adopted", "lost_writes", "soiled"])])
         .meaning("Repairs after lost pub/sub messages or lost writes. `soiled`: too many invalidations were queued, so a \

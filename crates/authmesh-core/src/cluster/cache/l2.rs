@@ -1,8 +1,9 @@
 //! Reads and writes cache entries in L2. Every failure counts as a miss. A *record* is an entry as L2 stores it.
 //! To *seal* is to encrypt, and to *open* is to decrypt. An entry's *name* is the keyed hash of its key.
 //!
-//! A *tag* labels entries that can be invalidated together. A *place* is the (epoch, generation) of a channel's log. It
-//! changes when Redis loses writes or the whole channel is invalidated, which outdates all records of the channel.
+//! A *tag* labels entries that can be invalidated together. Each name and tag belongs to one channel of the revocation
+//! log. A *place* is the version of a channel: (epoch, generation). It changes when Redis loses writes or the whole
+//! channel is invalidated, which outdates all records of the channel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,11 +65,11 @@ pub(super) enum L2Lookup<T> {
     Valid(T),
     /// The bytes of an invalid value, which a fill may replace.
     Void(Vec<u8>),
-    /// The bytes and remaining lifetime of a valid value that this caller's filter rejects.
+    /// The bytes and remaining lifetime of a valid value that the caller's `is_sufficient` rejects.
     Insufficient(Vec<u8>, Duration),
     /// There is no value, or this node cannot tell whether the value is valid.
     Nothing,
-    /// The key's source is being written, so no value may be cached.
+    /// The application is changing the data behind the key (`Cache::write`), so no value may be cached.
     OnHold,
 }
 
@@ -124,8 +125,8 @@ impl CacheState {
         }
     }
 
-    /// Tries to take the *lease*, the lock of the one node that loads the entry. It may replace the `stale` bytes.
-    /// `None`: L2 is unavailable or disabled.
+    /// Tries to take the *lease*, the single-flight lock that L2 stores in place of the value. `nonce` identifies its
+    /// holder. The lease may overwrite a value that equals `stale`. Returns `None` if L2 is unavailable or disabled.
     pub(super) async fn lease(&self, name: &EntryName, nonce: Nonce, stale: Option<Vec<u8>>) -> Option<LeaseOutcome> {
         if !self.namespace.l2 {
             return None;

@@ -3,11 +3,11 @@
 //! A read tries L1, L2, then the loader. If an entry is invalidated during its load, neither level caches it, and only
 //! callers that arrived before the invalidation get it. If L2 fails, the loader runs.
 //!
-//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. Each name and tag maps
-//! to a *slot*, whose version rises with every invalidation. An entry's *stamps* are the versions of its slots from
-//! before its value was loaded. `Body::Drop` is the message that invalidates one entry on every node. A *tag* labels
-//! entries, so that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes
-//! these hashes.
+//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. A *tag* labels entries, so
+//! that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes these hashes.
+//! Each name and tag maps to a *slot*, a hash bucket whose version rises with every invalidation. An entry's *stamps*
+//! are the versions of its slots from before its value was read from its *source*, such as the user's database.
+//! A *statement* is a message to all nodes. With `Body::Drop`, it invalidates one entry.
 
 mod caches;
 mod entry;
@@ -64,7 +64,6 @@ pub struct Namespace {
     lifetime: Duration,
     l2: bool,
     when_blind: WhenBlind,
-    /// See [`Namespace::holds_provider_responses`].
     holds_provider_responses: bool,
 }
 
@@ -91,7 +90,8 @@ impl Namespace {
     }
 
     /// Declares that the values are provider responses, which are refreshed before they expire. Nodes may then hold
-    /// different valid values, so the consistency check skips them. They stay in L1 if Redis loses writes.
+    /// different valid values, so the background check that compares the caches of nodes skips them. Unlike other
+    /// values, they stay in L1 if Redis loses writes.
     pub(crate) fn holds_provider_responses(mut self) -> Self {
         self.holds_provider_responses = true;
         self
@@ -208,7 +208,7 @@ struct PreparedValue {
     /// The namespace's tag, followed by the value's own.
     tags: Vec<ScopeId>,
     lifetime: Duration,
-    /// When the source was read, by the wall clock.
+    /// When the value was loaded or inserted, by the wall clock.
     filled_at: Unix,
 }
 
@@ -348,8 +348,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // within one *epoch* (a stretch of the log without lost writes). It is also bound to the log's
             // `generation`, whose change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
-                let lease = (epoch, generation);
-                self.shared.store(&name, nonce, lease, &captured, &prepared).await;
+                let log_version = (epoch, generation);
+                self.shared.store(&name, nonce, log_version, &captured, &prepared).await;
             }
             // This value may be outdated: its source is being written (`OnHold`), or another writer has stored a value
             // (`Present`) or has the lock (`Held`).
@@ -506,7 +506,7 @@ impl CacheState {
         })
     }
 
-    /// Runs all checks of a hit, and counts it.
+    /// Returns the value and counts the hit, unless the entry is expired or invalidated, or the node is blind too long.
     #[inline(always)]
     fn serve(&self, entry: &Entry, now: Moment) -> Option<AnyValue> {
         if now >= entry.until || !entry.is_current(&self.node.validity) {
@@ -541,7 +541,7 @@ impl CacheState {
         entry
     }
 
-    /// Builds an entry, and returns whether it has all its stamps.
+    /// Builds an entry, and returns whether it has all its stamps. A stamp is missing if it may have become outdated.
     fn entry(
         &self,
         name: &EntryName,

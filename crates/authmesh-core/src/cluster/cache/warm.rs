@@ -27,8 +27,8 @@ const MEMBERS_TO_ASK: usize = 3;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a joining node waits until it is coherent and knows a member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many times a missing entry is read. On a node that has just joined, a recently invalidated key misses in L2
-/// until the node has seen the invalidation in the revocation log.
+/// How many times a missing entry is read. A node that has just joined treats the L2 value of a recently invalidated
+/// key as a miss, until it has seen the invalidation in the revocation log.
 const MAX_ROUNDS: u32 = 4;
 /// Doubles after each round.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -187,7 +187,7 @@ pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
     let node = Arc::clone(node);
     let tasks = node.tasks.clone();
     tasks.spawn_blocking(move || {
-        let bytes = hottest(&node, &caches, &query).encode();
+        let bytes = find_hottest(&node, &caches, &query).encode();
         if bytes.len() <= incoming.limit {
             // The member may have given up.
             let _ = incoming.answer.send(bytes);
@@ -196,13 +196,13 @@ pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
     });
 }
 
-fn hottest(node: &Node, caches: &Caches, query: &HotQuestion) -> HotAnswer {
-    let max_names = usize::from(query.most);
+fn find_hottest(node: &Node, caches: &Caches, query: &HotQuestion) -> HotAnswer {
+    let (namespace_tag, max_names) = (query.space, usize::from(query.most));
     let now = node.monotonic_now();
     let mut heap = BinaryHeap::with_capacity(max_names + 1);
     for entry in caches.entries.rows() {
         let is_candidate =
-            entry.summary.namespace_tag == query.space && now < entry.until && entry.is_current(&node.validity);
+            entry.summary.namespace_tag == namespace_tag && now < entry.until && entry.is_current(&node.validity);
         if is_candidate {
             let hits = entry.hits.load(std::sync::atomic::Ordering::Relaxed);
             heap.push(Reverse((hits, entry.name)));

@@ -1,10 +1,10 @@
 //! The revocation stream for services that verify tokens themselves (followers). It carries revocations and leases.
 //!
 //! `docs/follow.md` describes the messages. A *lease* tells the follower until when it may trust its revocations to be
-//! complete. The node reads its lease before the revocations and sends it after them, so a follower with a lease
-//! rejects every token that this node rejects. The stream sends the whole table first, and then the *feed*, the node's
-//! list of newly applied revocations (*marks*). A *cursor* lets a follower resume later. It encodes a *checkpoint*: the
-//! digest (*root*) of each channel of the table at one moment.
+//! complete. It never outlasts the node's own lease, which is read before the revocations and sent after them. So a
+//! follower with a lease rejects every token that this node rejects. The stream sends the whole table first, and then
+//! the *feed*, the node's list of newly applied revocations (*marks*). A *cursor* lets a follower resume later. It
+//! encodes a *checkpoint*: the digest (*root*) of each channel of the table at one moment.
 
 mod cursor;
 mod keys;
@@ -156,8 +156,8 @@ impl Follower {
             return self.next_page();
         }
         if self.lease.is_none() && Instant::now() >= self.lease_due {
-            let lease = node.validity.coherent_until();
-            self.lease = Some((lease, Checkpoint::take(&node)));
+            let lease_end = node.validity.coherent_until();
+            self.lease = Some((lease_end, Checkpoint::take(&node)));
         }
         let is_lease_next = matches!(&self.lease, Some((_, checkpoint)) if self.feed_position >= checkpoint.feed_end);
         if !is_lease_next {
@@ -173,16 +173,16 @@ impl Follower {
     /// milliseconds after `received_at`, or 0 if the node is blind.
     fn take_lease(&mut self) -> Option<Value> {
         let node = &self.verifier.shared.node;
-        let (lease, checkpoint) = self.lease.take()?;
+        let (lease_end, checkpoint) = self.lease.take()?;
         self.lease_due = Instant::now() + LEASE_INTERVAL;
         self.has_ended = Instant::now() >= self.ends_at;
         let now = node.monotonic_now();
-        let is_blind = lease <= now;
+        let is_blind = lease_end <= now;
         self.blind_since = is_blind.then(|| self.blind_since.unwrap_or_else(Instant::now));
         let until = if is_blind {
             self.received_at
         } else {
-            lease.min(now.plus(MAX_LEASE))
+            lease_end.min(now.plus(MAX_LEASE))
         };
         let until = u64::try_from(until.since(self.received_at).as_millis()).unwrap_or(0);
         if checkpoint.roots == self.sent_digests {
@@ -206,9 +206,9 @@ impl Follower {
             let pointers = claim_names
                 .into_iter()
                 .filter_map(|(kind, name)| Some((kind, rules.claims.pointer(name)?)));
-            let second_id = rules.also_subject.as_deref().map(|path| (ScopeKind::Subject, path));
+            let second_user_id = rules.also_subject.as_deref().map(|path| (ScopeKind::Subject, path));
             let pointers: Vec<_> = pointers
-                .chain(second_id)
+                .chain(second_user_id)
                 .map(|(kind, pointer)| json!([kind as u8, pointer]))
                 .collect();
             match ignores_trailing_slash {
@@ -300,14 +300,15 @@ fn encode_scope(scope: ScopeId) -> String {
     base64url::encode(scope.as_bytes())
 }
 
-/// A revocation as the JSON array that followers get, under the keyed hash `scope`.
+/// A revocation as the JSON array that followers get, under the keyed hash `scope`. A condition narrows it to the
+/// tokens that are outside (`-`) or inside (`+`) a second scope.
 fn row(mark: &Mark, scope: ScopeId) -> Value {
     // `None` if the revocation covers its tokens regardless of when they were issued.
-    let not_before = mark.kind.compares_time().then_some(mark.not_before);
+    let issued_up_to = mark.kind.compares_time().then_some(mark.not_before);
     let condition = match mark.key.condition {
-        Condition::None => return json!([encode_scope(scope), not_before, mark.expires]),
+        Condition::None => return json!([encode_scope(scope), issued_up_to, mark.expires]),
         Condition::Except(other) => format!("-{}", encode_scope(other)),
         Condition::Only(other) => format!("+{}", encode_scope(other)),
     };
-    json!([encode_scope(scope), not_before, mark.expires, condition])
+    json!([encode_scope(scope), issued_up_to, mark.expires, condition])
 }

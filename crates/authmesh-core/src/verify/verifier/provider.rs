@@ -2,6 +2,7 @@
 //! the provider is slow or unavailable. A `ProviderAnswer` is the provider's response, and an `Answer` is the result
 //! for the caller. In `Now`, `boot` is the monotonic clock and `wall` is the Unix time. A token's `TokenScopes` are the
 //! hashed IDs by which it can be revoked, not its OAuth scopes. `Voided` describes the revocation that covers a token.
+//! `Level::Source` means that the provider was called. A verdict's `from` and `until` bound when its token is valid.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -55,7 +56,7 @@ impl ProviderQuery<'_> {
 struct PreReadState {
     /// The cache key of the provider's response.
     name: EntryName,
-    /// The versions, which each invalidation increments, of that cache key and of the verdict cache as a whole.
+    /// The versions of `name` and of the whole verdict cache. An invalidation increments a version.
     stamps: [Stamp; 2],
     /// Increases with each revocation that this node applies.
     revocation_counter: u64,
@@ -113,7 +114,7 @@ impl Verifier {
         };
         let since_redis_loss = || self.shared.node.validity.since_loss(self.shared.node.monotonic_now());
         let max_age = self.max_age_now();
-        // If Redis has lost writes, revocations may be missing, so a sensitive route needs a response from after that.
+        // Revocations may be missing if Redis lost writes, so a sensitive route needs a response newer than the loss.
         let freshness = Freshness::YoungerThan(match self.sensitive {
             true => max_age.min(since_redis_loss()),
             false => max_age,
@@ -208,7 +209,7 @@ impl Verifier {
         freshness: Freshness,
         was_active: bool,
     ) -> Result<(Arc<ProviderAnswer>, Level), ProviderError> {
-        // The response may have been cached under another policy.
+        // A cached response also shows that the token was active, even if only another policy has a verdict for it.
         let was_active = was_active || query.upstream.answers.holds(&pre_read.name);
         self.upstream_answer(query.upstream, query.token, pre_read.name, freshness, was_active)
             .await
@@ -231,8 +232,8 @@ impl Verifier {
             return Ok((upstream.ask_uncached(request()).await?, Level::Source));
         }
         let now = node.now();
-        let versions = &node.validity.versions;
-        if upstream.inactive.contains(&name, now.boot, max_age, versions) {
+        let (negative_cache, versions) = (&upstream.inactive, &node.validity.versions);
+        if negative_cache.contains(&name, now.boot, max_age, versions) {
             return Err(ProviderError::Inactive);
         }
         let answer = upstream.answers.cached(&name);
@@ -267,7 +268,7 @@ impl Verifier {
         if let Some(iat) = claims.issued_at {
             upstream.provider.record_issued_at(iat);
         }
-        // Records what the token's IDs look like, to warn about revocations that probably match no token.
+        // Records the format of the token's IDs (such as `sub`), to warn about revocations of IDs in another format.
         let claim_aliases = &upstream.provider.claims;
         let all_claims = if claim_aliases.is_empty() {
             Map::new()
@@ -280,7 +281,7 @@ impl Verifier {
         let basis = Basis::Provider(Arc::clone(&upstream.provider));
         let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
         let times = answer.times(&upstream.rules, now);
-        // Skip L1 if the provider forbids caching, or the response has expired.
+        // Skip L1 if the response may be served neither fresh nor stale: it has expired, or forbids caching.
         if now.boot < times.stale_until.max(times.fresh_until) && self.shared.keeps_verdicts() {
             let entry = VerdictEntry {
                 state: RowState::new(self.digest(query.token.as_bytes())),

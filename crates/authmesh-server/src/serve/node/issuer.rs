@@ -22,7 +22,7 @@ use crate::config::{
 use crate::serve::ServeError;
 use crate::serve::base::reload::{FileContent, ReadFn, WatchedFile, WatchedFiles};
 
-/// The provider chooses these secrets, so any length is accepted.
+/// The provider chooses client secrets and bearer tokens, so any length is accepted.
 const MIN_SECRET_BYTES: usize = 1;
 
 /// Creates the clients for one issuer. They share a connection pool.
@@ -83,6 +83,7 @@ impl IssuerClients {
             http = http.extra_roots_pem(pem.as_str());
             ca_certificates = Some((path, pem));
         }
+        // A bearer token for discovery and JWKS requests.
         if let Some(path) = &issuer.http.token_file {
             http = http.key_token_file(path);
         }
@@ -121,7 +122,7 @@ impl IssuerClients {
     /// Creates the introspection or userinfo client.
     pub(crate) fn token_source(&self, upstream: &IssuerUpstream) -> Result<Arc<dyn TokenSource>, ServeError> {
         let (issuer, http) = (&self.issuer, &self.http);
-        // `or_recheck` returns the endpoint that the node calls, whether to validate tokens or to recheck them.
+        // `or_recheck` says which kind of endpoint the node calls, whether to validate tokens or to recheck them.
         if issuer.validate.or_recheck(issuer.recheck) == Validate::Userinfo {
             let source = match (&upstream.endpoint, preset(issuer)?) {
                 (Some(url), _) => UserInfo::at(url, http),
@@ -170,7 +171,7 @@ impl IssuerClients {
     }
 
     /// Creates the client that terminates users' sessions at the issuer. The *plan* describes the provider's API for
-    /// that: its requests, and how long it still issues tokens afterwards (`settles`).
+    /// that: the requests that sign out a `subject` or a `session`, and how long it still issues tokens (`settles`).
     pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<(Arc<SignOut>, SignOutPlan), ServeError> {
         let issuer = &self.issuer;
         let fail = |error: &dyn Display| issuer_error(issuer, &format!("sign_out: {error}"));

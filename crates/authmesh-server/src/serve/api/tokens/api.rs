@@ -29,7 +29,7 @@ use crate::serve::api::rest::openapi;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
-// The names omit the prefix `tokens:`. A caller needs any one scope of a list.
+// These scope names omit the prefix `tokens:`. A caller needs any one scope of a list.
 /// Allows issuing any kind of token, so its holder can act as any user.
 const ISSUE_SCOPES: &[&str; 1] = &["issue"];
 const LINK_SCOPES: &[&str; 2] = &["link", "issue"];
@@ -183,6 +183,7 @@ async fn create(
     if !body.is_single_use() {
         caller.require_scope(ISSUE_SCOPES)?;
     }
+    // The request's `ends` names a kind of token that is revoked when the new link or code is consumed.
     if body.ends_more_than_sessions() {
         caller.require_scope(END_SCOPES)?;
     }
@@ -212,6 +213,7 @@ async fn peek(
     TokenTable(tokens): TokenTable,
     JsonBody(PeekRequest(body)): JsonBody<PeekRequest>,
 ) -> Result<Json<Record>, Problem> {
+    // `resolve_alias` accepts `value` as another name for `token` or `code`.
     match body.resolve_alias()? {
         ConsumeRequest {
             purpose,

@@ -44,7 +44,7 @@ pub(crate) enum ProviderError {
     Other(String),
 }
 
-/// Number of calls for each result, in the order of [`provider_call_counts`].
+/// The number of calls that terminated sessions (`ended`), that did not find the user (`unknown`), and that failed.
 static CALL_COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
 pub(crate) fn provider_call_counts() -> [(&'static str, u64); 3] {
@@ -79,8 +79,8 @@ impl Providers {
     }
 
     /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot. `owner` describes
-    /// the revoked user or session, and its `ids` are spellings of one ID. A *condition* narrows the revocation, for
-    /// example to one client, and an *exception* spares one session.
+    /// the revoked user or session. Its `ids` are spellings of one ID, with the most likely one last. A *condition*
+    /// narrows the revocation, for example to one client, and an *exception* spares one session.
     pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
         let client = &self.0.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));

@@ -1,6 +1,6 @@
 //! The result of a *sign-out*, which revokes tokens, and also terminates the matching sessions at the provider and the
 //! matching *token records* (the API keys and sessions in authmesh's own database).
-//! The CLI and the status page both show its [effects](SignOutResult::list_effects), so they always say the same.
+//! The CLI and the status page both show the result's [effects](SignOutResult::list_effects), so they always agree.
 
 use authmesh::proto::time::Unix;
 use authmesh::{CommitState, Confirmer, Receipt};
@@ -123,7 +123,7 @@ impl SignOutResult {
         !self.receipt.missing.is_empty()
     }
 
-    /// Whether the ID probably matches no token, or the subject is still signed in at another issuer.
+    /// Whether the revoked ID probably matches no token, or the subject is still signed in at another issuer.
     pub(crate) fn is_doubtful(&self) -> bool {
         self.id_check.likely == Some(false) || !self.other_issuers.is_empty()
     }
@@ -133,7 +133,7 @@ impl SignOutResult {
         self.receipt.scope
     }
 
-    /// Describes the result. The CLI calls this instead of reading `effects`, which older nodes do not send.
+    /// Describes the result. The CLI calls this instead of reading `effects`, which older releases do not send.
     pub(crate) fn list_effects(&self) -> Vec<Effect> {
         // The patterns in this file list every field, so that a new field does not compile until it is described.
         let Self {
@@ -152,20 +152,20 @@ impl SignOutResult {
             state,
             single_copy,
             scope: _,
-            not_before,
-            collapsed,
+            not_before: issued_up_to,
+            collapsed: is_widened,
             expires,
             confirmed_by,
             missing,
         } = receipt;
-        let mut effects = vec![match not_before {
+        let mut effects = vec![match issued_up_to {
             Some(cutoff) => Effect::new("covers", Info, "tokens issued up to").with_time(*cutoff),
             None => Effect::new("covers", Info, "all matching tokens, whenever they were issued"),
         }];
         effects.extend(clock_behind_seconds.map(describe_clock));
         effects.extend(describe_id_check(id_check));
         let widened = "to the whole subject, because more than 64 of its tokens were revoked individually";
-        effects.extend(collapsed.then(|| Effect::new("widened", Info, widened)));
+        effects.extend(is_widened.then(|| Effect::new("widened", Info, widened)));
         effects.push(Effect::new("kept", Info, "until").with_time(*expires));
         effects.push(describe_commit(*state, *single_copy, *forgotten_at_restart));
         effects.extend(describe_nodes("acked by", Info, confirmed_by));
@@ -190,10 +190,10 @@ fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {
         likely,
         doubt,
         warning,
-        verdicts,
+        verdicts: evicted_count,
     } = check;
-    // `likely`: whether the ID resembles the issuer's IDs, or `None` if unknown. `doubt` explains why it may not, and
-    // is left out if it repeats `warning`.
+    // `likely`: whether the revoked ID resembles those in the issuer's tokens, or `None` if unknown. `doubt` explains
+    // why the ID may be wrong, and is left out if it repeats `warning`.
     let doubt = doubt.as_ref().filter(|_| doubt != warning).map(|doubt| match likely {
         None => Effect::new(Effect::ID_WARNING, Info, "ID not checked: no tokens seen yet"),
         Some(_) => Effect::new(Effect::ID_WARNING, Warning, doubt),
@@ -201,7 +201,7 @@ fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {
     let warning = warning
         .as_ref()
         .map(|text| Effect::new(Effect::ID_WARNING, Warning, text));
-    let evicted = verdicts.map(|count| {
+    let evicted = evicted_count.map(|count| {
         let plural = if count == 1 { "" } else { "s" };
         Effect::new("evicted", Info, format!("{count} cached token{plural}"))
     });
@@ -248,7 +248,7 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
             Warning,
             Some("a node with access to the database will revoke the token records shortly"),
         ),
-        // "not ended". Older nodes send no reason, so the consequence is described instead.
+        // The state is "not ended". Older releases send no reason, so the consequence is described instead.
         _ => (
             Failed,
             records_reason
