@@ -1,5 +1,5 @@
 //! Broadcasts *items* (opaque messages of at most `MAX_SMALL` bytes) to the members, whose IDs are `Origin`s. Each node
-//! forwards each new item, local or received, in a few *rounds*.
+//! forwards each new item, local or received, in a few *rounds*. A round sends all due items to a few random members.
 //!
 //! The SWIM library foca has its own broadcast, but there adding an item takes time in proportion to the backlog, new
 //! items displace older ones, and items near the packet limit are never sent. This module sends every item.
@@ -26,7 +26,7 @@ const ROUNDS: u8 = 4;
 const SECOND_ROUND_DELAY: Duration = Duration::from_millis(20);
 /// The delay before each later round. It outlasts a brief network outage.
 const LATER_ROUND_DELAY: Duration = Duration::from_millis(100);
-/// The minimum time between two rounds of a node, however many items wait.
+/// The minimum time between two rounds that resend items, however many items wait. New items are sent at once.
 const MIN_ROUND_GAP: Duration = Duration::from_millis(10);
 /// Limit on items that wait for their next round. At the limit, the item that is due first is dropped.
 const MAX_PENDING: usize = 4096;
@@ -47,7 +47,6 @@ pub(crate) struct Broadcaster {
     /// The digests of the items that were seen. `digest_order` has the same ones, oldest first.
     digests: BTreeSet<[u8; 16]>,
     digest_order: VecDeque<[u8; 16]>,
-    /// Items that wait for their first round.
     unsent_items: Vec<Arc<[u8]>>,
     /// Items that wait for a later round, ordered by due time and then by arrival.
     pending: BTreeMap<(Moment, u64), PendingItem>,
@@ -177,7 +176,7 @@ struct Bodies(Vec<Vec<u8>>);
 impl Bodies {
     /// Returns `false` if all bodies are full.
     fn try_push(&mut self, item: &[u8]) -> bool {
-        // `Broadcaster::add` has limited the length, so this never skips an item.
+        // Cannot fail, because `Broadcaster::add` has limited the length.
         let Ok(length) = u16::try_from(item.len()) else {
             return true;
         };

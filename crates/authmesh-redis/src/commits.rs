@@ -1,9 +1,9 @@
 //! Runs the scripts that commit a statement (a revocation or cache invalidation), and parses their replies.
 //!
-//! A *full* commit appends to the log of a *channel* (shard), and also updates its revocation table (a set of hashes,
-//! or *buckets*) or deletes the cached value. A *log-only* commit only appends. The *head* of a log is its last entry.
-//! An *epoch* identifies a stretch of a log without lost writes. A *mark* is a revocation in the table, and a *drop*
-//! invalidates one cached value.
+//! A *full* commit appends to the log of a channel. It also adds a revocation (*mark*) to the channel's table, or
+//! deletes one cached value (a *drop*). The table consists of Redis hashes (*buckets*). A *log-only* commit only
+//! appends. It is the fallback while Redis Cluster migrates the channel's slot, when a script with several keys can
+//! fail. The *head* of a log is its last entry. An *epoch* identifies a stretch of a log without lost writes.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl RedisAdapter {
         match self.commit_full(&commits).await {
             Ok(outcomes) => outcomes,
             Err(RouteError::Error(error)) => commits.iter().map(|_| Err(error.clone())).collect(),
-            // Individual commits may still have all of their keys on one server.
+            // The batch's keys are split between two servers, but those of a single commit may be on one.
             Err(RouteError::Migrating) => self.commit_each(commits).await,
         }
     }
@@ -97,8 +97,8 @@ impl RedisAdapter {
         Ok(outcomes.ok_or_else(|| unreadable(self.link().peer()))?)
     }
 
-    /// Returns `None` if the log is empty and `with_buckets` is false. With `with_buckets`, the script gets the keys of
-    /// the whole table.
+    /// Calls the script once. With `with_buckets`, it gets the Redis keys of the whole table. It needs them if the log
+    /// is empty; without them it then does nothing, and this returns `None`.
     async fn commit_once(&self, commits: &[Commit], with_buckets: bool) -> Result<Option<Vec<Outcome>>, RouteError> {
         // `birth` is a random epoch, used if this commit is the first entry of the log.
         let Some(Commit { channel, birth, .. }) = commits.first() else {
@@ -156,7 +156,7 @@ impl RedisAdapter {
         let (channel, keys) = (commit.channel, self.keys());
         let migrating = || PortError::from(RouteError::Migrating);
         let is_revocation = matches!(commit.effect, Effect::Mark(_));
-        // `bare_done`: an earlier attempt has already appended a log-only entry.
+        // `bare_done`: an earlier attempt has appended a log-only entry, so only a full commit can make progress.
         if is_revocation && commit.bare_done {
             return Err(migrating());
         }
@@ -245,7 +245,7 @@ pub(crate) fn bucket_field(mark: &StoredMark) -> Vec<u8> {
     [&mark.hour.to_be_bytes()[..], &mark.field].concat()
 }
 
-/// The hash value. `rank` decides which of two revocations for a field stays, and `sealed` is the ciphertext.
+/// The value of that hash field. Of two revocations for one field, the higher `rank` stays. `sealed` is the ciphertext.
 pub(crate) fn bucket_value(mark: &StoredMark) -> Vec<u8> {
     [&mark.rank.to_be_bytes()[..], mark.digest.as_bytes(), &mark.sealed].concat()
 }

@@ -23,10 +23,10 @@ const MAX_CHALLENGES: usize = 4096;
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(5);
 /// Limit on inbound links and, separately, on outbound links.
 const MAX_PEERS: usize = 4096;
-/// After this much silence a source must answer a challenge again. Idle members of a large cluster meet only every few
-/// minutes, and their sessions must still be valid when a revocation goes to all of them at once.
+/// After this much silence a sender must answer a challenge again. Two members of a large cluster exchange datagrams
+/// only every few minutes, and their session must still be valid when a revocation goes to all members at once.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The timeout in a table that is more than half full, so that former members leave room for new ones.
+/// The timeout with more than half of `MAX_PEERS` links, so that former members leave room for new ones.
 const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many sent datagrams to keep per address, to resend them after a challenge.
 const MAX_RESENT_DATAGRAMS: usize = 8;
@@ -41,7 +41,7 @@ pub(crate) enum Action {
     Challenge(Vec<u8>),
     /// The datagram was a challenge. Resend these datagrams in the new session.
     Resend(Vec<Vec<u8>>),
-    /// Drop: a duplicate, or too old to tell.
+    /// Drop: a duplicate, or its sequence number is too old for the replay window.
     Replayed,
     /// Drop: the plaintext is not a valid datagram.
     Malformed,
@@ -53,7 +53,7 @@ pub(crate) enum Action {
     Stale,
 }
 
-/// The session in which a proven source sends to this node.
+/// The session in which a proven sender sends to this node.
 #[derive(Debug)]
 struct Inbound {
     origin: Origin,

@@ -1,7 +1,7 @@
 //! One request and one response over TCP, in encrypted frames.
 //!
-//! The accepting node first sends 16 random bytes. An *envelope* is a ciphertext with its header. With sizes in bytes,
-//! each frame is
+//! The node that accepts the connection (the *acceptor*) first sends its nonce: 16 random bytes. An *envelope* is a
+//! ciphertext with its header. With sizes in bytes, each frame is
 //!
 //! ```text
 //! length of the envelope (4) | envelope around:
@@ -41,7 +41,7 @@ const HEADER_BYTES: usize = 1 + 16 + 16 + 1 + 4 + 1;
 const MAX_FRAME_BYTES: usize = 64 << 10;
 /// The largest payload of one frame.
 const MAX_CHUNK_BYTES: usize = MAX_FRAME_BYTES - ENVELOPE_OVERHEAD - HEADER_BYTES;
-/// The largest request, plus room for its sender's identity.
+/// The largest request or response (`MAX_LARGE`), plus room for the requester's identity.
 const MAX_MESSAGE_BYTES: usize = MAX_LARGE + 256;
 
 pub(crate) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);

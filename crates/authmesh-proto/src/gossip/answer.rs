@@ -1,10 +1,12 @@
-//! Responds to the requests of other members. `limit` is always the maximum size of the response, in bytes. A
-//! *statement* carries one revocation (*mark*) or invalidation, and its *origin* is the run of the node that made it. A
-//! *change* is anything that this node has applied, and a *version* is the sequence number of a change. A *bucket* is a
-//! part of the revocation table with its own digest. `Ask` is the periodic poll for changes, and `Tell` its response. A
-//! node's *view* is the members that it knows. Its *evidence* of a member is the time at which it last had all of that
-//! member's changes. A statement's `name` is its ID, which includes its *counter*: a sequence number within its origin
-//! and channel. A *full sync* compares all state, for a requester that cannot catch up from the recent changes.
+//! Responds to the gossip requests of other members. `limit` is always the maximum size of the response, in bytes.
+//!
+//! - A *statement* carries one revocation (*mark*) or invalidation. Its *origin* is the run of the node that made it.
+//! - A statement's `name` is its ID, which includes its *counter*: a sequence number within its origin and channel.
+//! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
+//! - A *bucket* is a part of the revocation table with its own digest.
+//! - `Ask` is the periodic poll for changes, and `Tell` is its response.
+//! - A node's *view* is the members that it knows. Its *evidence* of a member is when it last had all of their changes.
+//! - A *full sync* (`Everything`) compares all state, for a requester that cannot catch up from the recent changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -70,7 +72,8 @@ impl Gossip {
 
     /// What this node reports about itself. `with_evidence`: add the age of its evidence of each member.
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
-        let supported_versions_and_kinds = self.announcement(now.wall);
+        // The wire formats and statement kinds that this node supports.
+        let speaks = self.announcement(now.wall);
         let now = now.boot;
         State {
             origin: self.me.origin,
@@ -93,7 +96,7 @@ impl Gossip {
                 true => self.view.ages(now),
                 false => Vec::new(),
             },
-            speaks: supported_versions_and_kinds,
+            speaks,
         }
     }
 
@@ -117,7 +120,7 @@ impl Gossip {
             }
         }
         let state = self.state(now, from, ask.evidence);
-        // Evidence and versions take one byte each, and a statement kind takes at most three.
+        // Each age in `evidence` and each supported wire format takes one byte, and a statement kind at most three.
         let overhead =
             RESPONSE_OVERHEAD_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
         let mut space = limit.saturating_sub(overhead);
@@ -241,13 +244,14 @@ impl Gossip {
             statements,
             next,
             differing,
-            // Channels that this node has invalidated as a whole, which Redis does not show yet.
+            // Channels in which this node has invalidated all cached values, without having committed that to Redis.
             dirty: self.dirty.iter().map(|channel| channel.number()).collect(),
         }
     }
 
     /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
-    /// `after` is the last revocation of the previous page, and applies only to the first bucket.
+    /// `after` is the last revocation of the previous page, and applies only to the first bucket. The response's `next`
+    /// is the index in `buckets` at which to continue, and the `after` for that request.
     fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Response {
         let (mut page, mut after) = (Vec::new(), after);
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {

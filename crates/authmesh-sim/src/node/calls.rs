@@ -1,9 +1,10 @@
 //! Executes the calls of a node's state machine against the model of Redis.
 //!
 //! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
-//! *epoch* (`Incarnation`) is the ID of a log, which changes when it has lost writes. A *statement* is a revocation or
-//! an invalidation, and an *origin* is a node's ID. A *defect* is a bug that the simulation injects on purpose. The
-//! *follower* is the part of the machine that reads the logs. A *log-only* entry is in a log, but not in its table.
+//! *epoch* (`Incarnation`) is the ID of a log; a log that has lost writes gets a new one. A *statement* is a revocation
+//! or an invalidation. An *origin* identifies one run of a node. A *defect* is a bug that the simulation injects on
+//! purpose. The *follower* is the part of the state machine that reads the logs. A *log-only* entry was appended to a
+//! log without updating the revocation table. A node *registers* in Redis to show that it is alive.
 
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Incarnation, Nonce, StatementName};
@@ -17,10 +18,10 @@ use super::{Job, Node, Output};
 use crate::redis::{self, Entry, Op, Payload};
 use crate::rules::Defect;
 
-/// Collects the primaries' responses to a request for all heads.
+/// Collects the responses of the Redis shards to a request for all heads.
 #[derive(Debug)]
 pub(super) struct PendingHeads {
-    /// Outstanding responses: one per primary, and one that says whether this node is registered.
+    /// Outstanding responses: one per shard, and one that says whether this node is registered.
     remaining: usize,
     result: node::Heads,
 }
@@ -42,7 +43,7 @@ impl Node {
                 first_epoch: Incarnation(rng.bytes()),
                 announced,
                 wall: now.wall,
-                key: self.sealing.first(),
+                key: self.sealing.first(), // The key of the key ring that encrypts.
             },
             Call::StartEpoch(channel, expected) => Op::StartEpoch {
                 channel,
@@ -53,7 +54,7 @@ impl Node {
             Call::Register { sequence, view } => {
                 Op::Register(self.machine.origin(), self.member_record(sequence, &view))
             }
-            Call::Forget(origin) => Op::Forget(origin),
+            Call::Forget(origin) => Op::Forget(origin), // Removes a node's registration.
             // `Purge` never gets here: `local_response` handles it.
             Call::Members | Call::Purge(..) => Op::List,
         };
@@ -68,7 +69,7 @@ impl Node {
         });
         let reads_heads = heads.is_some();
         self.start_call(Job::Call(id, now.boot, heads), op, timeout);
-        // Also asks whether this node is registered. That request has the same job number as the one above.
+        // Also asks whether this node is registered. Both requests share one *job*: the record of a pending call.
         if reads_heads {
             let (job, op) = (self.last_job, Op::IsListed(self.machine.origin()));
             self.outputs.push(Output::Send { job, op, timeout });
@@ -95,8 +96,8 @@ impl Node {
         }
     }
 
-    /// The node's registration in Redis. `view` is the members that it knows. `statement_kinds` also carries a number
-    /// that encodes the node's maximum token lifetime.
+    /// The node's registration in Redis. `sequence` counts its renewals, and `view` is the members that it knows.
+    /// `statement_kinds` also carries a number that encodes the node's maximum token lifetime.
     fn member_record(&self, sequence: u64, view: &[authmesh_proto::ident::Origin]) -> MemberRecord {
         let kinds = authmesh_proto::statement::KINDS.into_iter();
         MemberRecord {
@@ -152,7 +153,7 @@ impl Node {
             }),
             redis::Answer::Table(table) => Answer::Table(self.read_table(now, table)?),
             redis::Answer::Committed(entry) => match &entry.payload {
-                // `whole`: the table was updated too. A key invalidation (`Drop`) needs only the log entry.
+                // `whole`: not log-only. The invalidation of a cache key (`Drop`) is complete even if it is log-only.
                 Payload::Statement { statement, whole } if *whole || matches!(statement.body, Body::Drop(_)) => {
                     Answer::Committed {
                         entry: self.open(&entry),
@@ -168,7 +169,7 @@ impl Node {
                 ..Members::default()
             }),
             redis::Answer::Registered(was_listed, redis_time) => {
-                // Use the time only if the nodes share a Redis: a private log store reports this node's own clock.
+                // Use the time only if there is a Redis. Otherwise the log is in memory, and reports this node's clock.
                 // Ignore a very late response, which has waited while the node was suspended.
                 if self.machine.config().shares_log && now.boot.since(sent_at) < 2 * CALL_TIMEOUT {
                     self.shared.redis_clock.set(Some(ClockReading {
@@ -188,7 +189,7 @@ impl Node {
         })
     }
 
-    /// Stands in for the decryption of a log entry. The defect `GapsApplied` also hides any gap before the entry.
+    /// Stands in for the decryption of a log entry. The defect `GapsApplied` hides missed entries before this one.
     pub(super) fn open(&self, entry: &Entry) -> OpenedEntry {
         let payload = match &entry.payload {
             Payload::Statement { statement, whole } => match whole {

@@ -27,7 +27,7 @@ const MAX_REVOCATIONS: usize = 600;
 pub enum RedisRecovery {
     /// Everything.
     Intact,
-    /// Everything except this many of each server's newest writes.
+    /// Everything except this many of the newest writes on each Redis server.
     Behind(usize),
     /// Nothing: it was emptied, or an empty server has taken its place.
     Empty,
@@ -42,7 +42,7 @@ pub enum Rotation {
     Add,
     /// The new key encrypts from now on.
     Promote,
-    /// The former key is removed, if nothing needs it any more.
+    /// The former key is removed, if no stored data is still encrypted with it.
     Remove,
     /// The ring was stolen: all three steps at once.
     Stolen,
@@ -68,7 +68,7 @@ pub enum ClusterEvent {
     MachineLost(usize),
     /// Redis is unavailable for this many seconds.
     Outage(u64, RedisRecovery),
-    /// Replicas take over without this many writes. The former primaries keep responding for a moment.
+    /// Redis replicas take over, and lack this many writes. The former primaries keep responding for a moment.
     Failover(usize),
     /// Gossip is partitioned into two random sides for this many seconds.
     Partition(u64),
@@ -101,7 +101,7 @@ pub struct Month {
     pub limits: [u16; 2],
     /// Whether the first nodes run an older version. The first canary runs the current version.
     pub is_older: bool,
-    /// Whether later nodes have the setting `cluster.existing`, and so never serve without the revocations.
+    /// Whether all but the first nodes have the setting `cluster.existing`, and so never serve without the revocations.
     pub is_existing: bool,
     /// Whether the time between windows is fast-forwarded.
     pub fast_forwards: bool,
@@ -144,10 +144,10 @@ impl Scenario {
         let mut scenario = Self::with_nodes(seed, MACHINES);
         scenario.clear_faults();
         scenario.call_interval = 50 * MS;
-        scenario.write_rate = 200;
+        scenario.write_rate = 200; // Per mille of the planned revocations and invalidations.
         scenario.subjects = 30;
         scenario.shards = rng.between(1, 2) as usize;
-        scenario.lifetimes = vec![1, 24, 168];
+        scenario.lifetimes = vec![1, 24, 168]; // Of tokens, in hours.
         scenario.log_cap = *pick(rng, &[64, 4096]);
         scenario.bounds = Bounds {
             value_ttl: Duration::from_secs(DAY),
@@ -162,6 +162,7 @@ impl Scenario {
                 seeds: transports == Transports::Gossip,
                 expect: 2,
                 register_period: Duration::from_secs(10),
+                // How long a node's registration in Redis is valid, and when other nodes drop a node that stays silent.
                 registration_life: (Duration::from_secs(30), Duration::from_secs(35)),
                 // How long gossip alone keeps nodes coherent.
                 redis_limit: Duration::from_secs(HOUR),
@@ -176,7 +177,8 @@ struct MonthPlanner {
     month: Month,
     has_log: bool,
     has_gossip: bool,
-    /// Whether logs are short. Lost writes cannot be detected in a trimmed log, which is a known limitation.
+    /// Whether logs are so short that they get trimmed. Nodes cannot detect lost writes in a trimmed log, which is a
+    /// known limitation, so such a month has no partial loss of data.
     has_short_logs: bool,
     rotation_day: u64,
     /// The day on which the key ring is stolen.
@@ -297,7 +299,7 @@ impl MonthPlanner {
             2 => vec![ClusterEvent::Outage(rng.between(2, 25), RedisRecovery::Empty)],
             3 => vec![ClusterEvent::Outage(rng.between(2, 25), backup_if_detectable)],
             4 | 5 => vec![ClusterEvent::Failover(lost_writes)],
-            // Redis was on the same machine.
+            // Redis fails together with nodes, because it ran on the machine that is lost.
             6 | 7 => vec![
                 ClusterEvent::Outage(rng.between(35, 60), RedisRecovery::Intact),
                 ClusterEvent::MachineLost(rng.between(1, 2) as usize),

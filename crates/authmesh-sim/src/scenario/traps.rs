@@ -10,10 +10,10 @@ use super::{Direction, Fault, HEALED_WITHIN, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
-const ATTACK_AT: Nanos = 7 * SECOND;
+const FAULTS_START: Nanos = 7 * SECOND;
 const FAULTS_END: Nanos = 40 * SECOND;
 const RUN_END: Nanos = FAULTS_END + HEALED_WITHIN + 25 * SECOND;
-/// A duration that lasts until the faults end.
+/// A duration that is long enough for a fault to last until `FAULTS_END`, whenever it starts.
 const TO_THE_END: Nanos = FAULTS_END;
 
 /// An adversarial sequence of faults. Most are aimed at a rule of gossip.
@@ -25,7 +25,7 @@ pub enum Trap {
     BlindMajority,
     /// A node with only Redis joins others that have only gossip.
     UnknownJoiner,
-    /// A node can read Redis but not register. The others drop it, and then lose Redis.
+    /// A node can read Redis but not register. The other nodes drop it from their member lists, and then lose Redis.
     Unregistered,
     /// A node registers late, and the others lose Redis.
     LateRegistration,
@@ -84,11 +84,11 @@ impl Scenario {
         let mut scenario = Self::with_nodes(seed, nodes);
         let mut gossip = GossipScenario::healthy(nodes, &mut rng);
         scenario.clear_faults();
-        // With few writes, an outdated value stays outdated for long.
+        // Per mille of the planned writes. With few writes, a later invalidation rarely hides a lost one.
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
         scenario.faults_end = FAULTS_END;
         scenario.end = RUN_END;
-        let at = ATTACK_AT + rng.below(SECOND);
+        let at = FAULTS_START + rng.below(SECOND);
         // Cuts gossip between these nodes and all others. `sides` is a bit mask of node indexes, and no node is a
         // `bridge` that reaches both sides.
         let split = |nodes: &[usize]| Fault::Split {
@@ -171,7 +171,7 @@ impl Scenario {
                     }
                     scenario.faults.push((deploy_at, Fault::Crash(node, rng.below(SECOND))));
                 }
-                // When the outage begins, some nodes know the revocations. One node restarts during the outage.
+                // Redis was slow, so perhaps only some nodes have loaded the revocations when the outage begins.
                 let outage_at = deploy_at + 6 * SECOND;
                 scenario.faults.push((outage_at, Fault::RedisDown(25 * SECOND)));
                 scenario.faults.push((outage_at + SECOND, Fault::Burst(1)));
@@ -214,6 +214,7 @@ impl Scenario {
             }
         }
         scenario.faults.sort_by_key(|(at, _)| *at);
+        // These two traps run with Redis only.
         if !matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {
             scenario.gossip = Some(gossip);
         }

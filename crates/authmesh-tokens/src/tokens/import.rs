@@ -31,7 +31,7 @@ pub enum ImportOutcome {
         /// Whether its `expires_at` has passed, so that nodes reject it.
         is_expired: bool,
     },
-    /// The table has the same key, or has revoked it.
+    /// The table already has the key, either with the same values or revoked.
     Present,
     /// The table has the key with other values, which stay in effect.
     Conflict {
@@ -106,7 +106,7 @@ impl Tokens {
         let old_row = self.store().get(row.id).await?;
         let old_row = old_row.ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
         let (new, old) = (Record::from(row), Record::from(old_row));
-        // The tombstone of a deleted user's key has no owner.
+        // `ended_at` is the time of revocation. The tombstone of a deleted user's key has no owner.
         let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
         let fields = differing_fields(&new, &old);
         Ok(match is_revoked || fields.is_empty() {
@@ -115,11 +115,11 @@ impl Tokens {
         })
     }
 
-    /// Turns revoked imported keys into tombstones, so that repeating an import does not revive them.
+    /// Turns imported keys that were revoked over a day ago into tombstones, so that a new import does not revive them.
     ///
-    /// A row is deleted 35 days after its `ended_at`, the time of its revocation. Most IDs also encode a time at which
-    /// their row is deleted, but the ID of an imported key does not. So a tombstone, which is an expired row without
-    /// `ended_at`, is never deleted.
+    /// A row is deleted for one of two reasons: its revocation (`ended_at`) was 35 days ago, or its ID encodes a
+    /// deletion time that has passed. Neither applies to a tombstone: it is an expired row without `ended_at`, and the
+    /// ID of an imported key encodes no deletion time.
     pub(super) async fn tombstone_ended_imports(&self) -> Result<(), Error> {
         let store = self.store();
         let now = self.now();
@@ -223,7 +223,7 @@ impl Imported {
     }
 
     fn into_row(self, now: Unix) -> Result<Row, Error> {
-        // Many tables write 0 for an unknown creation time, which does no harm.
+        // Many systems export 0 for an unknown creation time. That does no harm, so it skips the range check.
         let created_at = self.created_at.filter(|at| *at != 0);
         for (name, at, when_to_omit) in [
             ("created_at", created_at, "if the time is unknown"),

@@ -62,7 +62,6 @@ pub struct Builder {
     max_revocations: usize,
     snapshot: Option<PathBuf>,
     max_token_lifetime: Option<Duration>,
-    /// Registers the node's metrics once it is built.
     metrics: Option<RegisterMetrics>,
     observe_every: Option<Duration>,
     refusal_logs_per_minute: u32,
@@ -138,7 +137,7 @@ impl Builder {
         self
     }
 
-    /// The address that other members see. Default: empty.
+    /// The address that the list of cluster members shows for this node. Default: empty.
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.address = address.into();
         self
@@ -151,15 +150,15 @@ impl Builder {
     }
 
     /// Whether node [`name`](Self::name)s are unique in the cluster, as with the pods of a StatefulSet. If so, a
-    /// restarted node replaces its previous process, even at another address. Other nodes stop waiting for that process
-    /// after 5 s of silence (15 s with Redis). If it is still alive, it stays blind until it is restarted.
-    /// Default: `false`.
+    /// restarted node replaces its previous process, even at another address. Other nodes stop waiting for the previous
+    /// process after 5 s of silence (15 s with Redis). If that process is still alive, it stays blind until it is
+    /// restarted. Default: `false`.
     pub fn unique_names(mut self, unique: bool) -> Self {
         self.unique_names = unique;
         self
     }
 
-    /// Whether this node may revoke by a [`Claim`](crate::Claim), or by two targets together
+    /// Whether this node may revoke by a [`Claim`](crate::Claim), or by two targets such as a subject and a client
     /// ([`Target::only`](crate::Target::only)). Default: yes, as soon as every member has announced that it supports
     /// such revocations.
     ///
@@ -185,8 +184,8 @@ impl Builder {
         self
     }
 
-    /// Like [`Builder::existing_cluster`], if something else shows that the cluster has revocations. `cause` is the
-    /// message that says what shows it, and how to start anyway.
+    /// Like [`Builder::existing_cluster`], for a caller with its own evidence that the cluster has revocations. `cause`
+    /// is the message for operators: it names the evidence, and says how to start anyway.
     #[doc(hidden)]
     pub fn expect_revocations(mut self, cause: impl Into<String>) -> Self {
         self.revocation_evidence = Some(cause.into());
@@ -321,7 +320,7 @@ impl Builder {
         self
     }
 
-    /// Settings of the default policy. Its issuers are all those that are added to this builder. Default:
+    /// Settings of the default verification policy, which accepts all issuers that are added to this builder. Default:
     /// [`Policy::default`].
     pub fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
@@ -404,7 +403,7 @@ impl Builder {
     }
 
     /// Runs the consistency check of L1 ([`AuthMesh::observe`]) with its defaults at this interval, with 25 % jitter.
-    /// At least 1 s. Default: never.
+    /// The minimum interval is 1 s. Default: never.
     pub fn observe_every(mut self, every: Duration) -> Self {
         self.observe_every = Some(every);
         self
@@ -422,13 +421,13 @@ impl Builder {
     /// hashed keys of this many hot entries, and reads them from L2 in the background. At most 1,000. Default: 0, off.
     ///
     /// Verdicts are not warmed, because their cache keys depend on a secret that never leaves the process.
-    pub fn warm_from_peers(mut self, names: usize) -> Self {
-        self.entries_to_warm = names;
+    pub fn warm_from_peers(mut self, entries: usize) -> Self {
+        self.entries_to_warm = entries;
         self
     }
 
     /// Runs a step when the node starts, before the settings are checked. For extensions whose settings can be invalid,
-    /// or depend on settings that come later in the chain ([`Builder::cluster_name`]). Steps run in the order of these
+    /// or depend on setters that are called later ([`Builder::cluster_name`]). Steps run in the order of these
     /// calls. Default: none.
     pub fn at_start(mut self, step: impl FnOnce(Self) -> Result<Self, BuildError> + Send + 'static) -> Self {
         self.start_steps.push(Box::new(step));

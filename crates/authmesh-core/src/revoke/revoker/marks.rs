@@ -25,8 +25,8 @@ const MAX_PAGE_SIZE: usize = 1000;
 /// Limits the scan for one page, so that listing cannot hold the lock and delay new revocations for long.
 const MAX_SCANNED: usize = 16_384;
 
-/// The ID of a revocation: its scope, and its exception or second condition. The string form is 32 hex digits. An
-/// exception adds `-` and 32 more digits, and a second condition adds `.` and 32 more digits.
+/// The ID of a revocation: its scope in 32 hex digits. An exception ([`MarkInfo::except`]) adds `-` and 32 more digits.
+/// A second scope that tokens must also match ([`MarkInfo::only`]) adds `.` and 32 more digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MarkId(pub(super) MarkKey);
 
@@ -146,7 +146,7 @@ impl From<Mark> for MarkInfo {
     fn from(mark: Mark) -> Self {
         let to_hex = |scope: ScopeId| Some(hex::encode(scope.as_bytes()));
         let (except, only) = match mark.key.condition {
-            // The exception for token records is internal (see `revoked_by_claims`), so it is not shown.
+            // This exception spares sessions and API keys in the database (see `revoked_by_claims`). It is internal.
             Condition::None | Condition::Except(TOKEN_RECORDS_SCOPE) => (None, None),
             Condition::Except(except) => (to_hex(except), None),
             Condition::Only(only) => (None, to_hex(only)),
@@ -172,7 +172,7 @@ impl From<Mark> for MarkInfo {
 /// Caches the list of the newest revocations. Operators read it often, and computing it scans all revocations.
 #[derive(Debug, Default)]
 pub(super) struct NewestCache {
-    /// The cache key: the revocation counter, the number of revocations, and the limit.
+    /// The cache key: the counter of changes to the revocation table, the table's size, and the requested limit.
     key: (u64, usize, usize),
     marks: Vec<MarkInfo>,
 }
@@ -189,8 +189,8 @@ impl Revoker {
         };
         let after = query.after.map(|id| id.0);
         let page = self.node().revocations().page(after, limit, MAX_SCANNED, is_wanted);
-        // Two kinds of entries are stored as revocations but revoke nothing: guarantees of how long revocations live,
-        // and reminders to repeat a revocation later.
+        // Two kinds of internal entries are stored as revocations but revoke nothing. A *guarantee* records how long
+        // the cluster keeps revocations. A *reminder* tells nodes to repeat a revocation later.
         let is_shown =
             |mark: &Mark| !is_guarantee(mark.kind, &mark.key.condition) && !self.reminders.has_scope(mark.key.scope);
         MarkPage {
@@ -241,7 +241,7 @@ impl Revoker {
         matches.map(MarkInfo::from).collect()
     }
 
-    /// The revocations of the target, in any spelling (*form*) of its ID, and of its whole issuer.
+    /// The revocations of the target (such as a subject), in any spelling (*form*) of its ID, and of its whole issuer.
     pub(crate) async fn marks_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
         let resolved = target.resolve_forms(self).await?;
         let node = self.node();
@@ -249,6 +249,7 @@ impl Revoker {
         let target_scopes = resolved
             .iter()
             .flat_map(|scope| [Some(scope.id), scope.only.map(|(_, only)| only)]);
+        // `namer` computes the keyed hashes.
         let issuers = resolved
             .iter()
             .map(|scope| node.codec.namer.scope(ScopeKind::Issuer, &scope.issuer, b""));

@@ -34,7 +34,8 @@ pub struct Verdict {
     pub(crate) expires_at: Unix,
     /// When the verdict expires: `exp` plus the policy's leeway, or just `exp` if a provider has validated the token.
     pub(crate) until: Unix,
-    /// The keyed hashes of the token's subject, session, client and so on, which revocations match. Also its `iat`.
+    /// What revocations match: the token's `iat`, and keyed hashes of its subject, session, client and so on. These
+    /// hashes are called *scopes*, but are unrelated to OAuth scopes.
     pub(crate) revocable_by: TokenScopes,
     /// Boxed, because few tokens are bound to a DPoP key or a certificate.
     pub(crate) binding: Option<Box<Binding>>,
@@ -124,7 +125,7 @@ impl Verdict {
         self.packed.string(StringClaim::JwtId)
     }
 
-    /// `email`, if it is a string (OpenID Connect Core 1.0 section 5.1). Not checked, and issuers may reassign it.
+    /// `email`, if it is a string (OpenID Connect Core 1.0 section 5.1). It may be unverified or reassigned.
     #[must_use]
     pub fn email(&self) -> Option<&str> {
         self.packed.string(StringClaim::Email)
@@ -317,7 +318,7 @@ pub enum Outcome {
     L2,
     /// An expired response from L1, served because the provider was slow or unavailable.
     Stale,
-    /// The node is blind: it cannot prove that it knows every revocation. The policy allows that for a while.
+    /// The node is blind: it cannot prove that it knows every revocation. Its `when_blind` setting lets it serve.
     Blind,
 }
 

@@ -31,7 +31,7 @@ const ISSUER_PLACEHOLDER: &str = "issuer";
 
 pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let path = |key: &str| format!("issuers[{index}].{key}");
-    // If a single value was rejected, the combination cannot be checked.
+    // `from_settings` fails if one of the values is invalid. Their combination then cannot be checked.
     if let Ok(policy) = KeyPolicy::from_settings(settings, index)
         && let Err(conflict) = policy.check()
     {
@@ -239,7 +239,7 @@ fn check_credentials(
                        upstream.token_file, unless the endpoint needs none.";
         warnings.report(settings, &endpoint, message);
     } else {
-        check_client(path, settings, problems, warnings);
+        check_client(path, settings, problems, warnings); // Reports the missing client ID and secret.
     }
 }
 
@@ -372,7 +372,7 @@ pub(crate) fn read_key(path: &Path) -> Result<SigningKey, String> {
     key.map_err(|error| format!("names a file that cannot be used: {error}"))
 }
 
-/// Rejects a URL that contradicts the preset, and a missing introspection endpoint.
+/// Rejects an issuer URL that contradicts the preset, and a missing introspection endpoint.
 pub(crate) fn check_preset(index: usize, settings: &ValueMap, problems: &mut Diagnostics) {
     let path = |key: &str| format!("issuers[{index}].{key}");
     let (Some(url), Some(provider)) = (settings.text(&path("url")), preset_provider(index, settings)) else {

@@ -105,11 +105,12 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         ),
         "issuers[].algorithms" | "issuers[].logout.algorithms" => (16, algorithm()),
         "issuers[].typ" => (127, vec![must_match(format!("^[{TCHAR}]+(?:/[{TCHAR}]+)?$"), "a b")]),
-        "issuers[].required_claims" => (256, token_field()),
+        "issuers[].required_claims" => (256, claim_text()),
+        // `NAME=POINTER`, with a JSON pointer.
         "issuers[].claims" => (
             257,
             appended(
-                token_field(),
+                claim_text(),
                 must_match("^[a-z][a-z0-9_-]{0,63}=/(?:[^~]|~[01])*$", "a=b"),
             ),
         ),
@@ -124,7 +125,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         | "routes[].audience"
         | "tokens.audience"
         | "routes[].roles_all"
-        | "routes[].roles_any" => (1024, token_field()),
+        | "routes[].roles_any" => (1024, claim_text()),
         "issuers[].sign_out.authorization" | "issuers[].sign_out.body" => (1024, printable()),
         _ if setting.starts_with("issuers[].preset.") => (2048, Vec::new()),
         "routes[].host" => (253, host()),
@@ -179,7 +180,6 @@ fn appended(mut checks: Vec<PatternCheck>, check: PatternCheck) -> Vec<PatternCh
     checks
 }
 
-/// Rejects leading and trailing white space.
 fn trimmed(counterexample: &'static str) -> PatternCheck {
     must_not_match(format!("^{SPACE}|{SPACE}$"), counterexample)
 }
@@ -189,7 +189,7 @@ fn printable() -> Vec<PatternCheck> {
 }
 
 /// A string that appears in tokens, such as the name of a claim or an audience.
-fn token_field() -> Vec<PatternCheck> {
+fn claim_text() -> Vec<PatternCheck> {
     appended(printable(), no_stray_punctuation())
 }
 
@@ -284,6 +284,7 @@ fn methods() -> Vec<PatternCheck> {
 }
 
 fn route_path() -> Vec<PatternCheck> {
+    // The route syntax of web frameworks, which authmesh does not support: `/:id`, `/(group)` and `/...`.
     let parameter = "[/.(-]:";
     let group = r"/(?:\([A-Za-z0-9_-]*\)|\.{3,})(?:/|$)";
     vec![
@@ -322,7 +323,7 @@ fn url() -> Vec<PatternCheck> {
     ]
 }
 
-/// The base URL of an OpenTelemetry collector, without a signal's path.
+/// The base URL of an OpenTelemetry collector, without `/v1/traces` or `/v1/metrics`.
 fn collector() -> Vec<PatternCheck> {
     let is_base_url = must_not_match(r"\?|/v1/(?:traces|metrics)$", "http://a/v1/traces");
     appended(appended(url(), is_base_url), must_not_match("@", "http://a/b@c"))

@@ -18,7 +18,7 @@ use crate::redis::SealingKey;
 use crate::scenario::{Fault, Month, Window};
 use crate::trace::Topic;
 
-/// How long the first nodes need to find each other and exchange their token lifetime limits.
+/// How long the first nodes need to find each other and exchange their limits.
 const BOOTSTRAP_TIME: Nanos = 18 * SECOND;
 /// The deadline for all repairs after the last fault, and for a new node to become ready.
 const HEALED_WITHIN: Nanos = 60 * SECOND;
@@ -48,12 +48,12 @@ pub(super) struct MonthState {
     max_silent: usize,
     /// The host index and the member ID of each node that died permanently.
     dead: Vec<(usize, Origin)>,
-    /// Replaced encryption keys that Redis needs again, because it was restored from a backup.
+    /// Former keys of the key ring that encrypt data in Redis again, because Redis was restored from a backup.
     restored_keys: BTreeSet<SealingKey>,
     newest_key: SealingKey,
-    /// Whether the cluster has been idle for so long that there must be nothing to commit.
+    /// Whether the cluster has recovered and the workload is paused, so that no node should have anything to commit.
     pub(super) is_idle: bool,
-    /// The index of the first token that may still be valid.
+    /// The index in `World::tokens` of the first token that may not have expired.
     pub(super) first_token: usize,
 }
 
@@ -98,8 +98,8 @@ impl World {
         }
     }
 
-    /// Plays the events of a window, lets the cluster recover, and checks it. The workload makes statements only until
-    /// `faults_end`, so that is `MAX` while the events play.
+    /// Plays the events of a window, lets the cluster recover, and checks it. `faults_end` also stops the workload's
+    /// statements, so it is set to `MAX` while the events play.
     fn play_window(&mut self, window: &Window) {
         self.tally.windows += 1;
         self.trace.record(self.now, &[Topic::World], TRACE_CODE, || {
@@ -142,7 +142,7 @@ impl World {
             self.scenario.faults_end = self.now;
             self.run_for(WAKE_UP_TIME);
         }
-        // Older statements and tokens cannot matter any more.
+        // Forget the tokens that have expired, and the statements whose tokens or cached values have expired.
         let min_iat = self.wall_time().saturating_sub(MAX_TOKEN_LIFETIME_SECS);
         let value_ttl = self.scenario.bounds.value_ttl.as_nanos() as u64;
         self.checker
@@ -163,14 +163,13 @@ impl World {
     fn heal(&mut self) {
         self.scenario.faults_end = self.now;
         let mut since = self.now;
-        // Let pending requests finish.
-        self.run_for(SECOND / 4);
+        self.run_for(SECOND / 4); // Lets pending requests finish.
         while self.checker.violation.is_none() {
             self.restart_forgotten();
             self.count_silent();
             let Some(problem) = self.find_problem() else { return };
             let is_late = self.now > since + HEALED_WITHIN;
-            // Known limitations need an operator to remove silent members or to correct a clock. The deadline restarts.
+            // In two known cases, only an operator can help: by removing silent members or by correcting a clock.
             if is_late && (self.forget_silent(problem.node) || self.fix_late_clock(problem.node)) {
                 since = self.now;
             } else if is_late {
@@ -182,7 +181,7 @@ impl World {
         }
     }
 
-    /// Restarts the nodes that were removed while they were running, as a supervisor does.
+    /// Restarts the nodes that were removed from the cluster while they were running, as a process supervisor does.
     fn restart_forgotten(&mut self) {
         for node in 0..self.hosts.len() {
             let host = &self.hosts[node];
@@ -193,8 +192,8 @@ impl World {
         }
     }
 
-    /// Checks that a new node becomes ready, that it and all other nodes have all revocations, and that it commits
-    /// nothing.
+    /// Checks that a new node becomes ready, that it and all other nodes have all revocations, and that it finds
+    /// nothing that it must commit to Redis.
     fn check_new_node(&mut self) {
         let service = self.rng.index(2);
         self.month.is_idle = true;

@@ -59,9 +59,9 @@ pub(super) struct Refresh {
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
-    /// The version of L2 (`Place`) when this refresh took the lease, if it did. That version changes when Redis loses
-    /// writes or the channel is invalidated. The ticket is written with it, so such a change also invalidates the
-    /// ticket.
+    /// A version stamp (`Place`) of the lease's channel in L2, from when this refresh took the lease. The stamp changes
+    /// when Redis loses writes or all of the channel's entries are invalidated. The ticket carries this stamp, so such
+    /// a change also invalidates the ticket.
     lease_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
@@ -185,6 +185,7 @@ impl Refresh {
         let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
         let (nonce, lease_ttl) = (self.machine.nonce(), self.config.lease);
         Some(match action {
+            // Reads the JWKS and the ticket from L2.
             Action::Look => {
                 let kid = issuer.wanted_kid();
                 Box::pin(async move {
@@ -193,14 +194,14 @@ impl Refresh {
                     ActionResult::L2Read(Box::new(issuer.read_l2(&node, &has_key).await))
                 })
             }
-            Action::Lease(replaces) => Box::pin(async move {
-                let (end, place) = issuer.take_fetch_lease(&node, nonce, replaces, lease_ttl).await;
-                ActionResult::Lease(end, place)
+            Action::Lease(invalid_entry) => Box::pin(async move {
+                let (outcome, place) = issuer.take_fetch_lease(&node, nonce, invalid_entry, lease_ttl).await;
+                ActionResult::Lease(outcome, place)
             }),
             // Charges the fetch to the cluster's rate limit (*budget*) for unknown `kid`s.
             Action::Draw => Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) }),
             Action::Wait(holder) => Box::pin(async move {
-                // If this fails, the next read of L2 shows whether the lease is gone.
+                // The lease and the ticket share one L2 key. If waiting fails, the next read shows the lease's state.
                 let _ = node.ports.store.gone(issuer.names.ticket, holder).await;
                 ActionResult::LeaseGone
             }),
@@ -220,7 +221,7 @@ impl Refresh {
             // Asks random members for their cached JWKS.
             Action::Search => Box::pin(async move { ActionResult::PeerJwks(Box::new(issuer.search(&node).await)) }),
             Action::Fetch { no_cache } => {
-                // A refresh that bypasses HTTP caches expects a new JWKS, so a 304 response would be useless.
+                // If the cause of the refresh (`why`) calls for bypassing HTTP caches, a 304 response would be useless.
                 let use_etag = !self.request.why.no_cache();
                 Box::pin(async move {
                     let fetch_result = issuer.fetch_timed(&node, no_cache, use_etag).await;
@@ -322,7 +323,7 @@ impl Refresh {
         let set = &response.parsed.set;
         let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);
         tracing::debug!(target: "authmesh::issuer", issuer = &*self.issuer.url, changed, "refresh: fetched the JWKS");
-        // `added_to` returns the current keys that the fetched JWKS lacks.
+        // `a.added_to(b)` returns the keys of `a` that `b` lacks.
         let keys_removed = current.is_some_and(|keys| keys.set.added_to(set).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
@@ -340,8 +341,8 @@ impl Refresh {
         let current = self.issuer.current_keys();
         let local = current.map_or(0, |keys| keys.generation());
         let announced = self.issuer.announced_generation(&self.node);
-        // Another node may have given the same content a generation: in L2, or in a JWKS that this node has rejected
-        // because of clock skew.
+        // Reuse the generation that another node gave to the same keys. That node's JWKS is either in L2, or this node
+        // has rejected it because their clocks differ (`skewed`).
         let from_l2 = self
             .from_l2
             .as_ref()
@@ -378,7 +379,7 @@ impl Refresh {
         self.issuer.install(&self.node, parsed, source);
     }
 
-    /// Reports the result to [`Issuer`]. `proves_absence` says that the JWKS was fetched after this refresh began.
+    /// Reports the result to [`Issuer`]. `proves_absence`: the JWKS is so fresh that a `kid` it lacks does not exist.
     fn end(&mut self, end: End, proves_absence: bool) {
         self.has_ended = true;
         let outcome = match &end {

@@ -84,7 +84,6 @@ pub(crate) fn is_node_name_byte(b: u8) -> bool {
     b.is_ascii_alphanumeric() || b".-_".contains(&b)
 }
 
-/// A cookie name (RFC 6265 section 4.1.1).
 pub(crate) fn cookie_name(text: &str) -> RuleResult {
     check_length(text, 128)?;
     if is_token(text) {
@@ -172,7 +171,7 @@ pub(crate) fn certificate_header(text: &str) -> RuleResult {
     }
 }
 
-/// Headers that authmesh reads for another purpose, so they cannot carry a token. Nor can [`RESERVED_HEADERS`].
+/// Headers that authmesh reads for another purpose. Like [`RESERVED_HEADERS`], they cannot carry an access token.
 pub(crate) const REQUEST_HEADERS: [&str; 9] = [
     "dpop",
     "x-forwarded-for",
@@ -185,7 +184,7 @@ pub(crate) const REQUEST_HEADERS: [&str; 9] = [
     "x-original-url",
 ];
 
-/// The header that carries a token. It may have a reserved prefix, as `X-Forwarded-Access-Token` of oauth2-proxy does.
+/// The header for access tokens. It may have a reserved prefix, as `X-Forwarded-Access-Token` of oauth2-proxy does.
 pub(crate) fn token_header(text: &str) -> RuleResult {
     check_length(text, 128)?;
     if !is_token(text) {
@@ -263,7 +262,7 @@ pub(crate) fn claim_name(text: &str) -> RuleResult {
     plain_hyphens(text)
 }
 
-/// A claim name and a JSON pointer, such as "tenant=/org_id".
+/// A name that the user chooses for a claim, and the JSON pointer to that claim in a token: "tenant=/org_id".
 pub(crate) fn named_claim(text: &str) -> RuleResult {
     printable(text)?;
     no_stray_punctuation(text)?;
@@ -407,7 +406,7 @@ pub(crate) fn url(text: &str) -> RuleResult {
     if !text.starts_with("https://") && !text.starts_with("http://") {
         return Err("does not begin with \"https://\" (in lower case)".into());
     }
-    // `Uri` follows RFC 3986 strictly. Parsers for browsers silently repair "/" and "\".
+    // `Uri` is strict, whereas a browser-style (WHATWG) parser would silently repair missing slashes and backslashes.
     let uri: Uri = text
         .parse()
         .map_err(|_| "is not a URL: write it as in \"https://login.example.com\"".to_owned())?;
@@ -423,8 +422,9 @@ pub(crate) fn host_and_port(uri: &Uri) -> RuleResult {
         return Err("has no host".into());
     }
     let authority = uri.authority().map_or("", |authority| authority.as_str());
-    let after_host = authority.rsplit(']').next().unwrap_or("");
-    if after_host.contains(':') && uri.port_u16().is_none_or(|port| port == 0) {
+    // Skips an IPv6 address in brackets, so that any remaining colon starts a port.
+    let after_ipv6 = authority.rsplit(']').next().unwrap_or("");
+    if after_ipv6.contains(':') && uri.port_u16().is_none_or(|port| port == 0) {
         return Err("has a port that is not a number from 1 to 65535".into());
     }
     Ok(())

@@ -1,8 +1,9 @@
 //! Settings of the node itself: its identity, listeners, cluster and memory.
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means no default. Numbers are a minimum and a maximum. `text` and `list` also take a
-//! noun for error messages, and a function that checks a string. "Marks" is another name for revocations.
+//! is a fixed default, and `Unset` means no default. Two numbers are a minimum and a maximum; for a `list`, of its
+//! length. `text` and `list` take a noun for error messages, and a function that checks a string. `allow_off` lets ""
+//! disable a listener. "Marks" is another name for revocations, and a *key generation* is the version of a JWKS.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,6 @@
 //! The request and response bodies of the token records API, and the conversion of its errors to problem details.
 //! *Token records* are the API keys, sessions, one-time links and one-time codes that authmesh issues. In names, to
-//! *end* a token means to revoke it.
+//! *end* a token means to revoke it. *Access* is short for the access token (JWT) of a session, or its settings.
 
 use std::time::Duration;
 
@@ -127,12 +127,12 @@ pub(super) struct CreateRequest {
 }
 
 impl CreateRequest {
-    /// Whether the token is a link or a code, for which the scope `tokens:link` is enough.
+    /// Whether the token is a link or a code. To create those, the caller needs only the scope `tokens:link`.
     pub(super) fn is_single_use(&self) -> bool {
         ["link", "code"].contains(&&*self.kind)
     }
 
-    /// Whether consuming the link or code revokes tokens, such as API keys, that signing in again does not replace.
+    /// Whether consuming the link or code revokes anything other than sessions, such as API keys.
     pub(super) fn ends_more_than_sessions(&self) -> bool {
         self.ends.as_ref().is_some_and(|kind| kind != "session")
     }
@@ -204,6 +204,7 @@ pub(super) struct ConsumeRequest {
     value: Option<String>,
 }
 
+// Reads a link's record without consuming the link.
 /// A link's token.
 #[derive(Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -397,6 +398,7 @@ pub(super) struct RotateRequest {
     pub(super) compromised: Option<String>,
 }
 
+// Secures a table that was restored from a backup, in which revoked and consumed tokens are valid again.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]

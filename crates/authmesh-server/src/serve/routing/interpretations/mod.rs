@@ -18,6 +18,7 @@ mod tests;
 
 /// Ordinary paths have at most about 20 interpretations.
 const MAX_INTERPRETATIONS: usize = 64;
+/// Limit on the combined length of all interpretations of one path.
 const MAX_TOTAL_BYTES: usize = 64 << 10;
 
 const AMBIGUOUS: &str = "the path is ambiguous: servers interpret it in different ways, which match different routes. \
@@ -26,7 +27,7 @@ const TOO_MANY: &str = "the path has too many possible interpretations. Remove d
     semicolons and backslashes from the path, including percent-encoded ones";
 
 /// Returns the distinct results of `evaluate` for all interpretations of a path. Several results are allowed only if
-/// they are caused by path parameters such as `;jsessionid=1A2B`, which servers send to ordinary browsers.
+/// they are caused by path parameters such as `;jsessionid=1A2B`, which Java servers add to ordinary links.
 ///
 /// Fails if the results differ for another reason, or if there are too many interpretations. The error message may
 /// appear in responses.
@@ -44,7 +45,7 @@ pub(crate) fn results<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -
     let mut results = Vec::new();
     while let Some(interpretation) = queue.get(index) {
         index += 1;
-        if interpretation.is_usable() {
+        if interpretation.is_routable() {
             let result = evaluate(&interpretation.path);
             if !results.contains(&result) {
                 results.push(result);
@@ -125,13 +126,15 @@ struct Interpretation {
 
 impl Interpretation {
     /// Whether a server could route by this interpretation. Servers decode escapes at least once before they route.
-    fn is_usable(&self) -> bool {
+    fn is_routable(&self) -> bool {
         self.decode_count > 0 || !self.path.contains(&b'%')
     }
 
     /// Whether every interpretation that follows from `other` also follows from this one.
     fn covers(&self, other: &Self) -> bool {
-        self.decode_count <= other.decode_count && (self.is_usable() || !other.is_usable()) && self.path == other.path
+        self.decode_count <= other.decode_count
+            && (self.is_routable() || !other.is_routable())
+            && self.path == other.path
     }
 
     fn next_steps(&self) -> Vec<Self> {
@@ -269,7 +272,7 @@ fn resolve_dot_segments(path: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// URL parsers decode `%2e` before anything else.
+/// Decodes only `%2e`, which URL parsers treat as a dot when they resolve `.` and `..`.
 fn decode_dots(path: &[u8]) -> Option<Vec<u8>> {
     if !path.windows(3).any(|text| text.eq_ignore_ascii_case(b"%2e")) {
         return None;
