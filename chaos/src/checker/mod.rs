@@ -1,6 +1,7 @@
 //! Checks a *history*, the recorded requests and responses of a run, against the guarantees of authmesh. All times are
 //! microseconds since the run began: `from` is when a request was sent, and `to` is when its response arrived.
-//! Here a `Verdict` is a node's response about a token, and a `Scope` is what a revocation covers.
+//! Here a `Verdict` is a node's response about a token, where `Refused` is a rejection for another reason than
+//! revocation, and `Unknown` is no response. A `Scope` is what a revocation covers.
 //!
 //! | rule | violated if |
 //! | --- | --- |
@@ -45,7 +46,6 @@ pub struct Violation {
     pub what: String,
 }
 
-/// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Findings {
     pub violations: Vec<Violation>,
@@ -63,8 +63,8 @@ pub struct Findings {
     /// Completed changes of database records that the nodes cache.
     #[serde(default)]
     pub changes: usize,
-    /// For each measured revocation: the time until the last node rejected the token, and when the revocation was
-    /// requested. In microseconds, fastest first.
+    /// For each measured revocation: (the time until the last node rejected the token, the start of the revocation's
+    /// request). In microseconds, fastest first.
     pub propagation: Vec<(u64, u64)>,
     /// The longest time after a committed revocation at which a node still accepted the token, blind or not. In
     /// microseconds.
@@ -198,7 +198,7 @@ fn propagation_time<'a>(
     revocation: &Revocation,
     requests: impl Iterator<Item = &'a Vec<VerifyRequest>>,
 ) -> Option<u64> {
-    // For each node: the first request and the first rejection.
+    // For each node: when its first request was sent, and when its first rejection arrived.
     let mut nodes: BTreeMap<usize, (u64, Option<u64>)> = BTreeMap::new();
     for request in requests.flatten().filter(|request| request.from >= revocation.from) {
         let (first_request, rejected_at) = nodes.entry(request.node).or_insert((u64::MAX, None));
@@ -283,9 +283,9 @@ impl TokenChecker<'_> {
         for revocation in self.revocations {
             let delay = from.saturating_sub(revocation.to);
             let describe = || {
-                let (id, at, origin) = (self.id, seconds(from), revocation.node);
+                let (id, at, revoker) = (self.id, seconds(from), revocation.node);
                 format!(
-                    "node {node} accepted token {id} at {at}, {} after node {origin} had committed its revocation ({verdict:?})",
+                    "node {node} accepted token {id} at {at}, {} after node {revoker} had committed its revocation ({verdict:?})",
                     seconds(delay)
                 )
             };
@@ -336,7 +336,7 @@ impl TokenChecker<'_> {
         }
     }
 
-    /// After the recovery, nodes must agree even about revocations with an unknown outcome.
+    /// Once the cluster has recovered, nodes must agree even about a revocation whose request got no response.
     fn check_agreement(&mut self, requests: &[VerifyRequest]) {
         let Some(recovered_at) = self.recovered_at else { return };
         let (mut accepting, mut rejecting) = (BTreeSet::new(), BTreeSet::new());
@@ -358,7 +358,7 @@ impl TokenChecker<'_> {
     }
 }
 
-/// The periods in which the suite had stopped or killed nodes: node, start, end, and whether it was killed.
+/// The periods in which the suite had stopped or killed a node, as `(node, start, end, was_killed)`.
 struct Downtimes(Vec<(usize, u64, u64, bool)>);
 
 impl Downtimes {

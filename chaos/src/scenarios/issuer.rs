@@ -2,10 +2,10 @@
 //! `rotate(true)` adds a signing key and keeps the old ones, and `Prompt` is its normal behavior. A `Verdict` here is a
 //! node's response: accepted, rejected or unavailable.
 //!
-//! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value
-//! with its limit. `excuse_errors` allows 503s throughout a scenario. A *reserved* token is one that the background
-//! `load` does not use. `load.verifications` and `load.revocations` set its rates per second. `end_fault` takes
-//! the evidence (*proof*) that the fault really happened.
+//! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value,
+//! whose limit is their last argument. `excuse_errors` allows 503s throughout a scenario. The background `load`
+//! does not use *reserved* tokens, and its `verifications` and `revocations` set rates per second. A `caller` is the
+//! HTTP client for one node. `end_fault` takes the evidence (*proof*) that the fault really happened.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const SHORT_TRUST_SETTINGS: &str = "[issuers.keys]\nmax_trust_age = \"20s\"\nsof
 const BOGUS_TOKENS: usize = 100_000;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    // Only servers, because the service that embeds the SDK does not support these settings.
+    // `embedded: 0` runs only servers, because the test service that embeds the SDK does not support these settings.
     let short_trust = || Shape {
         issuer: SHORT_TRUST_SETTINGS.to_owned(),
         embedded: 0,
@@ -35,7 +35,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         issuers: 1,
         ..Shape::default()
     };
-    let in_namespaces = || Shape::on(Network::Kernel);
+    let with_address_per_node = || Shape::on(Network::Kernel);
     vec![
         scenario!(
             "22",
@@ -74,7 +74,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "fetcher-killed",
             "the node that fetches keys for all is killed",
             "one successor fetches them",
-            in_namespaces,
+            with_address_per_node,
             fetcher_killed
         ),
         scenario!(
@@ -170,16 +170,17 @@ async fn cold_start(drill: &mut Drill) {
     let redis = drill.world.redis();
     // L2 values are Redis strings. The revocations have other types, and stay.
     let mut deletions = 0;
-    for n in redis.primaries().await {
-        let keys = redis.cli(n, &["KEYS", "*"]).await.unwrap();
+    for primary in redis.primaries().await {
+        let keys = redis.cli(primary, &["KEYS", "*"]).await.unwrap();
         for key in keys.lines().filter(|key| !key.is_empty()) {
-            if redis.cli(n, &["TYPE", key]).await.unwrap().trim() == "string" {
-                redis.cli(n, &["DEL", key]).await.unwrap();
+            if redis.cli(primary, &["TYPE", key]).await.unwrap().trim() == "string" {
+                redis.cli(primary, &["DEL", key]).await.unwrap();
                 deletions += 1;
             }
         }
     }
     for node in 0..nodes {
+        // Does not wait until the node is ready.
         drill.world.restart_unready(node).await;
     }
     drill.world.until_healthy().await;
@@ -279,7 +280,7 @@ async fn fetcher_killed(drill: &mut Drill) {
     }
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
         .await;
-    // Each node has its own network namespace (*space*), so the source address of the last request identifies it.
+    // Each node has its own network namespace, so the source address of the last request identifies it.
     let fetcher_ip = idp.asked().last().map(|request| request.by);
     let victim =
         (0..drill.world.shape.nodes).find(|node| Some(drill.world.namespaces().address(*node).into()) == fetcher_ip);

@@ -37,13 +37,13 @@ pub struct Table {
     pub(crate) brand: Brand,
     /// The algorithm of new signing keys.
     signature: Signature,
-    /// See [`Table::with_imported`].
+    /// Whether API keys that were imported from another system are accepted.
     accepts_imported: bool,
     pub(crate) metrics: Arc<Metrics>,
     /// Logs database errors, and keeps the latest for the health report.
     pub(crate) failures: Arc<Failures>,
     meter: Option<Meter>,
-    /// Set when a node is built with the table.
+    /// The keys that sign access tokens. Set when a node is built with the table.
     signing: Arc<OnceLock<Arc<SigningKeys>>>,
     /// The `aud` claim of API keys. Set when a node is built with the table.
     pub(crate) audiences: Arc<OnceLock<Vec<String>>>,
@@ -180,6 +180,7 @@ impl Table {
     /// # Errors
     /// When the database is unavailable.
     pub async fn key_uses(&self) -> Result<KeyUses, Error> {
+        // `corrected` is the median of three clocks: this node's, the database's and that of Redis.
         let now = self.clock.earlier_of_corrected_and_database(&*self.store).await?;
         KeyUses::read(&*self.store, now).await
     }
@@ -245,11 +246,11 @@ impl WithTokens for Builder {
             let rules = Rules::for_audiences(&audiences);
             // API keys are opaque tokens, and the table takes the place of their provider (`upstream`).
             let prefix = table.brand.prefix(ValueKind::Key);
-            // Imported keys have no known prefix, so `opaque` claims all opaque tokens that match no other issuer.
-            let key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);
-            // Also match API keys that were created with an earlier prefix.
+            // Imported keys have no known prefix, so `opaque` accepts any opaque token that no other issuer matches.
+            let api_key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);
+            // `opaque_form` matches tokens by their format, which finds API keys with an earlier prefix too.
             let is_api_key = |token: &[u8]| std::str::from_utf8(token).is_ok_and(|token| api_key_id(token).is_some());
-            let mut upstream = UpstreamRules::new(key_rules.opaque_form(is_api_key));
+            let mut upstream = UpstreamRules::new(api_key_rules.opaque_form(is_api_key));
             upstream.lifetime = HOUR;
             let source = ApiKeys {
                 store: Arc::clone(&table.store),

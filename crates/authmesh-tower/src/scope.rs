@@ -2,7 +2,7 @@
 //!
 //! The verification's result (its *answer*) lives as long as the request, and is **checked again at each use**: the
 //! token may have been revoked or have expired, or the node may have become blind (it may be missing revocations).
-//! A `Kept` is an answer in the form that can be checked again; to *recall* it is to do so.
+//! A `Kept` is a stored answer. To *recall* a `Kept` is to repeat those checks, which returns the answer or an error.
 //! A *guard* is the part of a layer that admits or rejects requests. The *caller* is the token's user or client.
 
 use std::any::{Any, TypeId};
@@ -34,9 +34,9 @@ pub struct RequestScope(Arc<Inner>);
 
 struct Inner {
     state: Mutex<ScopeState>,
-    /// Allows one verification at a time, so that waiting callers can reuse its answer.
+    /// Allows one verification at a time, so that the tasks that wait for it can reuse its answer.
     verify_lock: tokio::sync::Mutex<()>,
-    /// This counter and the next are the two numbers of [`RequestStats`].
+    /// How often the request needed its caller. `verifications` counts the lookups that used the verifier.
     lookups: AtomicU32,
     verifications: AtomicU32,
     /// Remembers the request's DPoP proof, so that a second check does not count as a replay.
@@ -188,6 +188,7 @@ impl RequestScope {
         let credentials = match RequestCredentials::find(head, guard.source()) {
             Ok(Some(credentials)) => credentials,
             Ok(None) => return Ok(None),
+            // The request has several tokens.
             Err(conflict) => RequestCredentials::choose(head, &guard, self, &verifier, conflict).await?,
         };
         let answer = match self.try_verify(&guard, &verifier, &credentials) {
@@ -198,7 +199,7 @@ impl RequestScope {
             }
         }
         .map_err(|error| guard.reject(error))?;
-        // A provider's new answer may have fewer OAuth scopes than the one that admitted the request.
+        // Checks each guard's requirements (`demands`) again: a new introspection response may have fewer OAuth scopes.
         for guard in self.0.state.lock().guards() {
             guard.demands().check(&answer.verdict)?;
         }
@@ -308,7 +309,7 @@ impl RequestScope {
         Ok(claims)
     }
 
-    /// The answer of an outer guard with the same policy, for a guard whose own token source finds no token.
+    /// The answer of an outer guard with the same policy, for a guard that finds no token where it looks for one.
     pub(crate) fn recall_without_token(&self, guard: &Guard) -> Option<Result<Answer, VerifyError>> {
         let answer = guard
             .policy_verifier()

@@ -1,9 +1,10 @@
 //! One node's gossip as a state machine: datagrams, timers and commands go in, datagrams and events come out.
 //!
 //! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`], which also
-//! encrypts and decrypts. An *item* is a broadcast message. `links` holds the sessions with other nodes. A sender
-//! is *proven* once it has answered a challenge, which shows that its source address is not forged. A *seed* is a
-//! configured `host:port` at which to look for nodes. `MAX_SMALL` is the largest payload of a datagram.
+//! encrypts and decrypts. An *item* is a broadcast message. `links` holds a *session* with each other node, to
+//! detect replayed datagrams. A sender is *proven* once it has answered a challenge, which shows that its source
+//! address is not forged. A *seed* is a configured `host:port` at which to look for nodes. `MAX_SMALL` is the largest
+//! request or response that fits into a datagram.
 
 mod join;
 
@@ -31,7 +32,7 @@ const MAX_PENDING_REQUESTS: usize = 1024;
 /// When this many events are queued, further items and requests are dropped.
 const MAX_EVENTS: usize = 8192;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// Scheduler lag up to this value does not count as slow.
+/// Timers may always run this late without the node counting as slow.
 const USUAL_LAG: Duration = Duration::from_millis(200);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -72,7 +73,7 @@ pub(crate) struct Engine {
     broadcaster: Broadcaster,
     /// The addresses to which this node announces itself, in order to join.
     address_book: AddressBook,
-    /// This node's requests without a response, by their numbers, and so in the order of their deadlines.
+    /// This node's requests that await a response, by number. A higher number has a later deadline.
     requests: BTreeMap<u64, PendingRequest>,
     last_request_number: u64,
     /// When to forget old sessions and former members next.
@@ -139,6 +140,7 @@ impl Engine {
                 self.counters.challenged.increment();
                 self.transmit(from, &challenge);
             }
+            // The datagram was a challenge, so its sender needs these datagrams again, in the new session.
             Action::Resend(datagrams) => datagrams.iter().for_each(|plain| self.transmit(from, plain)),
             Action::Replayed => self.counters.replayed.increment(),
             Action::Malformed => self.counters.malformed.increment(),
@@ -153,9 +155,9 @@ impl Engine {
     /// Processes a datagram from a source that has answered a challenge. Returns `false` if the body is malformed.
     fn handle_body(&mut self, from: SocketAddr, origin: Origin, kind: Kind, body: &[u8], now: Moment) -> bool {
         match kind {
-            // `Links` handles challenges.
+            // `Links` handles challenges, and a `Hello` only proves that its sender is alive.
             Kind::Challenge | Kind::Hello => true,
-            // After this node has left, members report it as down. SWIM would refute that and rejoin, so it is skipped.
+            // A node that has left ignores SWIM messages: they report it as down, which SWIM would refute by rejoining.
             Kind::Swim => self.has_left || self.swim.handle_message(origin, body, now),
             Kind::Items => {
                 let Some(items) = parse_items(body) else { return false };

@@ -29,7 +29,7 @@ use crate::link::map::SlotMap;
 use crate::link::{Link, SlotId};
 use connection::{SubscribeOutcome, SubscribeRequest, SubscriberConnection, SubscriptionState};
 
-/// If the queue overflows, the subscriber is told that notifications were lost.
+/// How many notifications can wait for the node. After an overflow, the node gets `BusEvent::Broken`.
 const QUEUE_CAPACITY: usize = 4096;
 /// A new subscription may need several rounds to cover all channels, because cluster nodes may redirect it.
 const MAX_INITIAL_ROUNDS: u32 = 3;
@@ -81,7 +81,6 @@ impl RedisAdapter {
         if let Some(error) = error {
             return Err(error);
         }
-        // Ends when the stream is dropped.
         tokio::spawn(subscription.run());
         Ok(Box::pin(ReceiverStream::new(stream)))
     }
@@ -107,7 +106,7 @@ impl Subscription {
         }
     }
 
-    /// Replaces connections that have failed or are outdated. Returns when the stream is dropped.
+    /// Replaces connections that have failed or may lead to a former primary. Returns when the stream is dropped.
     async fn maintain(&mut self) {
         let link = self.adapter.link().clone();
         let state = Arc::clone(&self.state);
@@ -144,8 +143,8 @@ impl Subscription {
         }
     }
 
-    /// On a single server, retires the connections that are older than its command connection, since the address may
-    /// now lead to another server. Returns `true` for a routine renewal: some were retired, and none had failed.
+    /// Without Redis Cluster, retires the connections that are older than the command connection, since the address may
+    /// now lead to another server. Returns `true` for a routine *renewal*: some were retired, and none had failed.
     fn retire_outdated(&mut self, link: &Link) -> bool {
         if !link.known_map().is_some_and(|map| map.is_single) {
             return false;
@@ -241,7 +240,7 @@ impl Subscription {
             match map.primary(SlotId::for_channel(channel)) {
                 Some(address) => {
                     let keys = self.adapter.keys();
-                    // The direct messages to this node share the hash slot of one of the 64 channels.
+                    // This node's direct messages use a pub/sub name in the hash slot of one of the 64 channels.
                     let direct = self.member.as_ref().map(|member| keys.notice_channel(member));
                     let direct = direct.filter(|(id, _)| *id == channel).map(|(_, name)| name);
                     missing.entry(address.clone()).or_default().push(SubscribeRequest {
@@ -256,13 +255,13 @@ impl Subscription {
         let mut tasks = JoinSet::new();
         for (address, requests) in missing {
             let server = self.adapter.link().server(&address);
-            let existing = self
+            let existing_subscriber = self
                 .connections
                 .get(&address)
                 .map(|connection| connection.subscriber(&server));
             let (state, is_cluster) = (Arc::clone(&self.state), !map.is_single);
             tasks.spawn(async move {
-                let (connection, subscriber) = match existing {
+                let (connection, subscriber) = match existing_subscriber {
                     Some(subscriber) => (None, subscriber),
                     None => {
                         // The connection uses the key of one channel's log for its heartbeat.

@@ -7,7 +7,8 @@
 //! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
 //! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
 //! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce. A key of type `usize` is
-//! the number of a cache key, whereas a `MarkKey` is a revocation's scope with its optional condition.
+//! the number of a cache key, whereas a `MarkKey` is a revocation's scope with its optional condition. A
+//! `StatementName` is a statement's ID, and a *tag* labels a group of cache keys that are invalidated together.
 
 mod excuses;
 
@@ -36,8 +37,7 @@ const MAX_OVERCORRECTION: Unix = 5;
 /// Identifies one *run*, the life of a node from a start to its stop: the node's index and the run's number.
 pub type RunId = (usize, u32);
 
-/// The oldest versions of a key that a caller may get. Each write to the database behind the cache
-/// increments the key's version.
+/// The oldest versions of a key that a caller may get. Each write to the database increments the key's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expectation {
     /// When the request arrived.
@@ -50,7 +50,6 @@ pub struct Expectation {
     pub confirmed: u64,
 }
 
-/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub invariant: &'static str,
@@ -76,7 +75,7 @@ struct Copies {
     sender_joined_at: Nanos,
     /// Like `receipt_at`, but `None` after a failover has lost the statement, or its last copy is gone.
     all_confirmed_at: Option<Nanos>,
-    /// Since when every coherent node must have the statement. After a complete receipt, that applies immediately.
+    /// Like `all_confirmed_at`, if the receipt is reliable. From then on every coherent node must have the statement.
     required_since: Option<Nanos>,
     /// Since when all nodes have had the statement, so that they recommit it if Redis loses it.
     settled_at: Option<Nanos>,
@@ -96,11 +95,11 @@ impl Copies {
     }
 
     /// Whether the statement was confirmed at least a lease ago, even if it was lost afterwards.
-    fn is_overdue(&self, now: Nanos) -> bool {
+    fn is_confirmed_a_lease_ago(&self, now: Nanos) -> bool {
         self.confirmed_at.is_some_and(|at| at + LEASE <= now)
     }
 
-    /// A statement that only dead nodes knew is lost without any node noticing, so it is no longer required.
+    /// Stops requiring a statement that is in no log and on no running node, because no node can notice that loss.
     fn unbind_if_lost(&mut self) {
         if self.holders.is_empty() && self.entries.is_empty() {
             (self.all_confirmed_at, self.required_since) = (None, None);
@@ -166,15 +165,14 @@ pub struct Checker {
     /// By key and cutoff (`not_before`).
     marks: BTreeMap<(MarkKey, Unix), MarkRecord>,
     applied_states: Vec<AppliedState>,
-    /// Maps the names of statements to the keys of `marks`.
+    /// For each statement that carries a revocation: the revocation's index into `marks`.
     names: BTreeMap<StatementName, (MarkKey, Unix)>,
     key_count: usize,
     /// Whether a commit is binding only once its sender has learned that it succeeded, as in a cluster with gossip.
     needs_receipt: bool,
     /// Until when receipts may be wrong: a former Redis primary may still renew the lease of a node that the rest of
     /// the cluster does not know.
-    misled_until: Nanos,
-    /// The first violation.
+    receipts_unreliable_until: Nanos,
     pub violation: Option<Violation>,
 }
 
@@ -188,7 +186,7 @@ impl Checker {
             applied_states: vec![AppliedState::default(); nodes],
             key_count: keys,
             needs_receipt,
-            misled_until: 0,
+            receipts_unreliable_until: 0,
             names: BTreeMap::new(),
             violation: None,
         }
@@ -286,7 +284,7 @@ impl Checker {
             copies.sender_joined_at = joined_at;
             copies.all_confirmed_at.get_or_insert(now);
         }
-        if by_all && now >= self.misled_until {
+        if by_all && now >= self.receipts_unreliable_until {
             copies.required_since.get_or_insert(now);
         }
     }
@@ -294,7 +292,7 @@ impl Checker {
     /// Records that a Redis primary that a failover has replaced keeps responding until `until`. Its responses can have
     /// an effect for two more leases.
     pub fn on_depose(&mut self, until: Nanos) {
-        self.misled_until = self.misled_until.max(until + 2 * LEASE);
+        self.receipts_unreliable_until = self.receipts_unreliable_until.max(until + 2 * LEASE);
     }
 
     /// The keys that a statement invalidates.
@@ -303,7 +301,6 @@ impl Checker {
         record.flat_map(|record| record.keys.iter().map(|(key, _)| *key))
     }
 
-    /// Records that a node has applied a statement.
     pub fn on_apply(&mut self, run: RunId, name: StatementName) {
         if let Some(record) = self.drops.get_mut(&name) {
             record.copies.holders.insert(run);
@@ -397,10 +394,10 @@ impl Checker {
     /// The oldest versions of a key that a node may return now.
     #[must_use]
     pub fn expectation(&self, node: usize, key: usize, now: Nanos, is_coherent: bool) -> Expectation {
-        // Versions only increase, so the newest invalidation that counts decides.
-        let newest_version = |counts: &dyn Fn(&Copies) -> bool| {
+        // Versions only increase, so the newest matching invalidation decides. A blind node gets 0, which allows all.
+        let newest_version = |is_match: &dyn Fn(&Copies) -> bool| {
             let mut drops = self.drops_by_key[key].iter().rev().take_while(|_| is_coherent);
-            let newest = drops.find(|(name, _)| self.drops.get(name).is_some_and(|record| counts(&record.copies)));
+            let newest = drops.find(|(name, _)| self.drops.get(name).is_some_and(|record| is_match(&record.copies)));
             newest.map_or(0, |(_, version)| *version)
         };
         let is_binding = |copies: &Copies| {
@@ -411,7 +408,7 @@ impl Checker {
             at: now,
             applied: self.applied_states[node].versions[key],
             binding: newest_version(&is_binding),
-            confirmed: newest_version(&|copies| copies.is_overdue(now)),
+            confirmed: newest_version(&|copies| copies.is_confirmed_a_lease_ago(now)),
         }
     }
 
@@ -470,7 +467,7 @@ impl Checker {
         }
     }
 
-    /// Checks a token that a coherent node accepted. `removed_at` is when an operator removed that node.
+    /// Checks a token that a coherent node accepted. `removed_at`: when an operator removed the node from the cluster.
     #[must_use]
     pub fn check_accepted(
         &mut self,
@@ -506,7 +503,7 @@ impl Checker {
         // The checks above skip a revocation that Redis has lost and not yet got back. Report that case as excused.
         let promised_since = |copies: &Copies| {
             let receipt_at = copies.receipt_at.filter(|at| *at < now);
-            receipt_at.or(copies.confirmed_at.filter(|_| copies.is_overdue(now)))
+            receipt_at.or(copies.confirmed_at.filter(|_| copies.is_confirmed_a_lease_ago(now)))
         };
         self.find_covering_mark(token, promised_since)
             .map(|_| Excuse::LostCommit)
@@ -644,7 +641,8 @@ impl Checker {
         required
     }
 
-    /// The revocations that all nodes must have once everything is repaired, each with its cutoff and subject.
+    /// The revocations that all nodes must have once everything is repaired, each with its cutoff and subject. Omits
+    /// those that have expired by the wall-clock time `wall`.
     #[must_use]
     pub fn required_marks(&self, wall: Unix, is_alive: impl Fn(RunId) -> bool) -> BTreeMap<MarkKey, (Unix, usize)> {
         let mut required: BTreeMap<MarkKey, (Unix, usize)> = BTreeMap::new();

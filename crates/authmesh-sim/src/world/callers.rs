@@ -40,7 +40,7 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
-    /// A suspended node reaches nothing. After it resumes, it again has the time `HEALED_WITHIN` to become coherent.
+    /// Called when the node is suspended. After it resumes, it again has the time `HEALED_WITHIN` to become coherent.
     pub(super) const fn interrupt(&mut self) {
         self.connected_since = None;
     }
@@ -50,6 +50,7 @@ impl World {
     pub(super) fn run_workload(&mut self) {
         let pause = self.rng.between(1, 2 * self.scenario.call_interval);
         self.after(pause, Event::Request);
+        // Records for which token lifetimes the cluster currently keeps its revocations long enough.
         self.track_guarantees();
         let node = match self.month.is_active {
             true => self.pick_running(),
@@ -61,13 +62,13 @@ impl World {
         }
         let run = (node, host.run);
         self.update_reachability(node);
-        // After the last fault there are no new statements, so that the earlier ones can settle.
-        let is_settling = self.now > self.scenario.faults_end;
+        // After the last fault there are no new statements, so that the earlier ones can reach all nodes.
+        let is_after_faults = self.now > self.scenario.faults_end;
         match self.rng.below(100) {
             0..=49 => self.get(run),
             50..=74 => self.verify(run),
             75..=81 => self.issue(),
-            _ if is_settling || !self.rng.per_mille(self.scenario.write_rate) => {}
+            _ if is_after_faults || !self.rng.per_mille(self.scenario.write_rate) => {}
             // A write to the database, whose invalidation follows a little later.
             82..=91 => {
                 let key = self.rng.index(self.source.len());
@@ -114,7 +115,6 @@ impl World {
         self.drain_outputs(run);
     }
 
-    /// Issues a token with a lifetime of `hours`.
     fn issue(&mut self) {
         let subject = self.rng.index(self.scenario.subjects);
         let session = self.rng.below(SESSIONS_PER_SUBJECT) as usize;
@@ -136,7 +136,7 @@ impl World {
         if token_count == 0 {
             return;
         }
-        // Once the clocks were fast-forwarded, older tokens matter too: their revocations may have expired too early.
+        // Once the simulation has skipped idle time, older tokens matter too: their revocations may have expired early.
         let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
         // `first_token` is the oldest token that may still be valid.
         let in_use = if uses_all_tokens {
@@ -218,7 +218,7 @@ impl World {
         let has_healed = reach
             .connected_since
             .is_some_and(|since| self.now - since > HEALED_WITHIN);
-        // `loaded`: the node has loaded the revocations. `is_existing`: it is configured never to serve without them.
+        // `loaded`: the node has loaded the revocations. `is_existing`: `cluster.existing` forbids serving before that.
         let excuse = match result.loaded {
             // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
             true => (!has_healed || self.scenario.gossip.is_some()).then_some(Excuse::BlindNode),
@@ -320,8 +320,8 @@ impl World {
             clock_error,
             is_correctable: node.can_correct(clock_error.min(0).unsigned_abs(), knows_issuer_time),
         };
-        // The count of revocations so far selects a variant. Some revoke by a claim, and cover so many tokens that they
-        // would hide a lost revocation. So 30-day scenarios mostly use variant 0, a plain revocation.
+        // The count of revocations so far cycles through the variants. Some variants revoke by a claim, and cover so
+        // many tokens that they would hide a lost revocation. So 30-day scenarios mostly use the plain variant 0.
         let variant = match self.month.is_active && self.rng.per_mille(900) {
             true => 0,
             false => self.tally.marks,

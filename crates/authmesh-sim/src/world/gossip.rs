@@ -4,7 +4,7 @@
 //! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A `RunId` is the node's index and
 //! the run's number. A *statement* carries a revocation or an invalidation. A *stream* is a TCP connection.
 //! A *host* is a node's machine, and a *view* is a node's list of members. A `Defect` is a bug that is injected on
-//! purpose, to show that the checker notices it.
+//! purpose, to show that the checker notices it. A *seed* is a configured address at which a node looks for members.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ pub(super) enum GossipStep {
     Down(Origin),
     /// A member's leave message arrives.
     Gone(Origin),
-    /// A node that began to shut down at this time leaves, unless it still waits for its statements.
+    /// A node leaves, unless it still waits for its statements. Contains the time at which its shutdown began.
     Leave(Nanos),
     /// The process of a node that has left exits.
     Exit,
@@ -104,7 +104,7 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Removes expired partitions, and all pending requests, before a fast-forward.
+    /// Removes expired partitions, and all pending requests, before the simulation skips idle time.
     pub(super) fn settle(&mut self, now: Nanos) {
         self.cuts.retain(|cut| now < cut.until);
         self.pending.clear();
@@ -276,9 +276,9 @@ impl World {
     }
 
     fn broadcast(&mut self, run: RunId, item: &[u8]) {
-        let miss_rate = self.gossip().map_or(1000, |gossip| gossip.misses);
+        let misses_per_mille = self.gossip().map_or(1000, |gossip| gossip.misses);
         for node in (0..self.hosts.len()).filter(|node| *node != run.0) {
-            if self.hosts[node].node.is_none() || self.rng.per_mille(miss_rate) || !self.can_reach(run.0, node) {
+            if self.hosts[node].node.is_none() || self.rng.per_mille(misses_per_mille) || !self.can_reach(run.0, node) {
                 continue;
             }
             let delay = self.draw_latency() + self.rng.below(300 * MS);
@@ -380,8 +380,8 @@ impl World {
         }
     }
 
-    /// Tells a node which nodes respond at the addresses of its seeds. With the defect `FoundedByFew`, it is not told,
-    /// and so may bootstrap a cluster although it has reached few seeds.
+    /// Tells the node `prober` which runs respond at its seeds. The defect `FoundedByFew` skips this, so the node may
+    /// bootstrap a cluster although it has reached few seeds.
     pub(super) fn update_seeds(&mut self, prober: usize) {
         if !self.gossip().is_some_and(|gossip| gossip.seeds) || self.has_defect(Defect::FoundedByFew) {
             return;
@@ -409,7 +409,7 @@ impl World {
         !self.month.is_active || host.will_restart || host.node.is_some() && !host.is_leaving
     }
 
-    /// One SWIM probe, with `indirect` also through a third node. `probe_errors` of 1,000 probes give a wrong result.
+    /// One SWIM probe. With `indirect`, a third node may relay it. `probe_errors` of 1,000 probes give a wrong result.
     fn probe(&mut self, prober: usize, target: usize, indirect: bool, probe_errors: u64, max_failed_probes: u32) {
         let has_link = |world: &Self, a: usize, b: usize| world.can_reach(a, b) && world.can_reach(b, a);
         let is_up = self.hosts[target].suspended_until <= self.now && !self.hosts[target].is_leaving;
@@ -515,7 +515,7 @@ impl World {
         node.leave(now);
         let origin = node.machine.origin();
         if self.has_redis() {
-            // Removes the node's registration from Redis. Nothing waits for the response.
+            // Removes the node's registration from Redis. Nothing waits for the response, so the job number is 0.
             self.send(run, 0, Op::Forget(origin), SECOND);
         }
         for other in (0..self.hosts.len()).filter(|other| *other != run.0) {
@@ -528,7 +528,7 @@ impl World {
         self.gossip_after(500 * MS, run, GossipStep::Exit);
     }
 
-    /// An operator removes the last run of a node.
+    /// An operator removes a node's last run from the cluster's member list (`authmesh members forget`).
     pub(super) fn forget(&mut self, node: usize) {
         if let Some(origin) = self.hosts[node].last_origin {
             self.forget_run(node, origin);
@@ -559,7 +559,7 @@ fn node_at(address: &str) -> Option<usize> {
     address.strip_prefix('n')?.split('.').next()?.parse().ok()
 }
 
-/// For the defect `SnapshotsUnshared`: a full sync finds no revocations except those of recent statements.
+/// For the defect `SnapshotsUnshared`: a full sync (`Everything`) sends only the revocations of recent statements.
 fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
     let Ok(mut answer) = Response::decode(&bytes) else {
         return bytes;
@@ -577,12 +577,12 @@ fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
     };
     match (defect, &mut answer) {
         (Some(Defect::AgesLost), Response::Tell(tell)) => {
-            // The member claims that its news of other members and of Redis has the age 0.
+            // The member claims that it has only just heard from every other member (`evidence`) and from Redis.
             tell.state.evidence.fill(0);
             tell.state.redis_age = tell.state.redis_age.map(|_| 0);
         }
         (Some(Defect::NoAntiEntropy), Response::Tell(tell)) => {
-            // The member claims to have made no statements, and to have applied no changes.
+            // The member claims to have made no statements (`said`), and to have applied no changes.
             tell.state.said = 0;
             tell.changes = Some(Vec::new());
             tell.statements.clear();

@@ -4,7 +4,8 @@
 //! random ID. A *statement* is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An
 //! *epoch* is an unbroken stretch of a log. An *excuse* is a documented limitation that explains a failed check.
 //! The *trace* records and hashes all events. The number passed to its `record` and `count` is an arbitrary code for
-//! the kind of event. A `flight` is the number of one of a node's single-flight fills.
+//! the kind of event. A `flight` is the number of one of a node's single-flight fills. `keys` are cache keys, a *tag*
+//! labels a group of them, and a *shard* is a Redis primary. A `Defect` is a bug that is injected to test the checker.
 
 mod callers;
 mod clocks;
@@ -84,19 +85,18 @@ pub struct Tally {
     pub confirmed_by_all: u64,
     /// Tokens accepted by nodes that were coherent only by gossip.
     pub by_gossip: u64,
-    /// Statements that were given up as lost.
+    /// Statements that a node missed and that no member could resend.
     pub lost_statements: u64,
     /// Tokens rejected because their lifetime is too long.
     pub too_long: u64,
-    /// In a scenario that lasts a month: the number of short periods that were simulated in full.
+    /// A scenario that lasts a month skips its idle time. *Windows* are the short periods that it does simulate.
     pub windows: u64,
     /// How many nodes were started in these windows.
     pub starts: u64,
     /// How many nodes loaded revocations from their disks.
     pub snapshots_loaded: u64,
-    /// Revocations whose `not_before` is right although their node's clock was behind.
+    /// Revocations that cover all earlier tokens (their *cutoff* time is right) although their node's clock was behind.
     pub corrected_cutoffs: u64,
-    /// The failed checks that were excused.
     pub excuses: ExcuseCounts,
 }
 
@@ -172,7 +172,7 @@ struct Host {
     service: usize,
     /// Whether the node has crashed and will restart.
     will_restart: bool,
-    /// Until when the node's registration writes are lost.
+    /// Until when the node's writes to the member list in Redis are lost.
     unregistered_until: Nanos,
     last_origin: Option<Origin>,
     /// When the current run joined the cluster.
@@ -235,13 +235,13 @@ pub(crate) struct World {
     last_skip_at: Nanos,
     /// The encryption keys. The first one encrypts.
     ring: Vec<SealingKey>,
-    /// Yesterday's copy of each primary.
+    /// The last backup of Redis: for each shard, the state of each channel.
     backup: Vec<Vec<State>>,
     month: month::MonthState,
 }
 
 impl World {
-    /// Creates the world of a scenario. With `keep_text`, the trace is also kept as text.
+    /// With `keep_text`, the trace is also kept as text.
     #[must_use]
     pub(crate) fn new(scenario: Scenario, rules: Rules, keep_text: bool) -> Self {
         let mut rng = Rng::new(scenario.seed);
@@ -439,7 +439,7 @@ impl World {
         self.drain_outputs(run);
     }
 
-    /// Whether another node is restoring the revocations of an emptied Redis. Real nodes announce this in Redis.
+    /// Whether another node is committing its revocations again to an emptied Redis. Real nodes announce this in Redis.
     fn others_recommit(&self, node: usize) -> bool {
         let mut others = self.hosts.iter().enumerate().filter(|(other, _)| *other != node);
         others.any(|(_, host)| host.node.as_ref().is_some_and(Node::is_recommitting))
@@ -480,6 +480,7 @@ impl World {
                 let load_time = self.rng.between(MS / 10, self.scenario.max_load_time);
                 self.after(load_time, Event::Deliver(run, Delivery::Loaded { flight, version }));
             }
+            // This `Lease` is a single-flight lock, not the lease that makes a node coherent.
             Output::AwaitLeaseEnd { flight, name, nonce } => self.waiters.push(Waiter {
                 from: run,
                 flight,
@@ -514,7 +515,7 @@ impl World {
             Output::GossipEvent(event) => self.on_gossip_event(run, &event),
             Output::Gossip(message) => self.send_gossip(run, message),
             Output::Notify(to, notice) => self.notify_member(run.0, to, notice),
-            Output::Confirmed { name, whole } => self.on_confirmed(run.0, name, whole),
+            Output::Confirmed { name, whole: by_all } => self.on_confirmed(run.0, name, by_all),
         }
     }
 

@@ -83,9 +83,9 @@ pub(crate) struct Rotation {
 /// The keys as last read from the table.
 #[derive(Debug, Clone)]
 struct CachedKeys {
-    /// The `kid` and key pair that this process signs with. `None` without the ring.
+    /// The `kid` and key pair that this process signs with. `None` without the ring, or after `drop_signer`.
     signer: Option<(String, Arc<KeyPair>)>,
-    /// When the issuer's current key started to sign.
+    /// When the key that the rotation schedule selects started to sign, even if this process cannot decrypt it.
     signing_since: Option<Unix>,
     jwks: Arc<str>,
     read_at: Instant,
@@ -188,7 +188,7 @@ impl SigningKeys {
         Ok(rows.into_iter().filter_map(key).collect())
     }
 
-    /// Reads the keys and, if this process has the ring, adds or removes keys as the schedule requires. Returns the
+    /// Reads the keys and, if this process has the ring, adds or removes keys to rotate them on schedule. Returns the
     /// JWKS, and whether this call changed any key.
     pub(crate) async fn load(&self) -> Result<(Arc<str>, bool), Error> {
         let mut has_changed = false;
@@ -211,7 +211,7 @@ impl SigningKeys {
                 }
                 Err(error) => error,
             };
-            // A full or read-only database still has usable keys.
+            // If only the write failed, as in a full or read-only database, the keys that were read are still usable.
             if live(&keys).next().is_none() {
                 return Err(error);
             }
@@ -330,7 +330,7 @@ impl SigningKeys {
             // `false` means that another node changed the keys first.
             let is_scheduled = match successor {
                 // The old key does not sign, so it needs no successor. This counts as a success, so that the caller
-                // still tells the other nodes about the key.
+                // still tells the other nodes to stop trusting a compromised key.
                 _ if old_key.row.ended_at.is_some() || !is_signer => true,
                 Some(successor) => {
                     signs_at = start_time(successor.row.created_at).min(successor.public.signs_at);
@@ -355,7 +355,7 @@ impl SigningKeys {
         Err(Error::unavailable("too many concurrent changes to the signing keys"))
     }
 
-    /// Starts to sign with a new key now, and removes all other keys from the JWKS. Returns their `kid`s.
+    /// Starts to sign with a new key now, and removes all other keys from the JWKS. Returns the removed `kid`s.
     pub(crate) async fn replace_all(&self) -> Result<Vec<String>, Error> {
         let Some(ring) = &self.ring else {
             return Err(Error::Invalid(

@@ -1,4 +1,4 @@
-//! Errors, one enum per operation.
+//! Errors, one type per operation. A *policy* is the set of rules by which a verifier accepts tokens.
 
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ pub enum VerifyError {
         /// The nonce.
         nonce: Box<str>,
     },
-    /// The replay cache for DPoP proofs is full, for this key or for all clients
+    /// The replay cache for DPoP proofs is full, for this client's DPoP key or for all clients
     /// ([`ProofMemory`](crate::possession::ProofMemory)). The token may still be valid.
     #[error("too many DPoP proofs; try again later")]
     TooManyProofs {
@@ -118,7 +118,7 @@ pub enum VerifyError {
     /// was invalid ([`VerifyError::issuer_answered`]). The token may still be valid, so try again.
     #[error("{}", upstream::full_message(what))]
     CouldNotAsk {
-        /// What happened, for the operator. It begins with a [headline](VerifyError::headline) if the issuer responded.
+        /// What happened, for the operator. If the issuer responded, it begins with a [summary](VerifyError::headline).
         what: String,
         /// When to try again.
         retry_after: Duration,
@@ -249,7 +249,7 @@ pub enum RevokeError {
     /// This node is not configured with the issuer.
     #[error("the issuer is not configured here, so there is nothing to revoke")]
     UnknownIssuer,
-    /// A value is empty or longer than 1,024 bytes, or the author or the reason is longer than 256.
+    /// An argument is invalid: for example, an ID is empty or exceeds 1,024 bytes, or the reason exceeds 256 bytes.
     #[error("{0}")]
     BadValue(&'static str),
     /// The issuer's current JWKS has no key with this `kid`, or several.
@@ -268,7 +268,7 @@ pub enum RevokeError {
     /// Too many revocations and invalidations are waiting to be committed.
     #[error("too many revocations and invalidations are waiting to be committed; try again")]
     Busy,
-    /// The cutoff time (`not_before`) that the caller gave is more than `max_skew` in the future.
+    /// The time up to which tokens are to be revoked (`not_before`) is more than `max_skew` in the future.
     #[error(
         "the issuer's clock is more than {max_skew:?} ahead, so a revocation at the issuer's time would also cover future tokens"
     )]
@@ -343,12 +343,12 @@ pub enum CacheError<E> {
     /// Redis failed. Only counters and insert-if-absent return this error.
     #[error("the shared store failed: {0}")]
     Store(#[from] PortError),
-    /// The invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
+    /// The invalidation message (*statement*) was rejected: too many are uncommitted, or the node is shutting down.
     #[error("the cached values were not invalidated: {0}")]
     Statement(RevokeError),
 }
 
-/// Why [`Cache::write`](crate::Cache::write), which changes the source of cached values, has no result.
+/// Why [`Cache::write`](crate::Cache::write) has no result. That call changes the database behind cached values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {

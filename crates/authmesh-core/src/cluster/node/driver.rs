@@ -3,17 +3,19 @@
 //! Each call that the machine requests runs in its own task, with a timeout. Data is encrypted on the way out and
 //! decrypted on the way back. The machine's reports become log lines and counters.
 //!
-//! Each *channel* (shard) has a log of *statements* (revocations and cache invalidations), whose last entry is its
-//! *head*, and a *table* of revocations (*marks*). To *seal* is to encrypt, and to *open* is to decrypt. A *member* is
-//! a node of the cluster, and its *origin* is the random ID of its current run. An *epoch* identifies a stretch of a
-//! log without lost writes. The *follower* is the part of the machine that reads the logs. A *bell* is a pub/sub
-//! message, and a `bare` or *log-only* entry is in a log without being in its table. `boot` is the monotonic clock, and
-//! `has_log` says whether the node uses Redis.
+//! Each channel has a log of *statements* (revocations and cache invalidations), whose last entry is its *head*, and a
+//! *table* of revocations (*marks*). A *log-only* entry is in a log but not in its table. An *epoch* identifies a
+//! stretch of a log without lost writes. The *follower* is the part of the machine that reads the logs.
+//!
+//! A *member* is a node of the cluster, and its *origin* is the random ID of its current run. To *seal* is to encrypt,
+//! and to *open* is to decrypt. A *bell* is a pub/sub message. `boot` is the monotonic clock, and `has_log` says
+//! whether the node uses Redis.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_proto::announced::PACKED_ANSWERS;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
 use authmesh_proto::follower::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::gossip::{self, Peer};
@@ -27,7 +29,7 @@ use authmesh_proto::node::{
 use authmesh_proto::notice::{self, Notice};
 use authmesh_proto::statement::{self, Body, Mark, Statement};
 use authmesh_proto::time::Moment;
-use authmesh_proto::{announced, lifetimes, wire};
+use authmesh_proto::{lifetimes, wire};
 use tokio::sync::oneshot;
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
@@ -421,7 +423,10 @@ async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
             // Boxed, since only this arm is large and thousands of commits can run at once.
             Box::pin(load_table(node, channel, digests)).await.map(Answer::Table)
         }
-        Call::Commit { statement, announced } => commit(node, &statement, announced).await,
+        Call::Commit {
+            statement,
+            announced: is_log_only,
+        } => commit(node, &statement, is_log_only).await,
         Call::Purge(channel, elements) => {
             let purge = node.ports.log.purge(channel, elements);
             call_redis(node, "purge", purge).await.map(|()| Answer::Done)
@@ -495,8 +500,8 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
     })
 }
 
-/// `announced`: an earlier attempt wrote the statement to the log but not to the table (a *log-only* entry).
-async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<Answer> {
+/// `is_log_only`: an earlier attempt wrote the statement to the log but not to the table.
+async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<Answer> {
     let effect = match &statement.body {
         Body::Drop(name) => Effect::Drop(*name),
         Body::Mark(mark) => Effect::Mark(node.codec.seal_mark(mark)),
@@ -509,7 +514,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
         now: node.now().wall,
         effect,
         statement: node.codec.seal_statement(statement),
-        bare_done: announced,
+        bare_done: is_log_only,
     });
     let call = async {
         match call.await {
@@ -528,7 +533,7 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
         }
         Err(error) => {
             // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
-            if !announced && node.log_error().is_none() {
+            if !is_log_only && node.log_error().is_none() {
                 node.reports
                     .record_commit_failure(node.monotonic_now(), statement.name, error);
             }
@@ -541,13 +546,14 @@ async fn commit(node: &Node, statement: &Statement, announced: bool) -> Option<A
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
-    // `statement_kinds` also carries two pseudo-kinds: this node's maximum token lifetime, and a feature flag.
+    // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
+    // token lifetime, and that it reads the packed format of introspection responses in L2.
     let record = MemberRecord {
         name: node.name.clone(),
         address: node.address.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         wire_versions: wire::VERSIONS.to_vec(),
-        statement_kinds: kinds.chain(lifetime).chain([announced::PACKED_ANSWERS]).collect(),
+        statement_kinds: kinds.chain(lifetime).chain([PACKED_ANSWERS]).collect(),
         sequence,
         gossip: gossip_address.map(|address| address.to_string()).unwrap_or_default(),
         view: view.iter().map(MemberRecord::short).collect(),
@@ -588,8 +594,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         node.counters.unopened.add();
         node.reports.record_event(node.monotonic_now(), event, channel);
     };
-    // `root` is the XOR (`toggled`) of all digests, to compare with the head. The table's parts are *buckets*. Redis
-    // omits those whose digests are the `same` as this node's.
+    // `root` is the XOR (`toggled`) of the digests of all revocations, and must match the root in the head. A table is
+    // split into *buckets*, and Redis omits a bucket if its digest is the `same` as this node's.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
         if table.same.contains(bucket) {
@@ -637,19 +643,20 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     }
     let mut is_complete = root == table.head.map_or(Digest::EMPTY, |head| head.root);
     let mut log_only = Vec::new();
+    // `bare` holds the log-only entries.
     for entry in table.bare {
         other_keys.extend(key_of_log_only(&entry).filter(|key| Some(*key) != current_key));
-        let (incarnation, position) = (entry.head.incarnation, entry.head.position);
+        let (epoch, position) = (entry.head.incarnation, entry.head.position);
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
                 if let Body::Mark(mark) = statement.body {
-                    log_only.push((mark, incarnation, position));
+                    log_only.push((mark, epoch, position));
                 }
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::Truncated | OpenError::Kind(_) | OpenError::Forged)) => {
                 node.counters.unopened.add();
                 // An entry of an earlier epoch does not matter: the current epoch has replaced it.
-                is_complete &= table.head.is_none_or(|head| head.incarnation != incarnation);
+                is_complete &= table.head.is_none_or(|head| head.incarnation != epoch);
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::UnknownKey(key))) => {
                 node.on_table_unreadable(channel, Some(key));
@@ -703,7 +710,7 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
     let mut lacking_there = revocations.lacking_in(channel, table_marks(), table.same, now, expired_by);
-    // Omits the revocations that are in log-only entries.
+    // `announces`: a log-only entry has the revocation.
     lacking_there.retain(|mark| !table.announces(mark));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
@@ -764,7 +771,7 @@ impl Driver {
     }
 }
 
-/// Identifies a statement in log lines as `ORIGIN/CHANNEL/COUNTER`. The list of members shows origins as `incarnation`.
+/// Identifies a statement in log lines as `ORIGIN/CHANNEL/COUNTER`.
 fn statement_label(name: &StatementName) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }
@@ -792,6 +799,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             "a member has revocations made by this node that this node lacks, so this node's machine was rolled back \
              or cloned while running. This node stays blind: restart it"
         ),
+        // This node has *taken over* (copied) the member's revocations.
         gossip::Event::TakenOver(from) => {
             tracing::info!(target: TARGET, from = hex::encode(from.0), "completed a full sync with a member")
         }
@@ -824,6 +832,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             tracing::error!(target: "authmesh::audit", from = hex::encode(from.0), "members report statements that the originating node never made");
         }
         gossip::Event::Overflow(channel) => {
+            // `soiled` counts the channels that were invalidated as a whole.
             counters.soiled.add();
             tracing::warn!(target: TARGET, %channel, "too many statements are queued for the revocation log; invalidating the whole channel instead");
         }

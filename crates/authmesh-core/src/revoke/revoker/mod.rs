@@ -67,7 +67,7 @@ pub(crate) struct Revoker {
     allows_claim_revocations: bool,
     /// Builds and finds *reminders*: entries in the revocation table that make a node repeat a revocation later.
     pub(crate) reminders: Reminders,
-    /// Counts the revoked tokens of each subject, for [`Receipt::collapsed`].
+    /// Counts each subject's revoked tokens. Too many are *collapsed* into one revocation of the whole subject.
     subjects: SubjectCounts,
     /// Throttles all bulk revocations together.
     pace: tokio::sync::Mutex<Pace>,
@@ -104,7 +104,7 @@ impl Revoker {
             .filter(|(issuer, redis)| issuer.abs_diff(*redis) <= MAX_CLOCK_DIFFERENCE)
             .map(|(issuer, redis)| issuer.max(redis))
             .filter(|agreed_time| *agreed_time > now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()));
-        // Some token sources report their own time, such as the database of token records. Tokens carry that time.
+        // Some providers of opaque tokens (`upstreams`), such as a database, report the clock that dates their tokens.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
         let remote_time = agreed_time.max(provider_time);
         Now {
@@ -114,9 +114,10 @@ impl Revoker {
     }
 
     /// An upper estimate of an issuer's time, so that a node with a slow clock does not miss the newest tokens. The
-    /// issuer's `Date` header and the Redis clock are capped at `max_time`.
+    /// issuer's `Date` header and the Redis clock are capped at `max_time`. `None` if the issuer is unknown.
     fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
         let shared = &self.verifier.shared;
+        // The wall-clock (`civil`) time of Redis, or ours if ours is not behind.
         let redis_time = shared.node.ports.shared_clock.latest_civil(now, max_time);
         let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
             (Some(issuer), _) => Some(issuer.time(now, max_time)),
@@ -127,8 +128,8 @@ impl Revoker {
         estimate.map(|estimate| estimate.max(redis_time))
     }
 
-    /// The issuers at which the subject is not revoked: the newest of its tokens that this node has accepted from the
-    /// issuer is covered by no revocation of the subject.
+    /// The issuers at which the subject is not revoked. For each issuer, this takes the subject's newest token that
+    /// this node has accepted, and checks that no revocation of the subject covers it.
     pub(crate) fn issuers_accepting(&self, subject: &str) -> Vec<String> {
         let shared = &self.verifier.shared;
         let Some(seen_subjects) = &shared.id_formats.subjects else {
@@ -456,12 +457,12 @@ impl PendingReceipt {
         self.into_receipt(progress, confirmed_by, missing)
     }
 
-    /// Like `wait`, for a revocation that another caller may already have submitted.
+    /// Like `wait`, for a deduplicated revocation. `submitted` says whether this caller was the first to submit it.
     pub(crate) async fn wait_once(self, node: &Node, submitted: Deduplication, wait: &Wait) -> Receipt {
         let deadline = wait.deadline();
         let committed = match submitted {
             Deduplication::Submitted(ticket) => return self.wait(node, ticket.into(), deadline).await,
-            Deduplication::Pending(names) => node.statements.uncommitted.wait_committed(&names, deadline).await,
+            Deduplication::Pending(ids) => node.statements.uncommitted.wait_committed(&ids, deadline).await,
             Deduplication::Committed => true,
         };
         // A node with a snapshot and no Redis must also have written the revocation to its disk.

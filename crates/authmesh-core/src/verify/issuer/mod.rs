@@ -4,7 +4,8 @@
 //! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
 //! version number. Nodes announce a new generation by storing it in an entry (*mark*) of the revocation table, in the
 //! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster.
-//! `now.boot` is the node's monotonic clock.
+//! `now.boot` is the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::KeySet` is an unparsed
+//! JWKS with its generation, whereas a plain `KeySet` is a parsed one.
 
 mod pattern;
 mod refresh;
@@ -45,7 +46,7 @@ const LOCK_GRACE: Duration = Duration::from_millis(1_500);
 /// The background task wakes at least this often, because the node's clock can run differently from tokio's timers.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// Names the argument `may_ask_owners` at call sites. See `await_refresh`.
+/// For the argument `may_ask_owners`: the refresh may request the JWKS from the issuer's owners.
 const MAY_ASK_OWNERS: bool = true;
 
 /// An issuer that is configured, or *learned*: added when a token's `iss` matched an [`IssuerTemplate`].
@@ -75,7 +76,7 @@ pub(crate) struct Issuer {
     highest_iat: AtomicU64,
     /// The issuer's last `Date` header, and when it was received.
     last_date: Mutex<Option<(Unix, Moment)>>,
-    /// The last JWKS from another node that was rejected because the clocks differ, with its generation.
+    /// The generation and keys of the last JWKS that was rejected because its sender's clock differs from this node's.
     skewed_jwks: Mutex<Option<(u64, Arc<KeySet>)>>,
     /// The hashed IDs of this issuer's entries in L2 and in the revocation table.
     names: IssuerNames,
@@ -97,7 +98,7 @@ pub(crate) struct Issuer {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CompletedRefresh {
     number: u64,
-    /// Whether the JWKS was fetched after the refresh began, which proves that a key missing from it does not exist.
+    /// Whether the JWKS was fetched after the refresh began. If it then lacks a key, the issuer does not have that key.
     proves_absence: bool,
 }
 
@@ -319,8 +320,7 @@ impl Issuer {
     }
 
     /// Asks the machine for a JWKS with this `kid`. A learned issuer is *on trial* until it has had a valid token, and
-    /// its fetches are charged to a separate rate limit. `settle` refunds the charge unless the call causes a new
-    /// fetch.
+    /// its fetches are charged to a separate rate limit. `settle` refunds the charge if no new fetch results.
     fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> Need {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,
@@ -373,8 +373,8 @@ impl Issuer {
     }
 
     fn log_fetch_failure(&self, now: Moment, error: &UpstreamError) {
-        let should_log = self.outage.lock().failed(now, &error.what);
-        if let Some(suppressed) = should_log {
+        let suppressed_if_due = self.outage.lock().failed(now, &error.what);
+        if let Some(suppressed) = suppressed_if_due {
             let trusted_seconds = self.trusted_until().since(now).as_secs();
             let suppressed = Some(suppressed).filter(|suppressed| *suppressed > 0);
             tracing::warn!(
@@ -478,10 +478,10 @@ impl Issuer {
     }
 
     /// An upper estimate of the issuer's time: the latest of the wall clock, the highest accepted `iat`, and the last
-    /// `Date` header plus the time since. Revocations use it as their cutoff time, so `Date` is capped at `latest`: a
-    /// wrong header must not revoke future tokens.
-    pub(crate) fn time(&self, now: Now, latest: Unix) -> Unix {
-        let by_date = self.date(now).unwrap_or(0).min(latest);
+    /// `Date` header plus the time since. A revocation covers the tokens issued up to that time, so `Date` is capped
+    /// at `max_time`: a wrong header must not revoke future tokens.
+    pub(crate) fn time(&self, now: Now, max_time: Unix) -> Unix {
+        let by_date = self.date(now).unwrap_or(0).min(max_time);
         now.wall.max(self.highest_iat.load(Ordering::Acquire)).max(by_date)
     }
 
@@ -626,8 +626,8 @@ impl Issuer {
         generations.max().unwrap_or(0)
     }
 
-    /// Called when the node first becomes coherent, and so knows the newest generation. If the JWKS that the node got
-    /// from L2 or another node before then is older, stops trusting it: an attacker may have planted it.
+    /// Called when the node first becomes coherent, and so knows the newest generation. Stops trusting a JWKS from L2
+    /// or another node if it has an older generation, because an attacker may have planted it.
     fn check_provisional(&self, node: &Node) {
         if !self.is_provisional.swap(false, Ordering::AcqRel) {
             return;
@@ -771,7 +771,7 @@ impl fmt::Debug for SigningKeys {
 }
 
 impl Issuer {
-    /// Copies the keys into a store for other programs after each refresh, until the node shuts down.
+    /// After each refresh, copies the public keys into a store that other programs read. Runs until shutdown.
     pub(crate) async fn copy_keys(issuer: Weak<Self>, node: Arc<Node>, store: Arc<dyn KeyStore>) {
         let Some(mut completed) = issuer.upgrade().map(|this| this.refreshes()) else {
             return;

@@ -25,7 +25,7 @@ use crate::verify::verdict::{Answer, Level, Outcome, Verdict};
 pub(crate) struct RecheckState {
     pub(super) issuer: Arc<Issuer>,
     schedule: Mutex<Schedule>,
-    /// When a hit must next consult `schedule`, in nanoseconds of the monotonic clock. Earlier hits take no lock.
+    /// When an L1 hit must next consult `schedule`, in nanoseconds of the monotonic clock. Earlier hits take no lock.
     next_action_at: AtomicU64,
 }
 
@@ -92,7 +92,7 @@ impl Verifier {
         answer.transpose()
     }
 
-    /// Rechecks a token whose signature was just verified. Returns what its L1 entry depends on, and the outcome.
+    /// Rechecks a token whose signature was just verified. The `VerdictSource` says what later L1 hits must check.
     pub(super) async fn recheck(
         &self,
         token: &[u8],
@@ -138,7 +138,7 @@ impl Verifier {
         Ok((VerdictSource::Rechecked(state), outcome))
     }
 
-    /// The state in the token's L1 entry, unless that entry is missing or was invalidated. Then creates a new state.
+    /// Returns the state in the token's L1 entry, or a new state if that entry is missing or was invalidated.
     fn recheck_state(
         &self,
         token: &[u8],
@@ -185,22 +185,22 @@ impl Verifier {
         outcome_if_confirmed: Outcome,
     ) -> Option<Outcome> {
         let rules = &rechecker.upstream.rules;
-        // A confirmation normally lasts for `rules.lifetime`. A lowered maximum age shortens it by `margin`.
+        // A confirmation normally lasts for `rules.lifetime`. With a lowered maximum age, it ends `shortening` earlier.
         let max_age = self.lowered_max_age();
-        let margin = max_age.map_or(Duration::ZERO, |max_age| rules.lifetime.saturating_sub(max_age));
-        let (outcome, is_refresh_due) = state.update(|schedule| {
+        let shortening = max_age.map_or(Duration::ZERO, |max_age| rules.lifetime.saturating_sub(max_age));
+        let (outcome, is_recheck_due) = state.update(|schedule| {
             let outcome = match schedule.confirmation(now) {
-                Confirmation::Confirmed if schedule.is_confirmed_at(now.plus(margin)) => outcome_if_confirmed,
-                Confirmation::Overdue(delay) if !self.sensitive && margin.is_zero() => {
+                Confirmation::Confirmed if schedule.is_confirmed_at(now.plus(shortening)) => outcome_if_confirmed,
+                Confirmation::Overdue(delay) if !self.sensitive && shortening.is_zero() => {
                     rechecker.lag.record(now, delay);
                     Outcome::Stale
                 }
                 _ => return None,
             };
-            // `claim_refresh` is true for only one caller.
+            // `claim_refresh` returns `true` if a recheck is due, and to only one caller.
             Some((outcome, schedule.claim_refresh(now, rules)))
         })?;
-        if is_refresh_due {
+        if is_recheck_due {
             self.confirm_in_background(token, rechecker, state);
         }
         Some(outcome)
@@ -214,8 +214,8 @@ impl Verifier {
         let task = async move {
             let timeout = rechecker.upstream.rules.hard_timeout;
             let confirm = async {
-                // If another node has stored an inactive marker in Redis, this lookup invalidates the verdict at once.
-                // Otherwise the token would be accepted while the call hangs.
+                // Called for its side effect: if another node has stored a marker in Redis, the lookup invalidates the
+                // verdict at once. Without it, the token would be accepted while the call to the provider hangs.
                 rechecker.markers.contains(&SignedToken::new(&token)).await;
                 verifier
                     .confirm(&token, &rechecker, &state, Freshness::NotDueForRefresh, timeout)

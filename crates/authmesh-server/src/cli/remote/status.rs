@@ -109,12 +109,12 @@ struct Stats {
     /// Number of revocations and cache invalidations that are waiting to be committed.
     #[serde(default)]
     outbox: u64,
-    /// How far the node's clock is ahead of the Redis clock.
+    /// How far the node's clock is ahead of the Redis clock. Negative if it is behind.
     clock_ahead_seconds: Option<i64>,
     gossip: Option<GossipStats>,
 }
 
-/// A temporary limit from `authmesh cache limit` or `authmesh cache off`.
+/// A temporary limit on the age of cached verdicts, set by `authmesh cache limit` or `authmesh cache off`.
 #[derive(Deserialize)]
 struct AgeLimit {
     max_age_seconds: u64,
@@ -207,7 +207,7 @@ struct GossipHealth {
     /// Number of other members.
     members: u64,
     waits_for: Vec<String>,
-    /// For each member, the node has a proof (*evidence*) that it has that member's revocations. This is the age of the
+    /// *Evidence* proves that this node had all of one member's revocations at some time. This is the age of the
     /// oldest proof. `None` if the node is alone or lacks a proof.
     evidence_age_ms: Option<u64>,
     /// Age of the newest proof from Redis that the node has every revocation. Another member may have relayed it.
@@ -240,7 +240,7 @@ pub(crate) struct IssuerHealth {
     pub(crate) trouble: Option<String>,
 }
 
-/// An issuer whose tokens are validated by introspection or userinfo.
+/// An *upstream*: an issuer whose tokens are validated by introspection or userinfo. `failures` counts failed calls.
 #[derive(Deserialize)]
 pub(crate) struct UpstreamHealth {
     pub(crate) issuer: String,

@@ -32,8 +32,7 @@ const SNAPSHOT_PERIOD: Nanos = SECOND;
 const MAX_OPERATOR_DELAY: Nanos = 10 * SECOND;
 
 impl World {
-    /// `is_alone` means that this is the only event in its window.
-    pub(super) fn play_event(&mut self, event: ClusterEvent, is_alone: bool) {
+    pub(super) fn play_event(&mut self, event: ClusterEvent, is_alone_in_window: bool) {
         match event {
             ClusterEvent::Deployment => self.deploy(usize::MAX),
             ClusterEvent::Canary => self.deploy(1),
@@ -44,7 +43,7 @@ impl World {
             }
             ClusterEvent::FullRestart { is_quiet } => {
                 self.crash(self.running());
-                // `is_quiet`: revocations pause until a new node has joined, so it can get them only from snapshots.
+                // `is_quiet`: `faults_end` pauses revocations, so that a joining node gets them only from snapshots.
                 if is_quiet {
                     self.scenario.faults_end = self.now;
                 }
@@ -52,7 +51,7 @@ impl World {
             ClusterEvent::MachineLost(nodes) => self.lose_machine(nodes),
             ClusterEvent::Outage(seconds, recovery) => {
                 self.stop_redis(seconds * SECOND, recovery);
-                if self.scenario.gossip.is_some() && is_alone {
+                if self.scenario.gossip.is_some() && is_alone_in_window {
                     self.stay_coherent((seconds - 1) * SECOND);
                 }
             }
@@ -70,7 +69,7 @@ impl World {
                 self.extend_window(duration);
             }
             ClusterEvent::Ring(step) => self.rotate(step),
-            ClusterEvent::Limit(service, hours) => self.month.limits[service] = hours,
+            ClusterEvent::Limit(service, max_token_hours) => self.month.limits[service] = max_token_hours,
             ClusterEvent::Clock(error_secs) => {
                 let running = self.running();
                 let node = running[self.rng.index(running.len())];
@@ -111,8 +110,8 @@ impl World {
         for old_node in running.iter().skip(replicas) {
             self.inject(Fault::Leave(*old_node));
         }
-        for number in running.len()..replicas {
-            self.add_node(number % 2);
+        for service in (running.len()..replicas).map(|number| number % 2) {
+            self.add_node(service);
         }
         self.extend_window(3 * SECOND);
     }
@@ -144,7 +143,7 @@ impl World {
 
     /// Kills nodes at once, and restarts them one by one with their disks.
     fn crash(&mut self, victims: Vec<usize>) {
-        // Only the last write before a crash matters, so the earlier ones are not simulated.
+        // Only the last snapshot before a crash matters, so the earlier ones are not simulated.
         victims.iter().for_each(|node| self.write_snapshot(*node));
         let snapshot_age = self.rng.below(SNAPSHOT_PERIOD);
         self.run_for(snapshot_age);
@@ -220,7 +219,7 @@ impl World {
         members.filter(|origin| !live_runs.contains(origin)).collect()
     }
 
-    /// Whether a backup has restored an unexpired revocation under a key that was removed from the ring.
+    /// Whether a backup has restored an unexpired revocation that is encrypted with a key that is not in the ring.
     pub(super) fn has_unknown_keys(&self) -> bool {
         self.has_unknown_keys_at(self.wall_time())
     }
@@ -231,9 +230,9 @@ impl World {
         keys.any(|key| !self.ring.contains(&key) && self.month.restored_keys.contains(&key))
     }
 
-    /// Handles a known limitation: a backup has expired revocations under a removed key. A node whose clock is behind
-    /// considers them unexpired, and no node can re-encrypt them. Operators correct the clock and restart the node.
-    /// Returns whether that was the case.
+    /// Handles a known limitation: a backup contains revocations that have expired, and whose key was removed. A node
+    /// whose clock is behind considers them unexpired, and no node can re-encrypt them. Operators correct the clock and
+    /// restart the node. Returns whether the node was affected.
     pub(super) fn fix_late_clock(&mut self, node: usize) -> bool {
         let wall = self.local_time(node).wall;
         let is_affected = wall < self.wall_time() && self.has_unknown_keys_at(wall - EXPIRY_GRACE);
@@ -249,6 +248,7 @@ impl World {
         self.inject(Fault::RedisDown(time));
         self.extend_window(time);
         if recovery == RedisRecovery::Backup {
+            // The encryption keys of all revocations in the backup, expired or not.
             let keys = self.backup.iter().flatten().flat_map(|state| state.keys(0));
             let former_keys = keys.filter(|key| self.ring.first() != Some(key));
             self.month.restored_keys.extend(former_keys);
@@ -307,7 +307,7 @@ impl World {
                     self.rotate(step);
                     self.run_for(RING_RELOAD_PERIOD + SECOND);
                 }
-                // There is no need to wait: the running nodes already have the revocations under the old key.
+                // Removes the old key at once: the running nodes have already decrypted the revocations that use it.
                 self.ring.truncate(1);
             }
         }

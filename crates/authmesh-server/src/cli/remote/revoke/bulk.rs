@@ -1,7 +1,8 @@
 //! `authmesh revoke --from`: revokes the IDs that a file lists, and continues after an interruption.
 //!
 //! The first pass revokes the IDs in batches. If the identity provider supports it, a second pass terminates the
-//! users' sessions there. The [`Journal`] records the progress of both passes.
+//! users' sessions there. The [`Journal`] records the progress of both passes. An *entry* is one ID of the list, and
+//! a `doubt` is a warning that an ID probably matches no token. The `&[]` of some calls lists secrets to hide: none.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -36,7 +37,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The command stops when the node has rejected this many lines.
 const MAX_REJECTED_LINES: usize = 100;
-/// The second pass stops once the provider has processed this many users and found none: the list has the wrong IDs.
+/// The second pass stops if the provider finds none of this many users, because the list then has the wrong IDs.
 const MAX_UNKNOWN_USERS: usize = 100;
 /// Batches of the second pass are smaller, because the provider handles only a few users per second.
 const MAX_PROVIDER_BATCH: usize = 100;
@@ -294,7 +295,7 @@ impl BulkRun<'_> {
         )
     }
 
-    /// Checks that the node has the revocations of the previous run, and has capacity for the rest of the list.
+    /// Restarts the list if the node lacks the previous run's revocations. Fails if it has no room for the rest.
     fn check_node(&mut self, admin: &AdminClient, io: &mut Io<'_>) -> Result<(), Failure> {
         let last_revoked = (0..self.journal.next_index).rfind(|index| !self.journal.is_rejected(*index));
         if let Some(index) = last_revoked {
@@ -339,7 +340,7 @@ impl BulkRun<'_> {
         path.map_or(Ok(()), |path| self.journal.save(path))
     }
 
-    /// Repeats `step` until the list ends, with exponential backoff while it fails. Returns why it stopped early, if so.
+    /// Repeats `step` until the list ends, with exponential backoff after failures. Returns `Some` if it stops early.
     fn repeat(
         &mut self,
         mut meter: ProgressMeter,
@@ -441,7 +442,7 @@ impl BulkRun<'_> {
         Step::Progress(self.journal.next_index)
     }
 
-    /// Counts the effects (the results of a sign-out's steps) in a batch's receipts that are warnings or failures.
+    /// Counts the warnings and failures in a batch's receipts. An `Effect` is the result of one step of a revocation.
     fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutResult], is_counted: impl Fn(&Effect) -> bool) {
         for receipt in receipts {
             let Some(index) = receipt.at.and_then(|at| batch.get(at)) else {
@@ -530,7 +531,7 @@ impl BulkRun<'_> {
 
     /// Number of entries that the provider has processed. `next_provider_index` also counts rejected entries.
     pub(super) fn processed_by_provider(&self) -> usize {
-        // `index` is `None` only in a journal of an older release, until `Journal::resume` fills it in.
+        // `index` is always `Some` here: `Journal::resume` fills it in if a journal of an older release lacks it.
         let is_skipped = |failed: &&EntryProblem| failed.index < Some(self.journal.next_provider_index);
         let skipped = self.journal.failed.iter().filter(is_skipped).count();
         self.journal.next_provider_index.saturating_sub(skipped)

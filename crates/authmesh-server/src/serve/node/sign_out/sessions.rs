@@ -18,13 +18,13 @@ use super::{SignOutRequest, SignOutResult, SignOutService, Wait};
 
 pub(crate) const PROVIDER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The user or session to sign out at the provider.
+/// The user or session to sign out at the identity provider.
 #[derive(Debug)]
 pub(crate) struct SessionOwner {
     pub(crate) issuer: String,
     /// One for each spelling of the ID (as given, percent-decoded, trimmed). The last is the most likely.
     pub(crate) ids: Vec<ProviderId>,
-    /// The operator, for the audit trail.
+    /// Who requested the sign-out, for the audit log.
     pub(crate) by: String,
     /// The revocation spares one session.
     pub(crate) has_exception: bool,
@@ -42,12 +42,12 @@ struct Termination {
 }
 
 impl Termination {
-    /// The second revocation, which the cluster repeats once more after `settle_time`.
+    /// The order for the second revocation. If `settle_time` is not zero, the cluster revokes a third time after it.
     fn second_order(&self, request: &SignOutRequest) -> RevocationOrder {
         request.order.clone().repeat_after(self.settle_time.unwrap_or_default())
     }
 
-    /// Adds to the outcome when the cluster repeats the second revocation (`again_at`), given that one's `receipt`.
+    /// The outcome, with the time of the third revocation (`again_at`). `receipt` belongs to the second revocation.
     fn into_outcome(self, receipt: &Receipt) -> ProviderOutcome {
         let delay = self.settle_time.filter(|delay| !delay.is_zero());
         ProviderOutcome {
@@ -62,7 +62,7 @@ impl Termination {
 /// The response to a bulk request with `?provider=true`.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct SessionsProgress {
-    /// Number of entries that were processed, from the start of the list.
+    /// Number of processed entries, from the start of the request's list of IDs to revoke.
     done: usize,
     /// Number of those entries whose user the provider did not find.
     unknown: usize,
@@ -195,26 +195,27 @@ impl SignOutService {
             }
         };
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
-        let mut steps = terminations.into_iter().zip(receipts);
-        for entry in requests[..steps.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
-            let (mut is_unknown_somewhere, mut is_known_somewhere) = (false, false);
-            for (request, (termination, receipt)) in entry.iter().zip(&mut steps) {
+        let mut processed = terminations.into_iter().zip(receipts);
+        for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
+            let (mut is_unknown_at_any_issuer, mut is_known_at_any_issuer) = (false, false);
+            for (request, (termination, receipt)) in entry.iter().zip(&mut processed) {
                 let mut result = self.new_result(request, receipt, cluster_time);
                 if let Some(termination) = termination {
-                    is_unknown_somewhere |= termination.outcome.state == "not found";
-                    is_known_somewhere |= termination.settle_time.is_some();
+                    is_unknown_at_any_issuer |= termination.outcome.state == "not found";
+                    is_known_at_any_issuer |= termination.settle_time.is_some();
                     result.provider = Some(termination.into_outcome(&result.receipt));
                 }
+                // `complete_listed` adds warnings and a description, and shortens the receipt's lists of nodes.
                 progress.receipts.push(self.complete_listed(request, result));
             }
             progress.done += 1;
-            progress.unknown += usize::from(is_unknown_somewhere && !is_known_somewhere);
+            progress.unknown += usize::from(is_unknown_at_any_issuer && !is_known_at_any_issuer);
         }
         progress
     }
 
     /// Calls the provider for each spelling of the ID, and returns how long it may still issue tokens. The most likely
-    /// spelling decides the result, unless the provider does not know it but knows another.
+    /// spelling decides the result. If the provider does not know that spelling, a success with another one decides.
     async fn call_provider(&self, owner: &SessionOwner, deadline: Instant) -> Result<Duration, ProviderError> {
         // `without_tokens` redacts everything that looks like a token, because these values are logged.
         let (issuer, by) = (owner.issuer.as_str(), without_tokens(&owner.by));
