@@ -49,7 +49,7 @@ const MAX_BATCH: usize = 1_000;
 const MAX_SWEEP_REQUESTS: usize = 8_000;
 const SWEEP_CONCURRENCY: usize = 8;
 
-/// A client for one node. Its `Verdict` is the outcome of a request, and its `Receipt` that of a revocation.
+/// A client for one node. Here a `Verdict` is only the outcome of a verification, and a `Receipt` that of a revocation.
 #[derive(Clone, Debug)]
 pub struct Caller {
     node: usize,
@@ -113,7 +113,7 @@ impl Caller {
         answer.map_or(0, |answer| answer.status)
     }
 
-    /// Shifts the clock of a service that embeds the SDK. Returns the shifted Unix time, or `None` on failure.
+    /// Shifts the clock of a service that embeds the SDK. Returns its new Unix time, or `None` on failure.
     pub async fn set_clock(&self, shift: Shift) -> Option<u64> {
         let request = self.admin_request(Method::POST, &format!("/v1/clock/{shift}"));
         let answer = try_send(request).await.ok()?;
@@ -133,7 +133,7 @@ impl Caller {
     }
 }
 
-/// Whether a node rejected a request because too many revocations are pending. If so, none took effect.
+/// Whether a node rejected a request because too many revocations are pending. If so, the request had no effect.
 fn is_busy(answer: &Answer) -> bool {
     let problem: Value = serde_json::from_str(&answer.body).unwrap_or_default();
     problem["type"].as_str().is_some_and(|kind| kind.ends_with("/busy"))
@@ -141,6 +141,7 @@ fn is_busy(answer: &Answer) -> bool {
 
 fn parse_receipt(receipt: &Value) -> Receipt {
     match (receipt["state"].as_str(), receipt["single_copy"].as_bool()) {
+        // No Redis replica has confirmed the commit, so a failover may lose it.
         (Some("committed"), Some(true)) => Receipt::SingleCopy,
         (Some("committed"), _) => Receipt::Committed,
         _ => Receipt::Unconfirmed,
@@ -167,7 +168,7 @@ struct LoadState {
     verify_pause_micros: AtomicU64,
     /// The pause between revocations. 0 stops them.
     revoke_pause_micros: AtomicU64,
-    /// The pause between changes of records. 0 stops them.
+    /// The pause between changes of database records. 0 stops them.
     change_pause_micros: AtomicU64,
     /// The nodes that cache records, which are those that embed the SDK.
     caching_nodes: Range<usize>,
@@ -262,18 +263,18 @@ impl Load {
     }
 
     /// Verifies every token at each of these nodes, or at one of them if there are very many tokens. Then reads every
-    /// record.
+    /// cached database record.
     pub async fn sweep(&self, nodes: &[usize]) {
         let tokens: Arc<[TokenId]> = self.shared.tokens.all().into();
-        let is_sampled = tokens.len() * nodes.len() > MAX_SWEEP_REQUESTS;
+        let uses_one_node = tokens.len() * nodes.len() > MAX_SWEEP_REQUESTS;
         let mut sweepers = JoinSet::new();
         for sweeper in 0..SWEEP_CONCURRENCY {
             let (shared, tokens, nodes) = (Arc::clone(&self.shared), Arc::clone(&tokens), nodes.to_vec());
             sweepers.spawn(async move {
                 for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEP_CONCURRENCY) {
                     let text = shared.tokens.text(*token);
-                    let sampled = number / SWEEP_CONCURRENCY % nodes.len();
-                    for node in if is_sampled { &nodes[sampled..=sampled] } else { &nodes } {
+                    let chosen = number / SWEEP_CONCURRENCY % nodes.len();
+                    for node in if uses_one_node { &nodes[chosen..=chosen] } else { &nodes } {
                         shared.callers[*node].verify(*token, &text, false).await;
                     }
                 }
@@ -283,13 +284,13 @@ impl Load {
         records::sweep(&self.shared, nodes).await;
     }
 
-    /// Revokes a random user, session or token at a node, and polls all nodes until they reject it. Returns a revoked
-    /// token and the receipt.
+    /// Revokes a random user, session or token at a node. Returns one of the revoked tokens and the receipt. Background
+    /// tasks poll all nodes until they reject that token.
     pub async fn revoke_at(&self, node: usize, dice: &mut Dice) -> (TokenId, Receipt) {
         revoke_one(&self.shared, node, dice).await
     }
 
-    /// Sends a revocation from [`Tokens::user_to_revoke`] to a node.
+    /// Sends a revocation that [`Tokens::user_to_revoke`] has prepared to a node, and records it in the history.
     pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> Receipt {
         let began = Instant::now();
         let receipt = self.shared.callers[node].revoke(body).await;

@@ -67,7 +67,7 @@ impl SwimGossip {
         Self::with_packet_filter(config, Arc::new(AllowAll))
     }
 
-    /// An alias of [`SwimGossip::with_packet_filter`].
+    /// An alias of [`SwimGossip::with_packet_filter`], kept for compatibility.
     #[doc(hidden)]
     pub fn sieved(config: GossipConfig, packet_filter: Arc<dyn PacketFilter>) -> Result<Self, ConfigError> {
         Self::with_packet_filter(config, packet_filter)
@@ -128,7 +128,7 @@ impl SwimGossip {
             address,
             // Of two identities at one address, the higher rank wins, so a restarted node replaces its old process.
             rank: me.started,
-            // How often the node has raised its rank since.
+            // How often the node has raised its rank to rejoin after it was declared down.
             renewals: 0,
             name: me.name,
         };
@@ -136,6 +136,7 @@ impl SwimGossip {
         let (commands, received_commands) = mpsc::channel(COMMAND_QUEUE_SIZE);
         let (seal, counters) = (me.seal, Arc::clone(&self.counters));
         let timings = self.config.timings();
+        // The SWIM state machine. `boot` is the time on the monotonic clock.
         let engine = Engine::new(
             identity.clone(),
             timings,
@@ -194,7 +195,7 @@ impl SwimGossip {
         answer.map_err(|_| PortError::Unknown("no response arrived within a second".into()))
     }
 
-    async fn ask_by_stream(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
+    async fn pull_by_stream(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
         check_length(&request, MAX_LARGE)?;
         let unavailable = |problem: String| PortError::Unavailable(format!("gossip: {}: {problem}", to.address));
         let (me, local, seal) = match &*self.handle.lock() {
@@ -202,7 +203,7 @@ impl SwimGossip {
             None => return Err(unavailable("gossip is not running".into())),
         };
         let timed_out = || PortError::Unknown(format!("gossip: {}: no response arrived in time", to.address));
-        // Before connecting, errors are `Unavailable` (not sent). Later ones are `Unknown` (possibly processed).
+        // Errors are `Unavailable` (not sent) until the connection is open, and then `Unknown` (possibly processed).
         let started_at = tokio::time::Instant::now();
         let connecting = async {
             let permit = self.pull_permits.acquire().await;
@@ -240,7 +241,7 @@ impl Gossip for SwimGossip {
     }
 
     fn broadcast(&self, item: Vec<u8>) {
-        // Other nodes would reject a longer item. A full queue is treated like packet loss.
+        // Other nodes would reject an item above `MAX_SMALL` bytes. A full queue is treated like packet loss.
         if item.len() <= MAX_SMALL {
             self.send_command(Command::Broadcast(item));
         } else {
@@ -253,7 +254,7 @@ impl Gossip for SwimGossip {
     }
 
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
-        Box::pin(self.ask_by_stream(to.clone(), request))
+        Box::pin(self.pull_by_stream(to.clone(), request))
     }
 
     fn suggest(&self, peers: Vec<GossipPeer>) {

@@ -12,7 +12,7 @@ use crate::connect::ConnectorCache;
 use crate::error::ConnectError;
 
 const MAX_SEEDS: usize = 32;
-/// The maximum of `reconnect_after`. After a failover behind one address, a node may use the old server for this long.
+/// The maximum of `reconnect_after`: how long a node may keep using the old server after a DNS or proxy failover.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(30);
 
 /// A password. Its `Debug` output is redacted, and it is wiped from memory when dropped.
@@ -39,15 +39,15 @@ impl fmt::Debug for Secret {
 
 /// How to connect to Redis and use it. The documentation of each setter ends with the default.
 ///
-/// The first server that answers reports whether it belongs to a Redis Cluster.
+/// A Redis Cluster needs no setting: the adapter detects it from the first server that responds.
 ///
-/// Every new connection rereads the files, so a rotated password or certificate needs no restart. While a file is
+/// Every new connection rereads the password and certificate files, so rotating them needs no restart. While a file is
 /// unusable, its last usable content is used.
 #[derive(Debug, Clone)]
 #[must_use = "settings do nothing until `RedisAdapter::connect`"]
 pub struct RedisConfig {
     pub(crate) tls: bool,
-    /// The address of the URL, then those of [`RedisConfig::seeds`].
+    /// The servers to contact first: the address of the URL, then those of [`RedisConfig::seeds`].
     pub(crate) seeds: Vec<Address>,
     pub(crate) database: i64,
     pub(crate) username: Option<String>,
@@ -60,7 +60,6 @@ pub struct RedisConfig {
     pub(crate) cluster: String,
     pub(crate) prefix: String,
     pub(crate) log_entries: usize,
-    /// The maximum number of registered authmesh nodes.
     pub(crate) members: usize,
     pub(crate) connect_timeout: Duration,
     pub(crate) response_timeout: Duration,
@@ -70,10 +69,10 @@ pub struct RedisConfig {
 }
 
 impl RedisConfig {
-    /// Settings for `redis://[user[:password]@]host[:port][/database]`, or `rediss://` for TLS: one server, or any node
-    /// of a Redis Cluster. With TLS, an authority that the machine trusts (or that of [`RedisConfig::ca_file`]) must
-    /// have signed the certificate of each server, for the host of the URL; in a cluster, for the hosts that the nodes
-    /// announce. Default port: 6379.
+    /// Settings for `redis://[user[:password]@]host[:port][/database]`, or `rediss://` for TLS. The URL names a single
+    /// server, or any server of a Redis Cluster. With TLS, each server's certificate must be signed by an authority
+    /// that the machine trusts (or by that of [`RedisConfig::ca_file`]). It must be valid for the host of the URL or,
+    /// in a Redis Cluster, for the host that the server announces. Default port: 6379.
     ///
     /// # Errors
     /// When the URL is invalid. The error does not repeat the URL, which may contain a password.
@@ -102,7 +101,7 @@ impl RedisConfig {
         })
     }
 
-    /// Up to 31 more nodes of the same Redis Cluster, to connect to while the first is unavailable. They use the
+    /// Up to 31 more servers of the same Redis Cluster, to connect to while the first is unavailable. They use the
     /// credentials of the first address. Do not set this for a single server. Default: none.
     ///
     /// # Errors
@@ -163,8 +162,8 @@ impl RedisConfig {
         self
     }
 
-    /// The name of the authmesh cluster (not of a Redis Cluster), 1 to 64 bytes, the same as on the node. Several
-    /// clusters can share a Redis. Default: `authmesh`.
+    /// The name of the authmesh cluster (not of a Redis Cluster), 1 to 64 bytes. It must match the node's cluster
+    /// name. Several clusters can share a Redis. Default: `authmesh`.
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.cluster = cluster.into();
         self
@@ -176,14 +175,14 @@ impl RedisConfig {
         self
     }
 
-    /// How many entries each of the 64 shards of the revocation log keeps, 128 to 1,000,000. A node that misses trimmed
-    /// entries loads all revocations of the shard again. Default: 4,096.
+    /// How many entries each of the 64 channels of the revocation log keeps, 128 to 1,000,000. A node that misses
+    /// trimmed entries loads all revocations of the channel again. Default: 4,096.
     pub fn log_entries(mut self, entries: usize) -> Self {
         self.log_entries = entries;
         self
     }
 
-    /// The maximum number of registered authmesh nodes, 1 to 65,536. Default: 1,024.
+    /// The maximum number of authmesh nodes that can register themselves in Redis, 1 to 65,536. Default: 1,024.
     pub fn members(mut self, members: usize) -> Self {
         self.members = members;
         self
@@ -209,8 +208,8 @@ impl RedisConfig {
     }
 
     /// How long to use a connection to a single server before replacing it, 1 s to 30 s. This is how a node notices
-    /// that the address now leads to another server while the old one still answers. A Redis Cluster redirects instead.
-    /// Default: 30 s.
+    /// that the address now leads to another server while the old one still answers. A Redis Cluster does not need
+    /// this, because it redirects clients. Default: 30 s.
     pub fn reconnect_after(mut self, time: Duration) -> Self {
         self.reconnect_after = time;
         self

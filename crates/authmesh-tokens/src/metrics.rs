@@ -1,4 +1,4 @@
-//! OpenTelemetry metrics, and a store wrapper that times each call and reports its error.
+//! OpenTelemetry metrics of token records, and a wrapper that times each call to their database and reports its error.
 
 use std::fmt;
 use std::slice::from_ref;
@@ -16,7 +16,7 @@ use crate::signing::SigningKeys;
 use crate::store::{Row, Store, StoreError, Sweep};
 use crate::value::TokenId;
 
-/// Histogram buckets in seconds. They range from the read of a cached row up to a timeout.
+/// Histogram buckets in seconds. They range from a read from the database's memory up to a timeout.
 const DURATION_BUCKETS: [f64; 13] = [
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
 ];
@@ -29,7 +29,7 @@ struct Instruments {
     node_label: KeyValue,
     calls: Counter<u64>,
     query_times: Histogram<f64>,
-    /// Refresh tokens that were presented again after their successor was used.
+    /// Refresh tokens that were presented again after their successor was used, which suggests that they were copied.
     reuses: Counter<u64>,
     /// Old rows that the background cleanup (the sweep) has deleted.
     deletions: Counter<u64>,
@@ -86,7 +86,7 @@ impl Metrics {
             .build();
     }
 
-    /// Counts one call of [`Tokens`](crate::Tokens). `operation` and `kind` become labels.
+    /// Counts one call of [`Tokens`](crate::Tokens). `operation` and `kind` (the token's type) become labels.
     pub(crate) fn record_call<T>(&self, operation: &'static str, kind: &'static str, result: &Result<T, Error>) {
         let Some(instruments) = self.0.get() else { return };
         let result = match result {
@@ -121,12 +121,13 @@ impl Metrics {
         let Some(instruments) = self.0.get() else { return };
         let mut labels = vec![instruments.node_label.clone(), KeyValue::new("operation", operation)];
         if let Err(error) = result {
-            let fault = match error {
+            let error_type = match error {
                 StoreError::Unavailable(_) => "unavailable",
                 StoreError::Refused(_) => "refused",
+                // The table is missing, or belongs to another version of authmesh.
                 StoreError::Table(_) => "table",
             };
-            labels.push(KeyValue::new("error.type", fault));
+            labels.push(KeyValue::new("error.type", error_type));
         }
         instruments.query_times.record(start.elapsed().as_secs_f64(), &labels);
     }
@@ -152,7 +153,7 @@ impl TimedStore {
             match (&result, operation) {
                 (Ok(_), _) => {}
                 // No request depends on recording a token's last use (`touch`) or on the cleanup (`sweep`). So their
-                // errors are only logged, while `record` also reports an error in the node's health.
+                // errors are only logged. Other errors also show in the node's health.
                 (Err(error), "touch" | "sweep") => self.failures.log(operation, error),
                 (Err(error), _) => self.failures.record(operation, error),
             }

@@ -37,7 +37,8 @@ struct Tool {
     packages: &'static [&'static str],
 }
 
-// Values for `Tool::needed_by`. `peers` also needs the tools of `test`, and `soak` those of all other test commands.
+// Values for `Tool::needed_by`, named after the smallest command that needs the tool. `peers` also needs the tools of
+// `test`, and `soak` those of all other test commands.
 const TEST: &[Need] = &[Need::Test, Need::Peers, Need::Soak];
 const PEERS: &[Need] = &[Need::Peers, Need::Soak];
 const SOAK: &[Need] = &[Need::Soak];
@@ -103,7 +104,7 @@ const TOOLS: &[Tool] = &[
         &["python3", "python3-venv"],
         "installs Envoy and the Kubernetes schemas into target/tools",
     ),
-    // This entry also installs `python3-venv`, which has no program of its own to look for.
+    // Lists `python3-venv` too: that package has no program to look for, and may be missing where `python3` exists.
     tool(
         &[Need::Lint, Need::Peers, Need::Providers, Need::Soak],
         "pip3",
@@ -174,6 +175,7 @@ impl Tools {
         if !still_missing.is_empty() {
             println!("{}    Tests that need one of them are skipped.", advice(&still_missing));
         }
+        // `None` (no Node.js) also compares as less.
         if matches!(need, Need::Peers | Need::Soak) && tools.node_version(workspace) < Some(MIN_NODE_VERSION) {
             match tools.install_node(workspace) {
                 Ok(bin) => tools.path = search_path(Some(&bin))?,

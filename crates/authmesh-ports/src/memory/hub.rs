@@ -1,5 +1,5 @@
 //! In-memory gossip between the nodes of one process. An `Origin` is the ID of one run of a node, from start to stop.
-//! `ask` sends a small request, like a datagram, and `pull` a large one, like a stream.
+//! `ask` sends a small request, like a datagram, and `pull` a large one, like a stream. Both arrive as `Asked` events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::ports::{
 };
 
 /// When a node's queue is full, its events are dropped, like datagrams. A node that would miss a membership change is
-/// disconnected instead, and reconnects.
+/// removed from the hub instead. That ends its event stream, so the node joins again.
 const EVENT_QUEUE_LEN: usize = 1024;
 const SMALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Default)]
 pub struct Hub(Arc<Mutex<HubState>>);
 
-// Users may pass it to `catch_unwind`, and `parking_lot` does not implement this marker.
+// Users may pass a `Hub` to `catch_unwind`, but the mutex of `parking_lot` does not implement these marker traits.
 impl std::panic::RefUnwindSafe for Hub {}
 impl std::panic::UnwindSafe for Hub {}
 
@@ -41,7 +41,7 @@ struct HubState {
     nodes: BTreeMap<SocketAddr, Node>,
     /// The pairs of sender and receiver that are disconnected.
     cut_links: BTreeSet<(SocketAddr, SocketAddr)>,
-    assigned_addresses: u32,
+    assigned_address_count: u32,
     /// See [`Hub::name_seeds`]. With `None`, nodes report no seeds.
     seeds: Option<Vec<SocketAddr>>,
 }
@@ -65,8 +65,8 @@ impl Hub {
     #[must_use]
     pub fn node(&self) -> HubGossip {
         let mut state = self.state();
-        state.assigned_addresses += 1;
-        let [_, a, b, c] = state.assigned_addresses.to_be_bytes();
+        state.assigned_address_count += 1;
+        let [_, a, b, c] = state.assigned_address_count.to_be_bytes();
         HubGossip {
             hub: self.clone(),
             address: SocketAddr::from(([10, a, b, c], 7946)),
@@ -75,8 +75,8 @@ impl Hub {
     }
 
     /// Sets the *seeds*, the nodes that every node contacts first. Without Redis, a node must reach more than half of
-    /// them before it bootstraps a cluster. Default: none; nodes bootstrap once they have the expected number of
-    /// members.
+    /// them before it forms a new cluster. Default: none; nodes form one once they see as many members as their
+    /// settings expect.
     pub fn name_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
         self.state().seeds = Some(addresses);
@@ -110,7 +110,7 @@ impl HubState {
         let (Some(sender), Some(receiver)) = (self.nodes.get(&from), self.nodes.get(&to)) else {
             return false;
         };
-        // Only nodes with the same key ring and cluster name can decrypt (`open`) what the other encrypts (`seal`).
+        // The receiver can decrypt (`open`) what the sender encrypts (`seal`) only with the same keys and cluster name.
         from != to
             && !sender.has_left
             && !receiver.has_left

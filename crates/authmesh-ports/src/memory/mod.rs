@@ -2,10 +2,12 @@
 //!
 //! [`Cluster`] replaces Redis for the nodes of one process: it has the log, notifications, L2 and registrations of
 //! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
-//! network between the nodes. A *statement* carries a revocation (*mark*) or an invalidation. A *lease* is the
-//! single-flight lock of an L2 entry, and a *hold* keeps an entry out of L2 while its source is written. To *mint* is
-//! to start a new *epoch* (`incarnation`) of a log after lost writes. A log's *head* is its last entry, an *element* is
-//! a stored revocation, and a *name* is a hashed cache key. [`ports`](crate::ports) documents each method.
+//! network between the nodes. [`ports`](crate::ports) documents each method.
+//!
+//! A *statement* carries a revocation (*mark*) or an invalidation. A *lease* here is the single-flight lock of an L2
+//! entry, and a *hold* keeps an entry out of L2 while its source is written. A log's *epoch* (`incarnation`) is a
+//! random ID, which `mint` replaces after lost writes. A log's *head* is its last entry, an *element* is a stored
+//! revocation, a *name* is a hashed cache key, and an `Origin` is the ID of a running node.
 
 mod channel;
 mod fixed;
@@ -155,7 +157,7 @@ impl Cluster {
     }
 
     /// Sets whether the cluster accepts commits. If not, it is like a primary without its replicas or with a full disk:
-    /// it can be read, but does not prove that nodes are up to date.
+    /// L2 still works, but the reads that prove a node coherent fail, because the log may lack revocations.
     pub fn set_takes_commits(&self, takes: bool) {
         self.state().accepts_commits = takes;
     }
@@ -217,8 +219,8 @@ impl Cluster {
             id: state.next_id(),
             nonce: Nonce([0xf0; 16]),
         };
-        let (epoch, cap) = (Epoch([0xf0; 16]), self.0.limits.log_entries);
-        let entry = state.channels[channel.index()].append(channel, position, epoch, payload, cap);
+        let (epoch, max_len) = (Epoch([0xf0; 16]), self.0.limits.log_entries);
+        let entry = state.channels[channel.index()].append(channel, position, epoch, payload, max_len);
         drop(state);
         self.publish(&entry);
     }
@@ -258,7 +260,7 @@ impl Cluster {
         let _ = self.0.notifications.send((None, entry.encode()));
     }
 
-    /// Subscribes to log notifications, and to the notices for the member `me`.
+    /// Subscribes to log entries, and to direct messages (*notices*) for `me`. `Broken` means that some were lost.
     fn listen(&self, me: Option<Origin>) -> Result<BusStream, PortError> {
         let guard = self.available()?;
         let messages = BroadcastStream::new(self.0.notifications.subscribe());
@@ -287,10 +289,10 @@ impl Cluster {
         // A revocation is removed only an hour after it has expired by both clocks, this one and the caller's.
         let hour = self.0.clock.now().wall.min(commit.now) / 3600;
         channel.apply_effect(commit.effect, hour.saturating_sub(1));
-        let (nonce, cap) = (commit.nonce, self.0.limits.log_entries);
+        let (nonce, max_len) = (commit.nonce, self.0.limits.log_entries);
         let payload = Payload::Statement(commit.statement);
         let first_epoch = commit.birth;
-        let entry = channel.append(commit.channel, Position { id, nonce }, first_epoch, payload, cap);
+        let entry = channel.append(commit.channel, Position { id, nonce }, first_epoch, payload, max_len);
         self.publish(&entry);
         drop(state);
         self.wake_lease_waiters();
@@ -321,7 +323,7 @@ impl ClusterState {
         }
     }
 
-    /// The values of the channel for which `by` is largest.
+    /// The L2 values of the channel for which `by` is largest.
     fn largest<K: Ord>(&mut self, by: impl Fn(&Values) -> K) -> Option<&mut Values> {
         let values = self.channels.iter_mut().map(|channel| &mut channel.values);
         values.max_by_key(|values| by(values))
@@ -367,19 +369,20 @@ impl Log for Cluster {
         ready(state.map(|state| state.channels[channel.index()].slice(from, limit)))
     }
 
-    fn load(&self, channel: ChannelId, known: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>> {
+    /// Omits the parts of the table that the caller already has, according to the hashes in `cached`.
+    fn load(&self, channel: ChannelId, cached: Option<Digests>) -> BoxFuture<'_, Result<MarkTable, PortError>> {
         let state = self.writable();
-        ready(state.map(|state| state.channels[channel.index()].table(known.as_ref())))
+        ready(state.map(|state| state.channels[channel.index()].table(cached.as_ref())))
     }
 
     /// Like `load`, but also works while commits are rejected. The flag says whether the table is known to be current.
     fn load_unproven(
         &self,
         channel: ChannelId,
-        known: Option<Digests>,
+        cached: Option<Digests>,
     ) -> BoxFuture<'_, Result<(MarkTable, bool), PortError>> {
         ready(self.available().map(|state| {
-            let table = state.channels[channel.index()].table(known.as_ref());
+            let table = state.channels[channel.index()].table(cached.as_ref());
             (table, state.accepts_commits)
         }))
     }
@@ -443,12 +446,11 @@ impl Store for Cluster {
         }))
     }
 
-    /// `over` is an outdated value that may be overwritten.
     fn lease(
         &self,
         name: EntryName,
         nonce: Nonce,
-        over: Option<Vec<u8>>,
+        stale_to_replace: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>> {
         let now = self.now();
@@ -456,7 +458,7 @@ impl Store for Cluster {
             self.evict_to_limits(&mut state);
             state
                 .channel_mut(&name)
-                .take_lease(name, nonce, over.as_ref(), now, ttl)
+                .take_lease(name, nonce, stale_to_replace.as_ref(), now, ttl)
         }))
     }
 
@@ -544,7 +546,7 @@ impl Store for Cluster {
         &self,
         name: EntryName,
         value: Vec<u8>,
-        over: Option<Vec<u8>>,
+        stale_to_replace: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         let now = self.now();
@@ -552,7 +554,7 @@ impl Store for Cluster {
             self.evict_to_limits(&mut state);
             let stored = state
                 .channel_mut(&name)
-                .insert_if_absent(name, value, over.as_ref(), now, ttl);
+                .insert_if_absent(name, value, stale_to_replace.as_ref(), now, ttl);
             stored.ok_or_else(|| PortError::Refused("the channel has no log yet".into()))
         });
         self.wake_lease_waiters();
@@ -567,14 +569,15 @@ impl Store for Cluster {
         }))
     }
 
-    fn counter(&self, name: EntryName, take: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
+    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
         let now = self.now();
         ready(
             self.available()
-                .map(|mut state| state.channel_mut(&name).values.counter(name, take, now)),
+                .map(|mut state| state.channel_mut(&name).values.counter(name, delete, now)),
         )
     }
 
+    /// Evicts the cached values, but only if they belong to a single node.
     fn free_memory(&self) {
         let mut state = self.state();
         let channels = state.channels.iter_mut().filter(|channel| channel.is_single_node);

@@ -33,7 +33,7 @@ pub(crate) use names::CertificateName;
 /// How much of a password or certificate file is read.
 const MAX_FILE_BYTES: u64 = 256 * 1024;
 /// Load balancers drop connections that are silent for minutes.
-const KEEPALIVE: Duration = Duration::from_secs(30);
+const KEEPALIVE_AFTER_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest wait for a server before probing whether it expects the other scheme (TLS or plain text).
 const MAX_PROBE_DELAY: Duration = Duration::from_millis(500);
@@ -61,7 +61,7 @@ pub(crate) async fn open(
     attempt.unwrap_or_else(|_| Err(timeout_error(config, address)))
 }
 
-/// Reads a setting of the server. `None`: the server has no such setting. Most managed services reject the command.
+/// Reads a setting of the server. `None`: the server has no such setting. Most managed services reject `CONFIG`.
 pub(crate) async fn read_setting(connection: &mut Connection, name: &str) -> RedisResult<Option<String>> {
     let reply: Value = redis::cmd("CONFIG")
         .arg("GET")
@@ -73,7 +73,7 @@ pub(crate) async fn read_setting(connection: &mut Connection, name: &str) -> Red
 }
 
 fn timeout_error(config: &RedisConfig, address: &Address) -> PortError {
-    // A server without TLS may wait for the rest of the handshake.
+    // A server without TLS may treat a TLS handshake as an incomplete command, and so never respond.
     let advice = match config.tls {
         true => "check redis.url; if the port does not use TLS, write redis:// there",
         false => "check redis.url, and that Redis listens there",
@@ -150,12 +150,11 @@ impl Connector {
             redis = redis.set_password(password.expose());
         }
         let keepalive = TcpKeepalive::new()
-            .with_time(KEEPALIVE)
+            .with_time(KEEPALIVE_AFTER_IDLE)
             .with_interval(KEEPALIVE_INTERVAL);
         Ok(Self {
             redis,
-            // The client writes a pipeline in pieces. With Nagle's algorithm the last one would wait for an
-            // acknowledgement.
+            // The client writes a pipeline in pieces. With Nagle's algorithm, the last piece would wait for an ACK.
             tcp: TcpSettings::default().set_nodelay(true).set_keepalive(keepalive),
             tls: config.tls.then(|| tls::settings(config)).transpose()?,
         })
@@ -185,7 +184,7 @@ impl Connector {
     }
 }
 
-/// The last connector whose password and certificate files were usable. It stays in use while they are unusable.
+/// The last connector whose password and certificate files were usable. It is the fallback if rereading them fails.
 #[derive(Default)]
 pub(crate) struct ConnectorCache(Mutex<Option<Connector>>);
 
@@ -223,7 +222,7 @@ impl fmt::Debug for ConnectorCache {
 #[derive(Clone)]
 pub(crate) struct Connection {
     redis: MultiplexedConnection,
-    /// Aborts the task of a TLS connection on drop. The `redis` crate only stops the tasks that it spawned itself.
+    /// The I/O task of a TLS connection, aborted on drop. The `redis` crate only stops tasks that it spawned itself.
     #[expect(dead_code, reason = "only dropped")]
     driver: Option<Arc<AbortOnDrop>>,
 }
@@ -269,7 +268,7 @@ fn read_password(path: &Path) -> Result<Zeroizing<String>, PortError> {
     })
 }
 
-/// Reads a PEM file, and checks that it contains the expected blocks.
+/// Reads a PEM file. `extract` returns the expected blocks, or the problem. Errors name the `setting`.
 fn read_pem(setting: &str, path: &Path, extract: fn(&[u8]) -> Result<String, String>) -> Result<Vec<u8>, PortError> {
     let pem = extract(&read(setting, path)?);
     pem.map(String::into_bytes)

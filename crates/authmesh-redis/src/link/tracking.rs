@@ -37,9 +37,9 @@ pub(super) struct TrackingState {
 
 /// A connection on which Redis tracks the logs, and the heads that were read on it.
 ///
-/// Unlike the *shared connection* for other commands, it is not replaced at intervals. Redis remembers each closed
-/// connection until the tracked key changes, so replacements would use more and more of its memory while the logs are
-/// idle.
+/// All other commands use the *shared connection*, which is replaced at intervals. This connection is not: Redis
+/// remembers a closed connection until the tracked key changes, so replacements would use more and more of Redis's
+/// memory while the logs are idle.
 struct Tracker {
     connection: CommandConnection,
     /// Identifies the Redis process. The tracker is used only while the shared connection leads to the same one.
@@ -69,7 +69,8 @@ impl HeadCache {
         self.invalidations += 1;
         for (entry, log) in self.entries.iter_mut().zip(logs) {
             let is_other_key = |key: &Value| matches!(key, Value::BulkString(key) if key != log.as_bytes());
-            if !matches!(message, [Value::Array(keys)] if keys.iter().all(is_other_key)) {
+            let is_unaffected = matches!(message, [Value::Array(keys)] if keys.iter().all(is_other_key));
+            if !is_unaffected {
                 entry.head = None;
                 entry.version += 1;
             }
@@ -109,7 +110,7 @@ fn next_value(replies: &mut <Replies as IntoIterator>::IntoIter) -> Option<Value
 
 impl RedisServer {
     /// Starts to track the logs in the background, unless they are tracked or the last attempt was recent. `channel` is
-    /// any channel of this server.
+    /// any channel of this server. `keys` builds the names of Redis keys.
     pub(super) fn start_tracking(&self, keys: &Keys, channel: ChannelId) {
         let mut state = self.tracking().lock();
         let is_recent = |at: Instant| at.elapsed() < self.config().reconnect_after;
@@ -127,7 +128,7 @@ impl RedisServer {
         });
     }
 
-    /// Opens a connection, and tests that invalidations arrive on it in order. The error says why they do not.
+    /// Opens a connection, and tests that invalidations arrive on it in order. The error says why tracking cannot work.
     async fn open_tracker(&self, keys: &Keys, channel: ChannelId) -> Result<Tracker, String> {
         let server_info = self.facts().await.map_err(|error| error.to_string())?;
         let run_id = server_info.run_id.ok_or("the server reports no run_id")?;
@@ -204,7 +205,7 @@ impl RedisServer {
     }
 
     /// Returns the current heads of these channels, in one round trip that also checks that the server accepts writes.
-    /// Omits each channel whose head may not be current.
+    /// Omits each channel whose head may not be current. A head of `None` means that the log does not exist.
     pub(super) async fn read_tracked_heads(
         &self,
         keys: &Keys,
@@ -228,7 +229,7 @@ impl RedisServer {
             if group.iter().any(|entry| is_uncached(&entry)) {
                 track_next(&mut pipeline);
             }
-            // Shows that the server still serves these slots. No invalidation would report that it does not.
+            // `EXISTS` shows that the server still serves these slots. Redis sends no invalidation when that changes.
             let logs: Vec<String> = group.iter().map(|(channel, _)| keys.log(*channel)).collect();
             pipeline.cmd("EXISTS").arg(logs);
             for (channel, _) in group.iter().filter(is_uncached) {
@@ -251,19 +252,19 @@ impl RedisServer {
         else {
             return Ok(Vec::new());
         };
-        // Commits need the current number of replicas, which the probe has reported.
+        // A commit waits for a replica only if there is one, so pass on the number that the probe has reported.
         self.commits().set_replicas(replicas);
 
         let mut heads = Vec::with_capacity(channels.len());
         for group in groups {
             let uncached = group.iter().filter(is_uncached).count();
             let is_tracked = uncached == 0 || next_value(&mut replies).is_some();
-            let existing = next_value(&mut replies).and_then(|count| usize::try_from(number(&count)?).ok());
+            let existing_logs = next_value(&mut replies).and_then(|count| usize::try_from(number(&count)?).ok());
             // Every log with a cached head must still exist on this server.
-            let is_served = is_tracked && existing >= Some(group.len() - uncached);
+            let is_served = is_tracked && existing_logs >= Some(group.len() - uncached);
             for (channel, before) in group {
                 let head = match before.head {
-                    // An invalidation may have arrived ahead of the reply.
+                    // Read the cache again, because an invalidation may have arrived ahead of the reply.
                     Some(_) => tracker.entry(*channel).head.map(Some),
                     None => next_value(&mut replies)
                         .filter(|_| is_served)

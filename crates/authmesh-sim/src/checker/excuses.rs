@@ -1,7 +1,7 @@
 //! Excuses: the documented cases in which a check fails and the run still passes.
 //!
-//! A check looks for an excuse only after it has failed. A *run* (one simulation) counts the periods in which it needed
-//! each excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
+//! A check looks for an excuse only after it has failed. A *run* (one simulation) counts the [`Period`]s in which it
+//! needed each excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
 //! docs/protocol/proofs.md links each excuse to the passage that documents it.
 
 use std::fmt;
@@ -19,7 +19,7 @@ pub enum Excuse {
     /// A coherent node missed a confirmed revocation or invalidation, because Redis lost it or failed over, or because
     /// all nodes that had it died.
     LostCommit,
-    /// A revocation has the wrong cutoff (`not_before`), because the clock of its node was behind.
+    /// A revocation's *cutoff* (the last time of issue that it covers) is too early, as its node's clock was behind.
     ClockBehind,
     /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
     ClockAhead,
@@ -28,17 +28,18 @@ pub enum Excuse {
     LimitAfterClockAhead,
     /// A node applied the old `max_token_lifetime` to a token that was issued before the limit was raised.
     RaisedLimit,
-    /// A node kept, compared or recommitted an expired revocation, because a clock is wrong or was just corrected.
+    /// A node still used an expired revocation, or *recommitted* it (wrote it to Redis again), because a clock is
+    /// wrong or was just corrected.
     ExpiryWithWrongClock,
     /// A starting node recommitted an expired revocation before it had compared its clock with Redis or a member.
     NoSecondClock,
-    /// A node decided to recommit a revocation, and the revocation expired in a fast-forward before the commit.
+    /// A node decided to recommit a revocation, which expired before the commit as the simulation skipped time.
     FastForward,
     /// A node of an older version kept or recommitted an expired revocation.
     OlderVersion,
     /// An idle cluster wrote to Redis: it merged two revocations of the same tokens, after one of them had expired.
     MergedRevocation,
-    /// An idle cluster wrote to Redis to renew a *lifetime guarantee*: the announced minimum lifetime of revocations.
+    /// An idle cluster wrote to Redis to renew a *guarantee*: a node's promise of how long its revocations are kept.
     GuaranteeRenewal,
     /// A backup restored revocations under a former encryption key, which delayed a node or required a restart.
     KeyOfBackup,
@@ -48,11 +49,12 @@ pub enum Excuse {
     UnheardLeave,
     /// Without Redis, nodes waited for a member that had crashed and was neither restarted nor removed.
     CrashWithoutRedis,
-    /// A node joined just as an operator removed a running member, and returned a complete receipt without that member.
+    /// A node joined just as an operator removed a running member, and reported a revocation as applied on all nodes,
+    /// although that member lacked it.
     JoinDuringRemoval,
     /// A node waited for a member that had died before the node joined.
     DeathBeforeJoin,
-    /// Without Redis, fewer nodes were running than `gossip.expect` requires to bootstrap a cluster.
+    /// Without Redis, fewer nodes were running than the setting `gossip.expect` requires to form a new cluster.
     TooFewNodes,
     /// A running node stayed blind, because it was removed by an operator or by a new node with the same name.
     RemovedNode,
@@ -60,11 +62,11 @@ pub enum Excuse {
     IssuerOutage,
     /// An issuer served an outdated JWKS, so a node rejected a new key or kept a withdrawn one.
     LaggingIssuer,
-    /// A node rejected a key that had just been published, because it had looked for the key shortly before.
+    /// A node rejected a key that had just been published, because it had refreshed the JWKS shortly before.
     NewKey,
     /// A node returned 503 for a new key, because forged key IDs had used up the budget for fetches.
     ForgedKeyIds,
-    /// Without Redis, several nodes fetched a JWKS, or `authmesh warm` did not reach every node in time.
+    /// Without Redis, several nodes fetched a JWKS, or a preload (`authmesh warm`) did not reach all nodes in time.
     KeysWithoutRedis,
     /// With a wrong clock, several nodes fetched a JWKS, or a node misjudged the age of a JWKS.
     KeysWithWrongClock,
@@ -75,9 +77,9 @@ pub enum Excuse {
 pub enum Period {
     /// The seconds of a short run, which lasts about a minute.
     Second,
-    /// The windows (groups of planned events) of a 30-day run of a cluster, which has about 270.
+    /// The about 270 *windows* of a 30-day run: short stretches of activity, between which time is skipped.
     Window,
-    /// The 720 hours of a month of JWKS refreshes.
+    /// The 720 hours of a run that simulates a month of JWKS refreshes.
     Hour,
 }
 
@@ -133,10 +135,9 @@ impl Excuse {
 struct Usage {
     periods: u64,
     runs: u64,
-    /// The most periods in any one run.
-    peak: u64,
+    max_periods_per_run: u64,
     limit: u64,
-    /// The number of the period in which the excuse was last needed.
+    /// The index of the period in which the excuse was last needed.
     last_period: Option<u64>,
 }
 
@@ -145,17 +146,17 @@ struct Usage {
 pub struct ExcuseCounts([Usage; LIMITS.len()]);
 
 impl ExcuseCounts {
-    /// Records that a run needs an excuse in the period with this number.
+    /// Records that a run needs an excuse in the period with this index.
     ///
     /// # Errors
     /// The message of a violation, if the run has now needed the excuse in more periods than its limit allows.
-    pub fn record(&mut self, excuse: Excuse, period: Period, number: u64) -> Result<(), String> {
+    pub fn record(&mut self, excuse: Excuse, unit: Period, index: u64) -> Result<(), String> {
         let usage = &mut self.0[excuse as usize];
-        usage.periods += u64::from(usage.last_period.replace(number) != Some(number));
-        (usage.runs, usage.peak, usage.limit) = (1, usage.periods, excuse.limit(period));
+        usage.periods += u64::from(usage.last_period.replace(index) != Some(index));
+        (usage.runs, usage.max_periods_per_run, usage.limit) = (1, usage.periods, excuse.limit(unit));
         match usage.periods > usage.limit {
             true => Err(format!(
-                "the run needs the excuse {excuse:?} in more than {} periods (unit: {period:?})",
+                "the run needs the excuse {excuse:?} in more than {} periods (unit: {unit:?})",
                 usage.limit
             )),
             false => Ok(()),
@@ -172,7 +173,7 @@ impl ExcuseCounts {
         for (sum, usage) in self.0.iter_mut().zip(&other.0) {
             sum.periods += usage.periods;
             sum.runs += usage.runs;
-            sum.peak = sum.peak.max(usage.peak);
+            sum.max_periods_per_run = sum.max_periods_per_run.max(usage.max_periods_per_run);
             sum.limit = sum.limit.max(usage.limit);
         }
     }
@@ -199,7 +200,7 @@ impl fmt::Display for ExcuseCounts {
             write!(
                 f,
                 "\n{name:<20}  {runs:>6}  {periods:>7}  {:>15}  {:>5}",
-                usage.peak, usage.limit
+                usage.max_periods_per_run, usage.limit
             )?;
         }
         Ok(())

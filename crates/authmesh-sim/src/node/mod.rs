@@ -2,9 +2,10 @@
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation or an invalidation, and its *name* is its ID. A *run* lasts from a node's
-//! start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
-//! *follower* is the part of the machine that reads the logs in Redis. `now.boot` is the monotonic clock.
+//! key. A *statement* carries a revocation (*mark*) or an invalidation, and its *name* is its ID. A *run* lasts from a
+//! node's start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
+//! *follower* is the part of the machine that reads the logs in Redis, and a log's *head* is its last entry. To *seal*
+//! is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is `Moment::ORIGIN`.
 
 mod cache;
 mod calls;
@@ -81,7 +82,7 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             value_ttl: Duration::from_secs(120),
-            // More than any short run makes.
+            // More than any short simulation creates.
             max_marks: 100_000,
             max_gone_runs: None,
         }
@@ -111,7 +112,7 @@ pub enum Output {
         op: Op,
         timeout: u64,
     },
-    /// Read the source for a flight, and give the node the value later.
+    /// Read the simulated database for a flight, and give the node the value later. `key` is the cache key's index.
     Load {
         flight: u64,
         key: usize,
@@ -130,7 +131,7 @@ pub enum Output {
     LookupDone {
         key: usize,
         version: u64,
-        /// The oldest versions that the caller may get.
+        /// The oldest versions of the value that the checker allows.
         expected: Expectation,
         /// Where the value came from, for the trace.
         from: &'static str,
@@ -138,16 +139,16 @@ pub enum Output {
     /// A lookup must be retried, because its key was invalidated while it waited for a fill.
     Retry {
         key: usize,
-        /// The oldest versions that the caller may get.
+        /// The oldest versions of the value that the checker allows.
         expected: Expectation,
     },
     Gossip(Message),
-    /// Send a notice to a member through Redis.
+    /// Send a direct message to a member through Redis pub/sub.
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
         name: StatementName,
-        /// Whether every coherent node has applied the statement. If not, only the log has confirmed it.
+        /// Whether every coherent node has applied the statement. If not, it is only committed.
         whole: bool,
     },
     FollowerEvent(Event),
@@ -207,7 +208,7 @@ pub struct Node {
     next_flight: u64,
     jobs: BTreeMap<u64, Job>,
     last_job: u64,
-    /// Revocations that have not reached every node, each with whether it is committed.
+    /// This node's revocations that not every node has confirmed yet, each with whether it is committed.
     revoking: BTreeMap<StatementName, bool>,
     /// The number of Redis shards.
     shards: usize,
@@ -222,7 +223,7 @@ pub struct Node {
     has_used_members_clocks: bool,
     /// Whether this node is recommitting its revocations to an empty Redis.
     is_recommitting: bool,
-    /// While other nodes refill an empty Redis, a new node without gossip ignores leases that end before this time.
+    /// While other nodes refill an empty Redis, a new node without gossip ignores coherence leases that end earlier.
     min_lease_end: Moment,
     value_ttl: Duration,
     rules: Rules,
@@ -256,7 +257,7 @@ impl Node {
             config.register_period = gossip.register_period;
             config.unique_name = gossip.is_unique.then(|| gossip.name.clone());
         }
-        // Without Redis (`shares_log` is false), the node has one private log store.
+        // Without Redis (`shares_log` is false), the node keeps its logs in its own memory, as one shard.
         let shards = if config.shares_log { shards } else { 1 };
         let mut machine = NodeMachine::new(config, origin, rules, now.boot);
         let identity = gossip
@@ -502,10 +503,10 @@ impl Node {
             Defect::PlainMajority if has_joined => {
                 let members = self.machine.gossip().into_iter().flat_map(Gossip::members);
                 // For each member, the instant up to which this node has all of that member's statements.
-                let mut evidence: Vec<_> = members.map(|(_, _, at)| at).collect();
-                evidence.sort_unstable_by(|a, b| b.cmp(a));
-                // With this node itself, the freshest half of the members makes a majority.
-                let median = evidence.get(evidence.len().div_ceil(2).wrapping_sub(1));
+                let mut synced_until: Vec<_> = members.map(|(_, _, at)| at).collect();
+                synced_until.sort_unstable_by(|a, b| b.cmp(a));
+                // With this node itself, the freshest half of the members makes a majority. No members yield `None`.
+                let median = synced_until.get(synced_until.len().div_ceil(2).wrapping_sub(1));
                 until.max(median.copied().flatten().map_or(Moment::ORIGIN, |at| at.plus(lease)))
             }
             _ => until,
@@ -520,8 +521,8 @@ impl Node {
         }
         // The counter must be loaded before the revocations are checked.
         let revocation_counter = self.shared.revocation_counter.load();
-        if let Some(stamp) = self.verdicts.get(&number)
-            && (*stamp == revocation_counter || self.rules.has_defect(Defect::CounterIgnored))
+        if let Some(counter_at_check) = self.verdicts.get(&number)
+            && (*counter_at_check == revocation_counter || self.rules.has_defect(Defect::CounterIgnored))
         {
             return TokenResult::Accepted;
         }
@@ -540,7 +541,7 @@ impl Node {
     fn is_too_long(&self, now: Now, token: &Token) -> bool {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
         let is_older = self.machine.config().max_token_lifetime.is_none();
-        // A *guarantee* announces how long revocations live at least. A token must not outlive its revocation.
+        // A *guarantee* is a node's promise of how long its revocations are kept. A token must not outlive them.
         let guarantees = match is_older || self.rules.has_defect(Defect::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
@@ -552,6 +553,7 @@ impl Node {
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
+        // The *standing* is the node's readiness and lease. `forgotten` means that it was removed from the cluster.
         let standing = self.shared.standing.get();
         // A node serves once it has loaded the revocations, or once it finds that nothing responds (`cut_off`).
         let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);

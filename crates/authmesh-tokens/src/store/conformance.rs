@@ -35,7 +35,7 @@ fn check(is_true: bool, rule: &str) -> Result<(), Broken> {
     if is_true { Ok(()) } else { Err(Broken(rule.to_owned())) }
 }
 
-/// Tests a store. Uses its own owners in the existing table, and deletes their rows if all checks pass.
+/// Tests a store. Inserts rows for made-up owners into the existing table, and deletes them if all checks pass.
 ///
 /// # Errors
 /// The first rule that does not hold.
@@ -48,17 +48,18 @@ pub async fn suite(store: Arc<dyn Store>) -> Result<(), Broken> {
     old_rows_are_swept(&*store).await
 }
 
+/// An ID starts with the time from which its row may be deleted, the end of the row's *life*.
 fn random_id(delete_after: Unix) -> Result<TokenId, Broken> {
     let random = random().map_err(|error| Broken(error.to_string()))?;
     Ok(TokenId::new(Some(delete_after), random))
 }
 
 /// A row with a unique owner. The owner contains characters that are easy to mishandle in SQL.
-fn new_row(name: &str) -> Result<Row, Broken> {
+fn new_row(owner_prefix: &str) -> Result<Row, Broken> {
     let id = random_id(NOW + 86_400)?;
     Ok(Row {
         id,
-        owner: format!("{name} \u{1f511} ' \"; -- \\ %s $1 \u{202e}\u{e9} {id}"),
+        owner: format!("{owner_prefix} \u{1f511} ' \"; -- \\ %s $1 \u{202e}\u{e9} {id}"),
         kind: "api-key".into(),
         version: 1,
         created_at: NOW,
@@ -115,7 +116,7 @@ async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
     let mut rows = Vec::new();
     for n in 0..6 {
         let row = Row {
-            created_at: NOW + n * 7 % 6,
+            created_at: NOW + n,
             kind: if n % 2 == 0 { "session" } else { "api-key" }.into(),
             ended_at: (n == 3).then_some(NOW),
             ..with_new_id(&first)?
@@ -137,7 +138,7 @@ async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
 async fn pages_follow_each_other(store: &dyn Store) -> Result<(), Broken> {
     let first = new_row("pages")?;
     let mut rows = Vec::new();
-    // An ID starts with its row's deletion time, so these IDs sort before all real rows in the table.
+    // These IDs start with times in 1970, so they sort before all real rows in the table.
     for second in [40, 10, 30, 20] {
         rows.push(Row {
             id: random_id(second)?,
@@ -291,7 +292,6 @@ async fn old_rows_are_swept(store: &dyn Store) -> Result<(), Broken> {
         store.insert(row).await?;
     }
     let filter = Sweep::Old {
-        // Compared with the deletion time in a row's ID.
         life_before: 100,
         ended_before: 50,
     };

@@ -28,7 +28,7 @@ pub struct PostgresUrl {
     /// The part before `@`, still percent-encoded. It may include a password.
     user_info: String,
     hosts: Vec<Host>,
-    /// Includes the leading slash.
+    /// A slash and the name of the database, or empty.
     database: String,
     /// The raw `key=value` pairs for the driver.
     parameters: Vec<String>,
@@ -80,16 +80,16 @@ impl PostgresUrl {
     fn add_parameter(&mut self, pair: &str, key: &str, value: &str) {
         match key {
             "host" => {
+                // The parameter replaces the hosts before the path.
                 self.hosts.truncate(value.split(',').count());
                 // A host may be the directory of a Unix socket, whose slashes must be encoded in a URL.
                 self.set_per_host(value, |host, name| host.name = name.replace('/', "%2F"));
             }
             "hostaddr" => self.set_per_host(value, |host, address| host.address = address),
             "port" => self.set_per_host(value, |host, port| host.port = port),
-            // These values need no action: only the primary is ever used, as a replica may show a revoked token as
-            // valid.
+            // These values allow the primary, which is always used: a replica may show a revoked token as valid.
             "target_session_attrs" if matches!(value, "any" | "primary" | "read-write") => {}
-            // Needs no parameter, because the driver always trusts the public certificate authorities.
+            // Not passed on, because the driver always trusts the public certificate authorities.
             "sslrootcert" if value == "system" => {}
             "sslmode" | "ssl-mode" => {
                 self.verifies_host = value == "verify-full";
@@ -115,14 +115,14 @@ impl PostgresUrl {
         }
     }
 
-    /// The names of the parameters that have no effect.
+    /// The names of the unsupported parameters, which have no effect.
     #[must_use]
     pub fn ignored(&self) -> &[String] {
         &self.ignored
     }
 
-    /// Whether no one on the network can impersonate the database. `verify-ca` is not enough, because the driver
-    /// accepts any certificate from a public authority.
+    /// Whether no one on the network can impersonate the database. `sslmode=verify-ca` is not enough: it skips the
+    /// host name check, so the driver would accept any certificate from a public authority.
     #[must_use]
     pub fn is_safe(&self) -> bool {
         self.verifies_host || self.hosts.iter().all(Host::is_local)
@@ -151,7 +151,7 @@ impl PostgresUrl {
         add("hostaddr", &address);
         let mut authority = String::new();
         if name.is_empty() {
-            // The driver rejects a user or a port without a host.
+            // The driver rejects a user or a port before the path if there is no host, so pass them as parameters.
             let (user, password) = self.user_info.split_once(':').unwrap_or((&self.user_info, ""));
             add("port", &port);
             add("password", password);
@@ -160,7 +160,7 @@ impl PostgresUrl {
             if !self.user_info.is_empty() {
                 authority = format!("{}@", self.user_info);
             }
-            authority += &bracketed(&name);
+            authority += &bracket_ipv6(&name);
             if !port.is_empty() {
                 authority = format!("{authority}:{port}");
             }
@@ -171,7 +171,7 @@ impl PostgresUrl {
 
 impl Host {
     fn parse(text: &str) -> Self {
-        // The colons within brackets belong to an address.
+        // The colons within brackets belong to an IPv6 address.
         let end = text.rfind(']').map_or(0, |end| end + 1);
         let (name, port) = match text.get(end..).and_then(|rest| rest.find(':')) {
             Some(colon) => (&text[..end + colon], &text[end + colon + 1..]),
@@ -196,7 +196,7 @@ impl Host {
 }
 
 #[cfg(feature = "sql")]
-fn bracketed(name: &str) -> String {
+fn bracket_ipv6(name: &str) -> String {
     match name.contains(':') && !name.starts_with('[') {
         true => format!("[{name}]"),
         false => name.to_owned(),

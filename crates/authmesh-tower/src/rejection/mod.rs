@@ -10,7 +10,7 @@
 //! | the token is rejected ([`Fault::Token`]) | 401 | `error="invalid_token"` |
 //! | the token lacks scopes | 403 | `error="insufficient_scope"`, `scope` |
 //! | the token lacks a role | 403 | `error="insufficient_scope"` |
-//! | a handler requests the caller, but the route has no layer | 500 | none, because the service is misconfigured |
+//! | a handler needs the caller's identity, but its route has no authmesh layer | 500 | none: a misconfiguration |
 //! | the token is bound to a key, and its proof is missing or invalid | 401 | `DPoP`: `error="invalid_dpop_proof"`, `invalid_token` or `use_dpop_nonce` with `DPoP-Nonce`; `algs` (RFC 9449 section 7.1) |
 //! | the token cannot be verified now ([`Fault::Service`], a timeout) | 503, `Retry-After` | none, because the token is not at fault |
 //!
@@ -35,7 +35,7 @@ use crate::bearer::CredentialError;
 use crate::possession::DPOP_NONCE;
 use crate::scopes::is_scope;
 
-/// The maximum length of a detail, in bytes. Longer ones are truncated.
+/// The maximum length of a problem's `detail` message, in bytes. Longer ones are truncated.
 pub const MAX_DETAIL: usize = 512;
 
 /// The maximum length of the scopes in a challenge, in bytes. Scopes beyond it are omitted.
@@ -44,7 +44,7 @@ pub const MAX_SCOPES: usize = 2048;
 /// The maximum `Retry-After`: one hour. Longer ones are reduced to it.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// A rejection. Contains neither the token nor the value of a claim.
+/// The HTTP error for a request that is not let through. Contains neither the token nor the value of a claim.
 ///
 /// [`Rejection::into_response`] builds the complete response. To build your own, use the accessors.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -145,7 +145,7 @@ impl Rejection {
         )
     }
 
-    /// The token is valid, but the caller lacks a role: 403. The response does not name it, because roles are internal.
+    /// The token is valid, but the caller lacks a role: 403. The response omits the role, as roles are internal.
     #[must_use]
     pub fn insufficient_role() -> Self {
         Self::new(
@@ -155,7 +155,7 @@ impl Rejection {
         )
     }
 
-    /// The token is valid, but a claim does not have a value that the route requires: 403. The response does not name it.
+    /// The token is valid, but a claim lacks the value that the route requires: 403. The response omits the claim.
     #[must_use]
     pub fn insufficient_claim() -> Self {
         Self::new(
@@ -165,8 +165,8 @@ impl Rejection {
         )
     }
 
-    /// The token is valid, but the claims to forward are too long for headers: 403. None are sent, because a subset
-    /// would misrepresent the caller.
+    /// The token is valid, but the claims to forward are too long for headers: 403. No claim is forwarded, because a
+    /// subset would misrepresent the caller.
     #[must_use]
     pub fn claims_too_long() -> Self {
         Self::new(
@@ -330,7 +330,7 @@ impl Rejection {
             if self.dpop_algs.is_some() { "DPoP" } else { "Bearer" }
         );
         if let Some(algorithms) = self.dpop_algs {
-            // Also list EdDSA as `Ed25519`, because clients look only for the name that they know.
+            // EdDSA is also called `Ed25519`. List both names, because a client may know only one of them.
             let alias = algorithms.contains(Algorithm::EdDSA).then_some(ED25519);
             let names: Vec<_> = algorithms.iter().map(Algorithm::name).chain(alias).collect();
             text.push_str(&format!(", algs=\"{}\"", names.join(" ")));
@@ -391,8 +391,8 @@ impl From<CredentialError> for Rejection {
 
 impl From<VerifyError> for Rejection {
     fn from(error: VerifyError) -> Self {
-        // `issuer_answered`: the issuer responded, but its response is invalid.
-        let problem = match error.issuer_answered() {
+        let is_issuer_response_invalid = error.issuer_answered();
+        let problem = match is_issuer_response_invalid {
             true => Some(problems::ISSUER_ANSWER_REFUSED),
             false => ProblemType::from_code(error.code()),
         };
@@ -416,7 +416,7 @@ impl From<VerifyError> for Rejection {
                 rejection
             }
             Fault::Service => {
-                // An error with a `headline` has a cause that is only for the operator's log, not for the client.
+                // A `headline` is the error's message without its cause, which is only for the operator's log.
                 let detail = match error.headline() {
                     Some(headline) => format!("{headline}; try again"),
                     None => error.to_string(),

@@ -5,7 +5,7 @@
 //! only if the writer dies and one of the following also happens:
 //!
 //! - The source executes the write only after the hold has expired ([`WriteRules::hold`]).
-//! - The hold was lost, and a node filled the key before the next renewal.
+//! - Redis lost the hold, and a node filled the key before the writer next renewed the hold.
 //! - A node that filled the key during the write could not reach L2, and keeps the value in its L1.
 
 use std::collections::BTreeSet;
@@ -28,9 +28,9 @@ use crate::base::limits;
 use crate::cluster::node::{COMMIT_WAIT, Ticket, WriteGuard};
 use crate::ports::{BoxFuture, PortError, Store};
 
-/// Attempts to hold and invalidate a write's keys. If the hold is lost each time, the write continues unprotected.
+/// Attempts to hold and invalidate a write's keys. If Redis loses a hold each time, the write runs anyway.
 const MAX_HOLD_ATTEMPTS: usize = 2;
-/// How long a write may continue after the shutdown has begun. Then its keys are invalidated, and stay on hold.
+/// How long a write may continue after the shutdown has begun. Then its keys are invalidated and left on hold.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a write keeps nodes from caching its keys.
@@ -85,7 +85,7 @@ pub struct Written<T> {
     pub answer: T,
     /// Whether the keys stayed uncached on all nodes during the write. If not, and this node dies just after the write,
     /// other nodes can keep old values until they expire. `false` if Redis is unavailable, if the write took longer
-    /// than [`WriteRules::longest`], or if the namespace does not use Redis.
+    /// than [`WriteRules::longest`], or if this cache does not use Redis.
     pub held: bool,
     /// Whether every key's invalidation is committed, so that all nodes will apply it. If not, the invalidations are in
     /// effect on this node, and are committed as soon as possible.
@@ -173,7 +173,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
 struct SourceWriter {
     shared: Arc<CacheState>,
-    /// The keyed hashes of the keys.
+    /// The hashed cache keys, under which L1 and L2 store the entries.
     names: BTreeSet<EntryName>,
     /// Identifies this write's holds among those of concurrent writes.
     nonce: Nonce,
@@ -186,7 +186,7 @@ struct SourceWriter {
 enum HoldState {
     /// Every key was already on hold for this write.
     Renewed,
-    /// At least one hold was new, or had been lost.
+    /// Every key is on hold now, but at least one hold is new: it is the first, or the previous one was lost.
     Taken,
     /// At least one key has no hold.
     Missing,
@@ -205,7 +205,7 @@ impl SourceWriter {
         }
         let mut is_protected = self.protect().await;
         let began = Instant::now();
-        // In its own task: the keys are invalidated even if it panics.
+        // The write has its own task, so that the keys are invalidated even if it panics (`NoAnswer`).
         let mut task = tokio::spawn(async move { write().await });
         let result = loop {
             tokio::select! {
@@ -227,7 +227,7 @@ impl SourceWriter {
     }
 
     /// Puts the keys on hold, then invalidates them. From then on no cache keeps an old value: a fill that read L2
-    /// before the hold sees the invalidation, and a later fill caches nothing. Returns whether that is certain.
+    /// before the hold sees the invalidation, and a later fill caches nothing. Returns whether both succeeded.
     async fn protect(&self) -> bool {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
@@ -237,7 +237,7 @@ impl SourceWriter {
             if !self.shared.node.ports.has_log {
                 return state != HoldState::Missing;
             }
-            // An outage must not delay the write.
+            // Do not retry if Redis is unavailable: an outage must not delay the write.
             if state == HoldState::Missing || !self.await_commits(tickets).await {
                 return false;
             }
@@ -287,6 +287,7 @@ impl SourceWriter {
         self.names.iter().map(|name| self.guard.invalidate_key(*name)).collect()
     }
 
+    /// Returns whether all of the invalidations were committed in time.
     async fn await_commits(&self, tickets: Vec<Option<Ticket>>) -> bool {
         let deadline = Instant::now() + COMMIT_WAIT;
         let mut is_committed = true;

@@ -1,7 +1,7 @@
 //! The index of L1: maps keys to rows (cache entries), in shards with a lock each.
 //!
 //! A shard's lock is only held to access its map. It is not held while a value is dropped, which can run user code. Nor
-//! is it held during calls to mini-moka, which calls back when it releases a row.
+//! is it held during calls to mini-moka, which calls [`RowIndex::release`] when it evicts a row.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,11 +18,11 @@ const SHARDS: usize = 64;
 /// A shard with room for at most this many rows is never shrunk.
 const MIN_CAPACITY: usize = 64;
 
-/// Rows by the first 64-bit *word* of their key, which is already a hash. A row with an *alias* (a second key) appears
-/// twice. A lookup compares the whole key.
+/// Rows by the first 64 bits (*word*) of their key, which is already a hash. The second word selects the shard. A row
+/// with an *alias* (a second key) appears twice. Keys can share a word, so a lookup also compares the whole key.
 type Map<R> = HashMap<u64, Arc<R>, FirstWordHasher>;
 
-/// Aligned, so that locking a shard does not slow down its neighbours.
+/// Aligned to avoid false sharing between the locks of neighbouring shards.
 #[repr(align(128))]
 struct Shard<R> {
     rows: RwLock<Map<R>>,
@@ -161,7 +161,7 @@ impl<R: Row> Index<R> {
         }
     }
 
-    /// Shrinks sparse shards. Returns whether more than half of the shards were shrunk.
+    /// Shrinks sparse shards. Returns whether more than half were shrunk, in which case the pool should shrink too.
     pub(super) fn shrink(&self) -> bool {
         let shrunk_shards = self.shards.iter().filter(|shard| {
             let mut map = shard.rows.write();
@@ -193,6 +193,7 @@ impl<R: Row> Index<R> {
 }
 
 impl<R: Row> RowIndex for Index<R> {
+    /// Called by mini-moka. The row is dropped later, when no lock is held.
     fn release(&self, row: Arc<dyn Row>) {
         self.remove(&*row);
         self.pool.defer_drop(row);

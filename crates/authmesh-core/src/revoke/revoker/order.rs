@@ -1,5 +1,5 @@
-//! A revocation order: a target with its options. Preparing an order resolves the target to *scopes* (keyed hashes of
-//! the revoked IDs), and builds the revocations (*marks*) to submit.
+//! An *order* is a request to revoke a *target*, such as a user, session or token. Preparing an order resolves the
+//! target to *scopes* (keyed hashes of the revoked IDs, made by the `namer`), and builds the revocations (*marks*).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl RevocationOrder {
         self
     }
 
-    /// Revokes tokens issued up to this second of the issuer's time, instead of up to now.
+    /// Revokes tokens issued up to this second by the issuer's clock, instead of up to now.
     #[must_use]
     pub fn not_before(mut self, at: Unix) -> Self {
         self.not_before = Some(at);
@@ -91,7 +91,7 @@ impl RevocationOrder {
     /// Repeats the revocation after this time, at most one hour, to cover the tokens that were issued meanwhile. Use it
     /// if the provider keeps issuing tokens for a while after a sign-out. Until then, newer tokens are accepted.
     ///
-    /// A reminder to repeat it is committed together with the revocation, so any node of the cluster can do that.
+    /// A reminder is committed together with the revocation, so any node of the cluster can repeat the revocation.
     #[must_use]
     pub fn repeat_after(mut self, delay: Duration) -> Self {
         self.repeat_after = delay;
@@ -99,7 +99,7 @@ impl RevocationOrder {
     }
 
     /// Builds one revocation for each spelling of the order's IDs (as given, unquoted, percent-decoded), without
-    /// submitting them. Verifies any tokens in the order.
+    /// submitting them. Verifies any tokens that the order contains.
     pub(super) async fn prepare(&self, revoker: &Revoker) -> Result<PreparedOrder, RevokeError> {
         let is_too_long = |note: &String| note.len() > MAX_NOTE_BYTES;
         if self.by.iter().chain(&self.why).any(is_too_long) {
@@ -108,7 +108,7 @@ impl RevocationOrder {
         let mut order = PreparedOrder::default();
         for scope in self.target.resolve_forms(revoker).await? {
             let (receipt, mark) = self.build_mark(revoker, scope).await?;
-            // Only a revocation with a cutoff time needs repeating. That of a single token applies regardless of `iat`.
+            // Only a revocation that compares `iat` with a cutoff time needs repeating, unlike that of a single token.
             if !self.repeat_after.is_zero() && mark.kind.compares_time() {
                 let reminder = revoker.reminders.build(revoker.node(), &mark, self.repeat_after);
                 order.marks.push(reminder);
@@ -135,7 +135,7 @@ impl RevocationOrder {
                 ));
             }
         };
-        // The extension holds what only revocations by claim or by two IDs need.
+        // Only a revocation by a custom claim or by two IDs needs these extra fields, and both must be enabled.
         let extension = (scope.only.is_some() || !scope.claims.is_empty()).then(|| {
             Arc::new(Extension {
                 claims: scope.claims,
@@ -151,7 +151,7 @@ impl RevocationOrder {
         // `not_before` is the cutoff: tokens issued in or before that second are revoked.
         let now = revoker.now(&scope.issuer);
         let max_cutoff = now.wall.saturating_add(MAX_TIME_AHEAD.as_secs());
-        let is_unrestricted = self.not_before.is_none() && condition == Condition::None;
+        let is_replaceable = self.not_before.is_none() && condition == Condition::None;
         let not_before = match self.not_before {
             Some(at) if at > max_cutoff => {
                 return Err(RevokeError::AbsurdTime {
@@ -175,11 +175,11 @@ impl RevocationOrder {
             note: Note { at: now.wall, by, why },
             extension,
         };
-        // If too many single tokens of a subject are revoked, one revocation of the subject takes the place of this
-        // one. That does not apply to an order with its own cutoff time or a condition.
+        // `add_token` counts the revoked tokens of each subject. If there are too many, it returns a cutoff, and a
+        // revocation of the subject replaces this one, unless the order has its own cutoff time or a condition.
         let subject_revocation = scope
             .token_subject
-            .filter(|_| is_unrestricted)
+            .filter(|_| is_replaceable)
             .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)));
         if let Some((owner, not_before)) = subject_revocation {
             mark.key.scope = owner.subject;
@@ -212,8 +212,8 @@ async fn exception_scope(
             if verified.issuer != issuer {
                 return Err(RevokeError::BadValue("the token to exclude belongs to another issuer"));
             }
-            // If `authmesh-tokens` issued the token for a session, exempt that whole session. Otherwise a revocation
-            // that covers several sessions would revoke this one in the database.
+            // If `authmesh-tokens` issued the token for a session, exempt that whole session. With only the token
+            // exempt, a revocation that covers several sessions would still revoke the token's session in the database.
             let spans_sessions = matches!(
                 target.kind,
                 ScopeKind::Subject | ScopeKind::Client | ScopeKind::Claim | ScopeKind::Issuer

@@ -173,6 +173,7 @@ impl Verifier {
     /// verdict must not grant access, because no proof of possession was checked.
     #[doc(hidden)]
     pub async fn explain_with_verdict(&self, token: &[u8]) -> (Explanation, Option<Arc<Verdict>>) {
+        // An *answer* is a verdict, with details such as its age and the cache level that had it.
         let answer = self.answer_without_proof(token).await;
         let (decision, code, reason) = match &answer {
             Ok(answer) => {
@@ -194,23 +195,23 @@ impl Verifier {
                 (decision, Some(error.code()), error.to_string())
             }
         };
-        let success = answer.as_ref().ok();
+        let accepted = answer.as_ref().ok();
         let blind_for = match &answer {
             Ok(answer) => answer.blind_for,
             Err(VerifyError::Blind { blind_for }) => *blind_for,
             Err(_) => None,
         };
-        let binding = success.and_then(|answer| answer.verdict.binding());
+        let binding = accepted.and_then(|answer| answer.verdict.binding());
         let encode = |thumbprint: &[u8; 32]| base64url::encode(thumbprint);
         let mut explanation = Explanation {
             decision,
             code,
             reason,
             hint: None,
-            outcome: success.map(|answer| answer.outcome.as_str()),
-            level: success.map(|answer| answer.level.as_str()),
-            age_seconds: success.map(|answer| answer.age.as_secs()),
-            blind_for_seconds: blind_for.map(|since| since.as_secs()),
+            outcome: accepted.map(|answer| answer.outcome.as_str()),
+            level: accepted.map(|answer| answer.level.as_str()),
+            age_seconds: accepted.map(|answer| answer.age.as_secs()),
+            blind_for_seconds: blind_for.map(|duration| duration.as_secs()),
             issuer: None,
             accepted_issuers: Vec::new(),
             key: None,
@@ -225,7 +226,7 @@ impl Verifier {
         };
         if self.check_size(token).is_ok() {
             if let Ok(Some(query)) = self.provider_query(token) {
-                let verdict = answer.as_ref().ok().map(|answer| &*answer.verdict);
+                let verdict = accepted.map(|answer| &*answer.verdict);
                 self.explain_provider(&query, verdict, &mut explanation);
             } else {
                 self.explain_jwt(token, matches!(answer, Err(VerifyError::Revoked(_))), &mut explanation);
@@ -238,8 +239,8 @@ impl Verifier {
     fn explain_provider(&self, query: &ProviderQuery<'_>, verdict: Option<&Verdict>, explanation: &mut Explanation) {
         let now = self.shared.node.now();
         let status = query.upstream.status();
-        let name = query.upstream.entry_name(query.token.as_bytes());
-        let response = query.upstream.answers.cached(&name);
+        let cache_key = query.upstream.entry_name(query.token.as_bytes());
+        let response = query.upstream.answers.cached(&cache_key);
         explanation.issuer = Some(ExplainedIssuer {
             url: status.issuer,
             known: true,
@@ -247,6 +248,7 @@ impl Verifier {
             generation: None,
         });
         let is_inactive = explanation.code == Some(VerifyError::Inactive.code());
+        // If the provider reports all tokens as inactive, `trouble` already says what to check.
         if is_inactive && !status.all_inactive {
             explanation.hint = query.upstream.advise_on_inactive(query.token.as_bytes(), now.wall);
         }
@@ -258,8 +260,8 @@ impl Verifier {
             asked_seconds_ago: match &response {
                 Some(response) => Some(now.boot.since(response.called_at(now)).as_secs()),
                 None if is_inactive => {
-                    // Without a cached response, the provider was called for this explanation.
-                    let asked_at = query.upstream.inactive.asked_at(&name).unwrap_or(now.boot);
+                    // Inactive tokens have their own cache. Without an entry there, the provider was called just now.
+                    let asked_at = query.upstream.inactive.asked_at(&cache_key).unwrap_or(now.boot);
                     Some(now.boot.since(asked_at).as_secs())
                 }
                 None => explanation.age_seconds,
@@ -305,8 +307,8 @@ impl Verifier {
             now: now.wall,
         });
         if let Ok(url) = claims::issuer(&payload)
-            && let Some(known_issuer) = self.shared.find_issuer(url)
-            && let Some(rules) = self.rules_for(url, &known_issuer)
+            && let Some(configured_issuer) = self.shared.find_issuer(url)
+            && let Some(rules) = self.rules_for(url, &configured_issuer)
         {
             // `None` if the issuer matches a template, but this node has not loaded its keys yet.
             let issuer = self.shared.issuer(url);

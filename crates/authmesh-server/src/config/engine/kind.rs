@@ -36,7 +36,7 @@ pub(crate) enum ValueKind {
     },
     /// A file that exists and can be read.
     File,
-    /// A string that must pass `rule`. `description` names it in messages.
+    /// A string that must pass `rule`. `description` is what error messages call such a string.
     Text {
         description: &'static str,
         rule: fn(&str) -> RuleResult,
@@ -50,20 +50,20 @@ pub(crate) enum ValueKind {
         min: usize,
         max: usize,
         rule: fn(&str) -> RuleResult,
-        /// Whether a single string may contain spaces. If not, such a string is reported as a mistyped list.
+        /// Whether a string without brackets may contain spaces, commas or semicolons. If not, it is a mistyped list.
         allow_spaces: bool,
     },
     /// What a node does while it may be missing revocations: "deny", "serve", or "serve" with a duration.
     WhenBlind,
-    /// A credential that is valid in a header. Only an environment variable can set it.
+    /// A credential that is valid in an HTTP header. Only an environment variable can set it.
     Secret {
         min_bytes: usize,
     },
-    /// Any single line. Only an environment variable can set it.
+    /// Any single line of text. Only an environment variable can set it.
     Password,
 }
 
-/// An unchecked value from the file or a variable. It may contain a secret, so there is no `Debug`.
+/// An unchecked value from the config file or the environment. It may contain a secret, so there is no `Debug`.
 #[derive(Clone)]
 pub(crate) struct InputValue {
     pub(crate) location: Location,
@@ -127,7 +127,7 @@ impl ValueKind {
                 };
                 let mut items = text::list(text);
                 match items.pop() {
-                    // Text in brackets is always a list.
+                    // A single item stays a string, unless it is in brackets.
                     Some(item) if items.is_empty() && text::in_brackets(text).is_none() => RawValue::Text(item),
                     last => RawValue::List(items.into_iter().chain(last).map(input).collect()),
                 }
@@ -326,7 +326,7 @@ fn check_items(
     is_valid.then_some(Value::List(values))
 }
 
-/// Whether a string contains several items with separators between them.
+/// Whether a string contains several items with separators between them, and no paste mistake to report instead.
 fn looks_like_list(text: &str) -> bool {
     let is_separator = |c: char| c.is_whitespace() || c == ',' || c == ';';
     text::unfit(text).is_none() && text.trim_matches(is_separator).contains(is_separator)

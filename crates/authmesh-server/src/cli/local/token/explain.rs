@@ -60,7 +60,7 @@ pub(crate) struct TokenExplainArgs {
 }
 
 pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    // The argument `-`, which stands for standard input.
+    // The token always comes from standard input, so the argument `-` may be omitted.
     let is_dash_optional = true;
     args.source.check(is_dash_optional)?;
     if let Some(path) = &args.jwks {
@@ -84,7 +84,7 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
     let token = token.as_text();
     let method = args.method.as_deref().map(str::to_ascii_uppercase);
     let mut request = serde_json::json!({ "token": token });
-    // Older nodes reject these fields, even if they are null.
+    // Omit the fields that are not set, because older nodes reject them even if they are null.
     for (name, value) in [("path", &args.path), ("method", &method), ("host", &args.host)] {
         if let Some(value) = value {
             request[name] = value.as_str().into();
@@ -193,7 +193,7 @@ struct Binding {
     x5t_s256: Option<String>,
 }
 
-/// The node's introspection or userinfo calls.
+/// The status of the node's introspection or userinfo calls to the provider.
 #[derive(Deserialize)]
 struct ProviderDetails {
     asked_seconds_ago: Option<u64>,
@@ -228,10 +228,11 @@ impl Explanation {
         }
         // Use the node's clock, because the node decided by it.
         let now = self.time.as_ref().map_or(io.now, |time| time.now);
-        if let Some(source) = self.describe_source() {
-            row(io.stdout, "served", &source)?;
+        if let Some(served) = self.describe_served() {
+            row(io.stdout, "served", &served)?;
         }
         if let Some(issuer) = &self.issuer {
+            // A provider that is called for anything but a recheck validates the token instead of the node.
             let validates_remotely = self.provider.is_some() && self.recheck.is_none();
             row(io.stdout, "issuer", &issuer.describe(validates_remotely))?;
         }
@@ -277,8 +278,8 @@ impl Explanation {
         Ok(exit)
     }
 
-    /// How the node decided: `from l1, verified 12 s ago, while the node was blind for 5 s`.
-    fn describe_source(&self) -> Option<String> {
+    /// The `served` row, such as `from l1, verified 12 s ago, while the node was blind for 5 s`.
+    fn describe_served(&self) -> Option<String> {
         let mut parts = Vec::new();
         parts.extend(self.level.as_ref().map(|level| format!("from {}", sanitize(level))));
         parts.extend(
@@ -339,7 +340,7 @@ impl ProviderDetails {
 }
 
 impl KeyDetails {
-    /// `has_jwks` says whether the node has the JWKS of the token's issuer. Otherwise it knows nothing about the key.
+    /// `has_jwks` says whether the node has the JWKS of the token's issuer. Without it, `in_current_set` is ignored.
     fn describe(&self, has_jwks: bool) -> String {
         let name = key_name(self.kid.as_deref(), &self.alg);
         match self.in_current_set.filter(|_| has_jwks) {
