@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
-use authmesh_tests::fleet::{Fleet, Place, Program, key_ring, turn};
+use authmesh_tests::fleet::{Fleet, Place, Program, key_ring, turn as lock_test_cluster};
 use authmesh_tests::idp::Idp;
 use authmesh_tests::idp_double::{IdpDouble, MockBehavior};
 use authmesh_tests::netns::Namespaces;
@@ -27,8 +27,7 @@ use crate::history::{EventKind, Recorder};
 
 /// How long the cluster may take to become healthy on a busy machine.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
-/// The gossip port of nodes in network namespaces.
-const GOSSIP_PORT: u16 = 7_946;
+const NAMESPACE_GOSSIP_PORT: u16 = 7_946;
 
 /// The network between the processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,11 +44,10 @@ pub enum Network {
 /// The processes and settings that a scenario needs.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Number of authmesh nodes.
     pub nodes: usize,
-    /// How many of them, counted from the last, are services that embed the SDK. The others are servers.
+    /// How many authmesh nodes, counted from the last, are services that embed the SDK. The others are servers.
     pub embedded: usize,
-    /// Whether the servers start with the previous release, if it is available ([`Program::previous`]).
+    /// Whether the servers run the previous release of authmesh at first, if it is available ([`Program::previous`]).
     pub previous: bool,
     /// The mechanisms that the embedded nodes disable, such as `anti-entropy`, separated by commas. Tests use this to
     /// show that the suite detects a broken node.
@@ -68,7 +66,7 @@ pub struct Shape {
     pub leeway: u64,
     /// By how many seconds the `iat` of tokens is backdated, so that a node whose clock is behind accepts them.
     pub issued_ago: u64,
-    /// Additional settings of the first issuer, as TOML.
+    /// Additional lines of TOML for the first `[[issuers]]` section of each node's configuration.
     pub issuer: String,
 }
 
@@ -100,7 +98,6 @@ impl Shape {
         }
     }
 
-    /// The nodes that are services with the embedded SDK.
     pub fn embedded_nodes(&self) -> Range<usize> {
         self.nodes.saturating_sub(self.embedded)..self.nodes
     }
@@ -115,20 +112,20 @@ pub struct World {
     pub idps: Vec<Arc<IdpDouble>>,
     /// The real identity provider, which gets no faults.
     pub real_idp: Option<Arc<Idp>>,
-    /// The database whose records the services cache.
+    /// The database whose records the embedded nodes cache.
     pub database: Database,
     pub shape: Shape,
+    /// Records the scenario's events, in which the *checker* later looks for violated guarantees.
     recorder: Recorder,
     /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
     down: Vec<Option<(Instant, bool)>>,
     namespaces: Option<Arc<Namespaces>>,
-    /// The gossip proxy of [`Network::Proxy`].
-    proxy: Option<Mesh>,
+    gossip_proxy: Option<Mesh>,
     /// Each node's addresses in the gossip proxy. Empty without [`Network::Proxy`].
     pub proxy_addresses: Vec<Node>,
     _reserved_ports: Vec<Port>,
     folder: TempDir,
-    /// A lock that keeps other test clusters from running at the same time.
+    /// Keeps other test clusters from running at the same time.
     _cluster_lock: File,
 }
 
@@ -141,7 +138,7 @@ impl World {
             (Network::Any, Err(_)) => None,
             (_, Ok(())) => Some(Arc::new(Namespaces::create(shape.nodes + REDIS_NODES))),
         };
-        let cluster_lock = turn().await;
+        let cluster_lock = lock_test_cluster().await;
         let folder = tempfile::tempdir().expect("a scratch folder");
         let ring = key_ring(folder.path());
         let redis = match (&namespaces, shape.redis) {
@@ -169,8 +166,10 @@ impl World {
         // For each node: the address that it binds, and the one that it advertises.
         let gossip: Vec<(SocketAddr, SocketAddr)> = (0..shape.nodes)
             .map(|index| match (&namespaces, proxy_addresses.get(index)) {
-                (_, Some(place)) => (place.bind, place.advertise),
-                (Some(namespaces), None) => [SocketAddr::from((namespaces.address(index), GOSSIP_PORT)); 2].into(),
+                (_, Some(addresses)) => (addresses.bind, addresses.advertise),
+                (Some(namespaces), None) => {
+                    [SocketAddr::from((namespaces.address(index), NAMESPACE_GOSSIP_PORT)); 2].into()
+                }
                 (None, None) => {
                     ports.push(Port::reserve());
                     [ports[index].address(); 2].into()
@@ -198,7 +197,7 @@ impl World {
             shape,
             recorder: recorder.clone(),
             namespaces,
-            proxy,
+            gossip_proxy: proxy,
             proxy_addresses,
             _reserved_ports: ports,
             folder,
@@ -218,14 +217,13 @@ impl World {
         self.namespaces.as_ref().expect("the shape asks for Network::Kernel")
     }
 
-    /// The index of a Redis node's namespace.
-    pub fn redis_namespace(&self, n: usize) -> usize {
-        self.shape.nodes + n
+    pub fn redis_namespace(&self, redis_node: usize) -> usize {
+        self.shape.nodes + redis_node
     }
 
     /// The proxy through which the nodes gossip.
     pub fn mesh(&self) -> &Mesh {
-        self.proxy.as_ref().expect("the shape asks for Network::Proxy")
+        self.gossip_proxy.as_ref().expect("the shape asks for Network::Proxy")
     }
 
     /// A temporary folder. It contains the cluster's key ring in `keyring`.
@@ -302,10 +300,10 @@ impl World {
 
     /// Ends all faults of the network, the providers and the processes. Lost data in Redis is not restored.
     pub async fn heal(&mut self) {
-        if let Some(spaces) = &self.namespaces {
-            spaces.heal();
+        if let Some(namespaces) = &self.namespaces {
+            namespaces.heal();
         }
-        if let Some(proxy) = &self.proxy {
+        if let Some(proxy) = &self.gossip_proxy {
             proxy.everywhere().heal();
         }
         for idp in &self.idps {
@@ -367,9 +365,9 @@ fn node_config(
     shape: &Shape,
     node_site: &NodeSite,
     issuers: &[String],
-    redis: Option<&[String]>,
+    redis_urls: Option<&[String]>,
     gossip: &[(SocketAddr, SocketAddr)],
-    ring: &str,
+    key_ring_path: &str,
 ) -> String {
     let leeway = format!("leeway = \"{}s\"\n", shape.leeway);
     let mut text = node_site
@@ -380,17 +378,17 @@ fn node_config(
     }
     text += "\n[[routes]]\npath = \"/refund\"\nsensitive = true\n";
     text += &format!(
-        "\n[cluster]\nnode = \"n{}\"\nkey_ring_file = \"{ring}\"\n",
+        "\n[cluster]\nnode = \"n{}\"\nkey_ring_file = \"{key_ring_path}\"\n",
         node_site.index
     );
-    if let Some(urls) = redis {
+    if let Some(urls) = redis_urls {
         text += &format!("\n[redis]\nurl = {urls:?}\n");
     }
     if shape.gossip {
         let (bind, advertise) = gossip[node_site.index];
         let seeds: Vec<String> = gossip.iter().take(2).map(|(_, address)| address.to_string()).collect();
         text += &format!("\n[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\nseeds = {seeds:?}\n");
-        if redis.is_none() {
+        if redis_urls.is_none() {
             // The number of nodes that must find each other to form a new cluster.
             text += &format!("expect = {}\n", shape.nodes);
         }

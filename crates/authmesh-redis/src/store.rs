@@ -1,9 +1,10 @@
 //! The L2 cache: one Redis key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the
 //! lock of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is
-//! written). Each entry belongs to a channel, and shares the hash slot of that channel's revocation log.
+//! written). Each entry belongs to a channel (`name.slot().channel`), and is in the Redis hash slot (`SlotId`) of that
+//! channel's revocation log. An entry is valid only while its *epoch* and *generation* match the log's last entry.
 //!
 //! A `nonce` identifies the holder of a lease or a hold. A `replaced_value` is an outdated value that a call may
-//! overwrite. `self.values()` sends requests, and never retries one that may have been executed.
+//! overwrite. `self.values()` is the Redis client for L2. It never retries a request that may have been executed.
 
 use std::time::Duration;
 
@@ -16,9 +17,9 @@ use crate::RedisAdapter;
 use crate::answer::{array, bytes, head, number, single_value, unreadable};
 use crate::link::{Call, Script, SlotId, head_command};
 
-/// The protocol's encrypted values are far shorter than this limit.
+/// The encrypted values that nodes store are far shorter than this limit.
 const MAX_VALUE_BYTES: usize = 1 << 20;
-/// Longer TTLs are capped to this value. The protocol's TTLs are at most a day.
+/// Longer TTLs are capped to this value. Nodes request at most a day.
 const MAX_TTL: Duration = Duration::from_secs(366 * 24 * 3600);
 const INITIAL_POLL_DELAY: Duration = Duration::from_millis(5);
 const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
@@ -99,7 +100,7 @@ impl Store for RedisAdapter {
             match reply.as_deref() {
                 Some(b"T") => Ok(HoldOutcome::Taken),
                 Some(b"R") => Ok(HoldOutcome::Renewed),
-                // `Crowded`: the key has too many holders. `Unborn`: its log does not exist yet.
+                // `Crowded`: the entry has too many holds. `Unborn`: its channel's log does not exist yet.
                 Some(b"C") => Ok(HoldOutcome::Crowded),
                 Some(b"U") => Ok(HoldOutcome::Unborn),
                 _ => Err(unreadable(self.link().peer())),
@@ -230,7 +231,8 @@ fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
 fn parse_lease(reply: Value) -> Option<LeaseOutcome> {
     let mut parts = array(reply)?.into_iter();
     match &bytes(parts.next()?)?[..] {
-        // `Unborn`: the log does not exist yet. `Present`: the entry has a value. `Held`: another fill has the lease.
+        // `Unborn`: the log does not exist yet. `Present`: the entry has a value. `OnHold`: it has a hold.
+        // `Held`: another fill has the lease. `Taken`: the caller now has the lease.
         b"U" => Some(LeaseOutcome::Unborn),
         b"P" => Some(LeaseOutcome::Present),
         b"B" => Some(LeaseOutcome::OnHold),

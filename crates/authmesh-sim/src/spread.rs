@@ -43,14 +43,14 @@ pub struct Report {
     pub phases: Vec<Phase>,
 }
 
-/// Some idle seconds in one state of Redis, followed by one statement.
+/// The results of one phase: the cluster idles for some seconds, and then one node sends one statement.
 #[derive(Debug, Clone)]
 pub struct Phase {
     /// Says which nodes can reach Redis in this phase.
     pub name: &'static str,
     /// Polls and responses that an idle node sends per second.
     pub datagrams: f64,
-    /// The size of those messages, before encryption.
+    /// The bytes that an idle node sends per second, before encryption.
     pub bytes: f64,
     /// How long the statement took to reach the last node. `None`: it did not arrive in time.
     pub spread_time: Option<Duration>,
@@ -246,6 +246,7 @@ impl Cluster {
                     },
                 };
                 self.input(node, Some(input));
+                // `execute` takes the requester when it responds. If it is still here, the response was too large.
                 self.report.oversized += u64::from(self.requester.take().is_some());
             }
             SpreadEvent::ReadRedis => {
@@ -291,7 +292,8 @@ impl Cluster {
     /// Starts all nodes, and runs until they have joined and have polled each other.
     fn join(&mut self, has_redis: bool) {
         let count = self.nodes.len();
-        // A node's record in Redis (its *registration*), which was just seen to change (`still_for`, `moves`).
+        // A node's record in Redis (its *registration*), which was just renewed (`still_for` is zero, and
+        // `moves` is true). `knows_me` says that the record lists the reading node as a member.
         let register = |number| Registered {
             peer: peer(number),
             still_for: Duration::ZERO,
@@ -328,7 +330,7 @@ impl Cluster {
             nodes.all(|node| node.lease_end > now && node.machine.members().count() + 1 == count)
         });
         self.report.join_time = has_joined.then(|| Duration::from_nanos(self.now));
-        // With Redis, a node polls 80 new members a second, and slows down one lease after the last one.
+        // With Redis, a node polls 80 new members a second. It drops to its idle rate one lease after the last one.
         let settle_time = if has_redis {
             count as u64 * SECOND / 80 + PHASE_DURATION
         } else {
@@ -347,7 +349,7 @@ impl Cluster {
         let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
         let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
 
-        // The last node invalidates a cache entry (`Drop`), and waits for the confirmations.
+        // The last node creates (`Made`) the invalidation of a cache entry (`Drop`), and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
         let statement_name = StatementName {
             origin: peer(sender).origin,
@@ -362,7 +364,6 @@ impl Cluster {
         self.input(sender, Some(Input::Made(statement)));
         self.input(sender, Some(Input::Await(statement_name)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
-        // The sender stops waiting.
         self.input(sender, Some(Input::Unawait(statement_name)));
         let mut applied_times = self.nodes.iter().map(|node| node.applied_at);
         let last_applied = applied_times.try_fold(start, |last, at| Some(last.max(at?)));
@@ -385,10 +386,11 @@ pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) ->
     let start_node = |number: usize| {
         let config = GossipConfig {
             has_log: has_redis,
-            // Without Redis (`has_log`), this many nodes must meet before they form a cluster.
+            // Without Redis, this many nodes must meet before they form a cluster.
             expect: nodes,
             seed: rng.next(),
-            // What a real node announces, so that responses have their real size.
+            // The wire versions, statement kinds and token lifetime (24 h) that a real node announces, so that
+            // responses have their real size.
             speaks: Speaks {
                 versions: wire::VERSIONS.to_vec(),
                 kinds: KINDS.into_iter().chain([announced::lifetime(24)]).collect(),

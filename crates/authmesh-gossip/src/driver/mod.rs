@@ -45,12 +45,13 @@ const LEAVE_REPEAT_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) enum Command {
     Broadcast(Vec<u8>),
+    /// Send a request to a member in a datagram. `answer` receives the response.
     Ask {
         to: GossipPeer,
         request: Vec<u8>,
         answer: oneshot::Sender<Vec<u8>>,
     },
-    /// Contact these nodes, which the node has found in Redis.
+    /// Contact these peers, whose addresses the node has read from Redis.
     Suggest(Vec<GossipPeer>),
     /// Leave the cluster, and signal when the members have been told.
     Leave(oneshot::Sender<()>),
@@ -58,7 +59,7 @@ pub(crate) enum Command {
 
 #[derive(Debug)]
 enum TaskOutput {
-    /// The node's response to the request with this number.
+    /// The node's response to another member's request. `number` is the ID that the member gave its request.
     Response {
         to: SocketAddr,
         number: u64,
@@ -78,7 +79,7 @@ pub(crate) struct Driver {
     /// Can block outgoing packets, to simulate network faults.
     pub(crate) packet_filter: Arc<dyn PacketFilter>,
     pub(crate) seeds: Arc<[String]>,
-    /// Tells the node whether the seeds resolve, and which nodes respond at their addresses.
+    /// Tells the node whether the seeds resolve, and the origin that responds at each of their `addresses`.
     pub(crate) seed_status: watch::Sender<Seeds>,
     /// What the tasks for incoming TCP connections share, including the event queue to the node.
     pub(crate) acceptor: Acceptor,
@@ -90,7 +91,7 @@ enum Wakeup {
     TcpConnection(std::io::Result<(tokio::net::TcpStream, SocketAddr)>),
     Task(TaskOutput),
     EventQueueHasRoom,
-    Socket,
+    Datagram,
     Timer,
     EventQueueClosed,
 }
@@ -115,8 +116,8 @@ impl Driver {
                 return;
             }
             self.transmit();
-            if let Some(addresses) = self.engine.take_seed_origins() {
-                self.seed_status.send_modify(|status| status.addresses = addresses);
+            if let Some(origins) = self.engine.take_seed_origins() {
+                self.seed_status.send_modify(|status| status.addresses = origins);
             }
             let mut wake_at = self.engine.next_timer();
             if !is_resolving && !self.seeds.is_empty() {
@@ -135,7 +136,7 @@ impl Driver {
                 _ = self.acceptor.events.reserve(), if self.engine.has_events() => Wakeup::EventQueueHasRoom,
                 () = self.acceptor.events.closed() => Wakeup::EventQueueClosed,
                 accepted = self.sockets.tcp.accept(), if is_accepting => Wakeup::TcpConnection(accepted),
-                _ = self.sockets.udp.readable() => Wakeup::Socket,
+                _ = self.sockets.udp.readable() => Wakeup::Datagram,
                 () = sleep(wait) => Wakeup::Timer,
             };
             match wakeup {
@@ -151,8 +152,8 @@ impl Driver {
                     is_resolving = false;
                     let is_resolved = self.apply_lookup(lookups);
                     look_up_at = now().plus(match (is_resolved, self.engine.member_count() <= FEW_MEMBERS) {
-                        // Without Redis, the node does not bootstrap a cluster while a seed has no address, because
-                        // that seed may still be starting.
+                        // Retry soon: a seed without an address may still be starting, and a node without Redis
+                        // does not form a new cluster until every seed has one.
                         (false, true) => LOOKUP_RETRY_DELAY,
                         (true, true) => SMALL_CLUSTER_LOOKUP_INTERVAL,
                         (_, false) => LOOKUP_INTERVAL,
@@ -164,7 +165,7 @@ impl Driver {
                     // The caller may have given up.
                     let _ = done.send(());
                 }
-                Wakeup::Task(TaskOutput::Nothing) | Wakeup::EventQueueHasRoom | Wakeup::Socket | Wakeup::Timer => {}
+                Wakeup::Task(TaskOutput::Nothing) | Wakeup::EventQueueHasRoom | Wakeup::Datagram | Wakeup::Timer => {}
             }
             // Receive before running the timers, so that a response that has already arrived does not time out.
             self.receive(&mut buffer);
@@ -185,13 +186,13 @@ impl Driver {
             self.engine.update_seed(seed, addresses, now());
         }
         let is_resolved = resolved_count == self.seeds.len();
-        // Publish both fields at once. With `resolved` set but an outdated list of addresses, the node could conclude
+        // Publish both fields at once. With `resolved` set but an outdated list of origins, the node could conclude
         // that it has reached its seeds, and bootstrap a separate cluster.
-        let addresses = self.engine.take_seed_origins();
+        let origins = self.engine.take_seed_origins();
         self.seed_status.send_modify(|status| {
             status.resolved = is_resolved;
-            if let Some(addresses) = addresses {
-                status.addresses = addresses;
+            if let Some(origins) = origins {
+                status.addresses = origins;
             }
         });
         is_resolved

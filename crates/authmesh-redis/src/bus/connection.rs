@@ -1,5 +1,5 @@
 //! A pub/sub connection to one primary. It receives *notifications*: copies of the new entries in the log of each
-//! *channel* (one of 64 shards of the revocation log).
+//! *channel* (one of 64 shards of the revocation log). A *heartbeat* is a command that checks the connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,19 +24,19 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// Redis. A node still finds every lost notification when it polls the logs, once a second.
 const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_AFTER: Duration = Duration::from_secs(10);
-/// The longest timeout of a heartbeat, and the timeout of a subscription.
+/// The longest timeout of a heartbeat, and the timeout of other commands, such as `SSUBSCRIBE`.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for servers that reply promptly. A frozen primary is detected within this time plus one heartbeat.
+/// The shortest timeout of a heartbeat. A fast primary that freezes is detected within this time plus one interval.
 const MIN_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// State that all connections of a subscription share.
+/// State that the node's pub/sub connections, one for each primary, share with the task that manages them.
 pub(super) struct SubscriptionState {
     pub(super) notifications: mpsc::Sender<BusEvent>,
     /// Set when a notification is dropped, because the queue is full or the message is too long.
     pub(super) has_loss: AtomicBool,
-    /// Wakes the subscription when a connection ends or a notification is lost.
+    /// Wakes that task when a connection ends or a notification is lost.
     pub(super) wake: Notify,
-    /// When the last message arrived, or the subscription began.
+    /// When the last message arrived, or this state was created.
     last_message_at: Mutex<Instant>,
 }
 
@@ -65,15 +65,14 @@ pub(super) struct SubscriberConnection {
     shared_connection_number: u64,
     connection: Connection,
     has_ended: Arc<AtomicBool>,
-    /// Whether each channel is subscribed.
-    channels: Arc<Mutex<[bool; CHANNELS]>>,
+    subscribed: Arc<Mutex<[bool; CHANNELS]>>,
     heartbeat: JoinHandle<()>,
 }
 
 pub(super) struct SubscribeRequest {
     pub(super) channel: ChannelId,
-    /// The names to pass to `SSUBSCRIBE`: one for the log's entries, and one for direct messages to this node, if that
-    /// name is in the same hash slot.
+    /// The pub/sub names for `SSUBSCRIBE`: one for the log's entries, and one for direct messages to this node, if
+    /// that name is in the same hash slot.
     pub(super) names: Vec<String>,
     /// The Redis key of the channel's log.
     pub(super) log: String,
@@ -107,12 +106,12 @@ impl SubscriberConnection {
         log: &str,
     ) -> Result<Self, PortError> {
         let has_ended = Arc::new(AtomicBool::new(false));
-        let receive = {
+        let on_push = {
             let (state, has_ended) = (Arc::clone(state), Arc::clone(&has_ended));
             move |push| receive(push, &state, &has_ended)
         };
         let shared_connection_number = server.connection_number();
-        let connection = server.open_subscriber_connection(MAX_TIMEOUT, receive).await?;
+        let connection = server.open_subscriber_connection(MAX_TIMEOUT, on_push).await?;
         let heartbeat = Heartbeat {
             server: server.clone(),
             connection: connection.clone(),
@@ -124,7 +123,7 @@ impl SubscriberConnection {
             shared_connection_number,
             connection,
             has_ended,
-            channels: Arc::new(Mutex::new([false; CHANNELS])),
+            subscribed: Arc::new(Mutex::new([false; CHANNELS])),
             heartbeat,
         })
     }
@@ -147,8 +146,8 @@ impl SubscriberConnection {
     }
 
     pub(super) fn listens_to(&self, channel: ChannelId) -> bool {
-        let channels = self.channels.lock();
-        !self.has_ended() && channels.get(channel.index()).copied().unwrap_or(false)
+        let subscribed = self.subscribed.lock();
+        !self.has_ended() && subscribed.get(channel.index()).copied().unwrap_or(false)
     }
 
     /// Returns a handle that can subscribe from another task.
@@ -156,7 +155,7 @@ impl SubscriberConnection {
         Subscriber {
             server: server.clone(),
             connection: self.connection.clone(),
-            channels: Arc::clone(&self.channels),
+            subscribed: Arc::clone(&self.subscribed),
         }
     }
 }
@@ -164,7 +163,7 @@ impl SubscriberConnection {
 pub(super) struct Subscriber {
     server: RedisServer,
     connection: Connection,
-    channels: Arc<Mutex<[bool; CHANNELS]>>,
+    subscribed: Arc<Mutex<[bool; CHANNELS]>>,
 }
 
 impl Subscriber {
@@ -214,8 +213,8 @@ impl Subscriber {
                 }
             }
         }
-        let mut channels = self.channels.lock();
-        if let Some(is_subscribed) = channels.get_mut(channel.index()) {
+        let mut subscribed = self.subscribed.lock();
+        if let Some(is_subscribed) = subscribed.get_mut(channel.index()) {
             *is_subscribed = true;
         }
         Ok(())

@@ -1,5 +1,5 @@
 //! Classifies Redis errors by whether the request may have been executed. `PortError` is the error that the node gets;
-//! `PortError::Unknown` means that the outcome is unknown. `peer` is the server's name for messages.
+//! `PortError::Unknown` means that the outcome is unknown. `peer` names the Redis server in error messages.
 
 mod advice;
 mod tls;
@@ -73,7 +73,7 @@ pub(crate) struct Failure {
     pub(crate) is_connection_broken: bool,
     /// Another server may have taken over this server's slots.
     pub(crate) suggests_failover: bool,
-    /// The server is a primary, but accepts no writes. After a failover, its address may lead to another server.
+    /// The server still acts as a primary, but accepts no writes. A failover may then replace it at the same address.
     pub(crate) rejects_writes: bool,
 }
 
@@ -195,7 +195,7 @@ pub(crate) fn from_reply(address: &Address, error: &ServerError) -> CallError {
     })
 }
 
-/// Converts the error that a commit script returned for one revocation or invalidation of a batch.
+/// Converts the error for one entry of a batch, from the script that commits revocations and invalidations to the log.
 pub(crate) fn from_commit_reply(peer: &str, text: &str) -> PortError {
     let split = |text| str::split_once(text, ' ').unwrap_or((text, ""));
     let (code, details) = split(text);
@@ -208,12 +208,12 @@ pub(crate) fn from_commit_reply(peer: &str, text: &str) -> PortError {
     refusal(peer, code, details)
 }
 
-/// Converts an error reply to a request that had no effect.
+/// Converts the error reply with which Redis rejected a request. The request had no effect.
 pub(crate) fn refusal(peer: &str, code: &str, details: &str) -> PortError {
     let text = format!("{peer}: {}", advice::explain(code, details));
     match code {
         "OOM" => PortError::Full(text),
-        // These conditions end without a change to authmesh's settings.
+        // These conditions are temporary, whereas `Refused` needs an operator to change something.
         "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" | "NOREPLICAS" | "MISCONF" => PortError::Unavailable(text),
         _ => PortError::Refused(text),
     }

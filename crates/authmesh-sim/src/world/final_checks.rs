@@ -3,8 +3,8 @@
 //! A *mark* is a revocation, and a *statement* carries a revocation or an invalidation. A *view* is the members that a
 //! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check.
 //! A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats. A *run* lasts from a
-//! node's start to its stop, and a `Topic` selects the trace lines that a failure shows. A failure's name starts with
-//! the number or the kind of the violated invariant.
+//! node's start to its stop, and a *host* is the machine that runs a node. A `Topic` selects the trace lines that a
+//! failure shows (`Mesh`: gossip). A failure's name starts with the number or the kind of the violated invariant.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl World {
             let Some(node) = &self.hosts[n].node else { continue };
             let is_coherent = node.is_coherent(now);
             let uncommitted = node.machine.uncommitted();
-            // A channel is *settled* once the node has caught up with its log.
+            // A channel is *settled*, or *repaired*, once the node has caught up with its log.
             let unrepaired =
                 ChannelId::all().find(|id| self.has_redis() && node.machine.follower().settled(*id).is_none());
             if !is_member(node) {
@@ -83,6 +83,7 @@ impl World {
                 let state = self.shards[self.shard_of[channel.index()]].state(channel);
                 let (head, value) = (state.head(), state.value(&name, self.elapsed()).cloned());
                 let l1_hit = node.l1_version(now, key).map(|version| (version, "memory"));
+                // `judge` validates the L2 value as the node would in a lookup.
                 let l2_hit = match node.judge(now, key, head, value, now.boot) {
                     L2Lookup::Valid(version) if self.has_redis() => Some((version, "L2")),
                     L2Lookup::Valid(_) | L2Lookup::Invalid(_) | L2Lookup::Miss => None,
@@ -114,7 +115,7 @@ impl World {
             }
             cutoffs
         };
-        // For each table: its name in messages, its node (`None` for Redis), and the cutoff time of each revocation.
+        // For each table: its name in messages, its node (`None` for Redis), and each mark's cutoff (`not_before`).
         let mut tables: Vec<(String, Option<usize>, BTreeMap<MarkKey, u64>)> = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             if let Some(node) = host.node.as_ref().filter(|node| is_member(node)) {
@@ -150,18 +151,18 @@ impl World {
     /// Why a node may be unable to become coherent, or to get its statements confirmed, after all repairs.
     fn excuse_for_stall(&self, node: usize) -> Option<Excuse> {
         let mut members = self.hosts[node].node.as_ref()?.machine.gossip()?.members();
-        let waits = members.find_map(|(peer, ..)| self.excuse_for_waiting(node, peer.origin));
-        waits.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
+        let peer_excuse = members.find_map(|(peer, ..)| self.excuse_for_waiting(node, peer.origin));
+        peer_excuse.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
     }
 
-    /// Whether there is neither Redis nor a running cluster, and too few nodes are running to bootstrap one.
+    /// Whether there is neither Redis nor a running cluster, and fewer nodes run than a new cluster needs (`expect`).
     fn cannot_bootstrap(&self) -> bool {
         let members = || {
             self.hosts
                 .iter()
                 .filter(|host| host.node.as_ref().is_some_and(is_member))
         };
-        let gossip = self.scenario.gossip.as_ref().filter(|gossip| !gossip.has_log);
+        let gossip = self.scenario.gossip.as_ref().filter(|_| !self.has_redis());
         gossip.is_some_and(|gossip| members().count() < gossip.expect && members().all(|host| host.joined.is_none()))
     }
 
@@ -249,7 +250,7 @@ impl World {
             if has_slow_clock(self, *node) {
                 self.excuse(Excuse::ExpiryWithWrongClock);
             } else if self.scenario.older_nodes > 0 {
-                // Older versions give revocations of the same ID different lifetimes, and a late joiner misses some.
+                // Older releases give revocations of one ID different lifetimes, and a late joiner misses some.
                 self.excuse(Excuse::OlderVersion);
             } else {
                 let message = format!("nodes {first} and {node} have different revocations in {id:?}");
@@ -270,7 +271,7 @@ impl World {
     }
 }
 
-/// Whether the node is still a member, that is, neither an operator nor a replacement has removed it.
+/// Whether the node is still a member: no operator has removed it, and no newer run has replaced it.
 fn is_member(node: &Node) -> bool {
     !node.is_forgotten()
 }

@@ -1,7 +1,8 @@
 //! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside.
-//! A *mark* (or *element*) is a revocation in a table, and a *statement* is its wire message. An `Origin` is a node's
-//! ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when its entries may have been lost. A
-//! `Nonce` identifies one writer, such as the holder of a lock. A *registration* is a node's record in Redis.
+//! A *mark* (or *element*) is a revocation in a table. A *statement* is the wire message of a revocation or an
+//! invalidation. An `Origin` is a node's ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when
+//! its entries may have been lost. A `Nonce` identifies one writer, such as the holder of a lock. A *member* is a node
+//! of the cluster, and its *registration* is its record in Redis.
 
 use std::fmt;
 use std::time::Duration;
@@ -64,7 +65,7 @@ ops! {
     Bus {
         /// Subscribes to pub/sub notifications: [`Bus::subscribe`](authmesh::ports::Bus::subscribe).
         Subscribe,
-        /// A notification from a subscription.
+        /// An incoming pub/sub notification.
         Bell,
         /// Sends a message to a member through Redis: [`Bus::tell`](authmesh::ports::Bus::tell).
         Tell,
@@ -168,7 +169,6 @@ pub enum Call {
     /// Each element comes with its new ciphertext.
     Reseal { channel: ChannelId, elements: Vec<(StoredMark, Vec<u8>)> },
     Subscribe,
-    /// A pub/sub notification arrives.
     Bell(BusEvent),
     Tell { member: Origin, message: Vec<u8> },
     ReadValue { name: EntryName },
@@ -193,20 +193,20 @@ pub enum Call {
     Pull { to: GossipPeer, request: Vec<u8> },
     Suggest(Vec<GossipPeer>),
     Leave,
-    /// A gossip event arrives.
     Hear(Heard),
     Fetch(KeyFetch),
     AskToken(TokenText),
 }
 
 impl Call {
-    /// All byte strings that the call sends to the store or to other members: names, encrypted values and statements.
+    /// All byte strings that the call sends to Redis or to other members: entry names, encrypted values and statements.
     /// Excludes requests to identity providers.
     #[must_use]
     pub fn bytes(&self) -> Vec<&[u8]> {
         match self {
             Self::Commit(commit) => {
                 let mut bytes = vec![&commit.statement[..]];
+                // `Drop` invalidates an L2 entry. A mark's `field` is its key in the table.
                 match &commit.effect {
                     Effect::Drop(name) => bytes.push(name.as_bytes()),
                     Effect::Mark(mark) => bytes.extend([&mark.field[..], &mark.sealed]),
@@ -272,7 +272,7 @@ pub enum Heard {
     Down(Origin),
     /// A member has left.
     Left(Origin),
-    /// A broadcast item.
+    /// The payload of a member's broadcast.
     Item(Vec<u8>),
     /// A member has sent a request.
     Asked {
@@ -281,7 +281,7 @@ pub enum Heard {
         /// The request.
         request: Vec<u8>,
     },
-    /// This node is slow, so it has extended its failure detection timeouts.
+    /// This node's gossip task was delayed by this much, so the node has extended its failure detection timeouts.
     Slow(Duration),
 }
 

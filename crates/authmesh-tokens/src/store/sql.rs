@@ -34,7 +34,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default pool size. Ten nodes fit into PostgreSQL's default limit of 100 connections.
 const DEFAULT_POOL_SIZE: u32 = 8;
-/// The delay before a retry. It is skipped while the pool may still hold connections from before a database restart.
+/// The delay before a retry. The first retries skip it, because they only discard connections that a restart broke.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The table in a database. Cheap to clone.
@@ -81,7 +81,7 @@ impl From<SqlitePool> for SqlStore {
     }
 }
 
-/// Your own connection, which may be inside a transaction: `&mut *tx`.
+/// Your own database connection, for running a token operation inside your transaction: pass `&mut *tx`.
 pub trait Connection: CallerStatements + Send {}
 
 impl Connection for PgConnection {}
@@ -161,7 +161,7 @@ macro_rules! run_statement {
                 match result {
                     Err(error) if is_broken(&error) => {
                         broken_count += 1;
-                        // A standby has certainly changed nothing.
+                        // A standby (a read-only replica) counts as a broken connection, but has changed nothing.
                         is_uncertain |= !is_from_standby(&error);
                         let pause = if broken_count > $store.pool.max_broken_connections() { RETRY_DELAY } else { Duration::ZERO };
                         if Instant::now() + pause >= deadline {
@@ -343,7 +343,7 @@ impl SqlStore {
         }
         let mut warnings = self.check_schema().await?;
         self.probe().await?;
-        // Tests the permission to delete rows (`sweep`). A limit of 0 deletes nothing.
+        // `probe` has tested writes. This tests the permission to delete rows, and its limit of 0 deletes nothing.
         if let Err(error) = self.sweep(Sweep::Owner(""), 0).await {
             warnings.push(format!(
                 "nodes can delete neither old records nor those of a deleted user: {error}"

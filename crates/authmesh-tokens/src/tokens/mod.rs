@@ -41,7 +41,7 @@ pub use restored::{EndedEarlier, Restored};
 pub use revoked::{Revoked, ScanReport};
 pub use unused::Unused;
 
-/// A session's revocation also covers tokens that are issued up to this many seconds later.
+/// Revoking a session also revokes its access tokens that are issued up to this many seconds later (the *lead*).
 const REVOCATION_LEAD_SECS: Unix = 240;
 /// The limit for that lead: a node rejects a revocation whose cutoff is 5 minutes or more ahead of its own clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
@@ -145,7 +145,7 @@ impl Tokens {
         self.0.signing.issuer()
     }
 
-    /// The issuer in the verdicts for API keys.
+    /// The issuer name under which API keys are verified. Their verdicts show it in place of an `iss`.
     #[must_use]
     pub fn issuer_of_api_keys(&self) -> &str {
         &self.0.api_key_issuer
@@ -237,7 +237,7 @@ impl Tokens {
                 "the random ID of the token already exists; try again",
             ));
         }
-        // Check again, because concurrent calls may have passed the first check too.
+        // Concurrent calls may have passed the first check too. If the limit is now exceeded, revoke the new token.
         if is_rate_limited && let Err(error) = self.check_link_rate_limit(&row, now).await {
             let revoked_row = Row {
                 version: row.version + 1,
@@ -271,6 +271,7 @@ impl Tokens {
     /// Generates a token's value. Also returns what the table stores to verify the value (`Secret`). Codes and refresh
     /// tokens use a MAC, so the third element is the ID of the key-ring key that computed it.
     fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
+        // The table's `brand` is the prefix of its token values.
         let value_format = &self.0.table.brand;
         let with_digest = |kind| {
             let value = value_format.encode_secret(kind, id, &random()?);
@@ -319,7 +320,7 @@ impl Tokens {
         Ok(cached_records.iter().map(|cached| cached.record.clone()).collect())
     }
 
-    /// Like [`Tokens::list`], for one kind: `api-key`, `session`, or a purpose.
+    /// Like [`Tokens::list`], for one kind: `api-key`, `session`, or the purpose of a link or code, such as `reset`.
     ///
     /// # Errors
     /// As [`Tokens::get`].

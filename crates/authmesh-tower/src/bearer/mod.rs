@@ -1,7 +1,7 @@
 //! Finds the token of a request (RFC 6750 section 2).
 //!
 //! A request may have only one valid token. If it had two, a proxy, a service and this crate could each pick another.
-//! An expired cookie beside a valid one is harmless: [`Rivals`] holds the competing tokens, and picks the valid one.
+//! But an expired cookie beside a valid token is harmless: [`Rivals`] holds competing tokens, and picks the valid one.
 //!
 //! | the request has | result |
 //! | --- | --- |
@@ -29,8 +29,8 @@
 //! ```
 //!
 //! The token must not contain `/` or `=`; a JWT has neither. The server must choose one of the real protocols, because
-//! a browser closes the socket if it chooses none. If a handler chooses the token, the layer removes the header from
-//! the response.
+//! a browser closes the socket if it chooses none. If a handler chooses the token, the middleware removes
+//! `Sec-WebSocket-Protocol` from the response.
 
 use std::fmt;
 
@@ -155,7 +155,7 @@ pub enum Place {
 
 /// An unverified token from a request: a `b64token` (RFC 6750 section 2.1). `Debug` shows only its length.
 ///
-/// The server's limit for headers and the policy's `max_token_bytes` bound its length.
+/// The HTTP server's header limit and the verification policy's `max_token_bytes` bound its length.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Token<'a>(&'a [u8]);
 
@@ -204,8 +204,8 @@ pub enum CredentialError {
     /// `Bearer` or `DPoP` without a valid token (`b64token`, RFC 6750 section 2.1).
     #[error("the Authorization header has no valid token after Bearer or DPoP; send the scheme, a space and the token")]
     NotAToken,
-    /// The cookie's value is not a valid token. Never returned: such a cookie belongs to another application and is
-    /// ignored.
+    /// The cookie's value is not a valid token. This error is never returned: such a cookie is assumed to belong to
+    /// another application, and is ignored.
     #[error("the token cookie does not contain a valid token")]
     CookieNotAToken,
     /// `Sec-WebSocket-Protocol` contains `bearer` more than once.
@@ -234,7 +234,7 @@ pub enum CredentialError {
 /// # Errors
 /// If the credentials are ambiguous or malformed.
 pub fn find_token<'a>(headers: &'a HeaderMap, source: &TokenSource) -> Result<Option<Token<'a>>, CredentialError> {
-    // Callers of this function would not check the proof that a DPoP token needs.
+    // A DPoP token counts as no token, because callers of this function would not check its proof.
     let credential = find(headers, None, source)?.filter(|(_, place)| *place != Place::Dpop);
     Ok(credential.map(|(token, _)| token))
 }

@@ -1,8 +1,8 @@
 //! A memory limit that one or more L1 caches (*stores*) share. mini-moka enforces the limit by evicting the least
 //! frequently used rows (cache entries), whichever store they are in.
 //!
-//! mini-moka holds a [`Handle`] to each row. Dropping the last handle removes the row from its index, which takes the
-//! place of an eviction listener.
+//! mini-moka holds a [`Handle`] to each row. Lookups use the store's own map, its *index*. Dropping a row's last handle
+//! removes the row from that index, so the handle's `Drop` serves as an eviction listener.
 //!
 //! Each row has a unique key in mini-moka ([`PoolKey`]), because reused keys trigger two bugs. If two writes of a key
 //! are queued while the cache is full, mini-moka can leak their weight, so a few thousand callers with the same new
@@ -32,7 +32,7 @@ pub(super) trait RowIndex: Send + Sync {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PoolKey {
     word: u64,
-    /// Starts at 1 for rows. A key with 0 matches no row, and only serves to report a miss.
+    /// Starts at 1 for rows. A key with 0 matches no row, and only serves to report a miss to mini-moka.
     serial: u64,
 }
 
@@ -79,7 +79,7 @@ impl Drop for Handle {
 pub(crate) struct Pool {
     /// Replaced when the limit changes, because a mini-moka cache cannot be resized.
     moka: RwLock<Moka>,
-    /// The total size (*weight*) of all rows. `limit` is in bytes too.
+    /// The total size (*weight*) of all rows. `limit` is the maximum of this value.
     bytes: AtomicU64,
     limit: AtomicU64,
     indexes: Mutex<Vec<Weak<dyn RowIndex>>>,
@@ -113,7 +113,7 @@ impl Pool {
     }
 
     /// Changes the limit. Hits continue meanwhile, and writes wait. A lower limit evicts all rows. Evicting only
-    /// some would free little memory: the rest would be spread over most pages, and allocators return only empty pages.
+    /// some would free little memory: the remaining rows would occupy most pages, and only empty pages are freed.
     pub(crate) fn resize(&self, bytes: u64) {
         self.rebuild(Some(bytes));
     }
@@ -142,7 +142,7 @@ impl Pool {
         self.limit.store(limit, Ordering::Relaxed);
         let old_cache = std::mem::replace(&mut *moka, new_cache);
         drop(moka);
-        // Rows leave when their last handle is dropped.
+        // This evicts the rows that were not copied, because their last handles are in the old cache.
         drop(old_cache);
         self.run_pending();
     }
@@ -220,8 +220,8 @@ impl PoolGuard<'_> {
 
 fn insert(moka: &Moka, row: Arc<dyn Row>, index_ref: Weak<dyn RowIndex>) {
     let key = row.state().pool_key();
-    // Report a miss for this key, because a full mini-moka only admits keys that were requested. Misses without an
-    // insert are not reported, so that invalid tokens do not affect eviction.
+    // Report a miss for this key, because a full mini-moka only admits keys that were requested. Lookups do not
+    // report their misses, so that invalid tokens, which are never inserted, do not affect eviction.
     drop(moka.get(&PoolKey::new(key.word, 0)));
     moka.insert(key, Handle::new(row, index_ref));
 }

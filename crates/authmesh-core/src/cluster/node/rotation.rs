@@ -34,7 +34,8 @@ const FULL_TABLE_LEN: u32 = 16_000;
 const MIN_PAUSE_DIVISOR: u32 = 100;
 
 /// A node that loads a table also reads the *log-only* entries (revocations in the log but not the table) from up to
-/// ten minutes before the log's newest *epoch* (stretch without lost writes). One minute is added for clock skew.
+/// ten minutes before the log's current *epoch* began. One minute is added for clock skew. A new epoch begins when
+/// Redis loses writes, or when the channel's cached values are invalidated.
 const LOG_ONLY_READ_WINDOW: Duration = Duration::from_secs(11 * 60);
 
 #[derive(Debug, Default)]
@@ -93,13 +94,13 @@ impl Node {
         self.rotation.state.lock().retired_keys.contains(&key) && !self.codec.sealer().key_ids().any(|id| id == key)
     }
 
-    /// `other_keys` are the keys, apart from the ring's first key, that encrypt elements of the table.
+    /// Queues the table for re-encryption if needed. `other_keys` are its elements' keys, except the ring's first key.
     pub(super) fn on_table_read(&self, channel: ChannelId, other_keys: &BTreeSet<SealKeyId>) {
         let mut state = self.rotation.state.lock();
         state.unreadable.remove(&channel);
         let ring_keys: Vec<SealKeyId> = self.codec.sealer().key_ids().collect();
         // A key that is in the ring and not retired may be the new first key of a node that is ahead in a rotation, so
-        // its elements stay. A starting node has seen no key retire, so it treats all other keys as old.
+        // its elements stay. A node that was never coherent is just starting, and treats all other keys as old.
         let is_old =
             |id: &SealKeyId| !self.was_coherent() || state.retired_keys.contains(id) || !ring_keys.contains(id);
         if other_keys.iter().any(is_old) && state.outdated.insert(channel) {
@@ -140,10 +141,11 @@ impl Node {
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
     /// needs the naming key, confirms everything but the note of who revoked and why.
     fn reconstruct_mark(&self, channel: ChannelId, stored: &StoredMark) -> Option<Mark> {
-        // In clear text, `field` says what is revoked, `rank` is its `not_before`, and `hour` is its expiry.
-        let key = MarkKey::from_field(&stored.field).filter(|key| key.scope.slot().channel == channel)?;
+        // These are not encrypted: `field` says what is revoked (the `scope` is a hashed ID, such as a subject), `rank`
+        // is the issue time up to which tokens are revoked, and `hour` is the expiry in hours.
+        let id = MarkKey::from_field(&stored.field).filter(|id| id.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
-        let local_mark = self.revocations().of_scope(key.scope).find(|mark| mark.key == key)?;
+        let local_mark = self.revocations().of_scope(id.scope).find(|mark| mark.key == id)?;
         let covers = local_mark.not_before >= stored.rank && local_mark.expires >= expires;
         let mark = Mark {
             not_before: stored.rank,
@@ -195,7 +197,7 @@ fn pause_after(table_len: usize, audit_period: Duration) -> Duration {
 /// Re-encrypts a table's elements with the ring's first key. Returns the number of elements in the table, or `None` if
 /// a call failed or an element has to be retried later.
 async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
-    // `load_unproven` also reads from a Redis that currently rejects writes.
+    // Unlike `load`, `load_unproven` also works while Redis rejects writes.
     let (table, _) = call_redis(node, "load", node.ports.log.load_unproven(channel, None)).await?;
     let table_len = table.marks.len();
     let current_key = node.codec.sealer().key_ids().next();
@@ -233,7 +235,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     (!needs_retry).then_some(table_len)
 }
 
-/// The encryption key of a log-only entry. Such an entry is written while the channel's Redis slot migrates.
+/// The encryption key of a log-only (`Bare`) entry. Such an entry is written while the channel's Redis slot migrates.
 pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
     match &entry.payload {
         Payload::Bare(sealed) => key_of(Kind::Statement, sealed).ok(),
@@ -246,7 +248,7 @@ pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
 fn retire_log_only_entries(node: &Node, channel: ChannelId, entries: Vec<LogEntry>) {
     let newest = entries.iter().map(|entry| entry.head.position.id.millis).max();
     let age = newest.map(|at| Duration::from_secs(node.now().wall).saturating_sub(Duration::from_millis(at)));
-    // An epoch must not start until all entries can be decrypted.
+    // A new epoch would hide an entry that this node cannot decrypt, and so could lose a revocation.
     let is_readable = |entry| !matches!(node.codec.open_entry(entry).payload, OpenedPayload::Refused(_));
     if age > Some(LOG_ONLY_READ_WINDOW) && entries.into_iter().all(is_readable) {
         node.invalidate_channel(channel);

@@ -20,13 +20,15 @@ const PORTION_TIME: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 const MIN_PORTION: usize = 32;
 const FIRST_PORTION: usize = 64;
+/// The most orders in a portion. A portion also ends once it has this many statements.
 pub(super) const MAX_BATCH_SIZE: usize = 512;
-/// A portion waits until it fits within this many uncommitted statements. Other callers may queue up to 8,192.
+/// A portion waits until the node's queue of uncommitted statements, with the portion added, is at most this long.
+/// The queue holds 8,192, so the rest stays free for single revocations.
 pub(super) const MAX_UNCOMMITTED: usize = 1024;
 /// How long to wait for room in the queue, or for the commit of a portion.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How many revocations may be waiting for confirmations from members.
+/// How many revocations may be waiting for confirmations from members (the other nodes).
 const MAX_UNCONFIRMED: usize = 4096;
 
 /// The portion size and the time of the next portion. All bulk callers share it, so that together they use no more
@@ -47,9 +49,9 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Adapts the pace after a portion is committed. `commit_time` is the time between its first and last commit. The
-    /// time before that is latency, which smaller portions would not shorten. The next pause equals `commit_time`, so
-    /// that bulk revocations use half of the log's throughput.
+    /// Adapts the pace after a portion of `count` orders is committed. `commit_time` runs from its first commit to its
+    /// last. The wait for the first commit is latency, which smaller portions would not shorten. The next pause equals
+    /// `commit_time`, so that bulk revocations use half of the log's throughput.
     fn adapt(&mut self, count: usize, start: Instant, commit_time: Duration, per_second: Option<u32>) {
         if count >= self.size {
             let nanos = commit_time.as_nanos().max(1);
@@ -111,7 +113,6 @@ pub struct BulkRevocation<'a, I> {
     submitted: VecDeque<PendingOrder>,
     /// The members that have missed a confirmation, by `incarnation`, which identifies one run of a node.
     missing: BTreeMap<String, Confirmer>,
-    /// The number of committed orders.
     committed: u64,
     /// The number of orders that every coherent node has applied.
     everywhere: u64,
@@ -174,7 +175,7 @@ where
     /// next call retries. [`RevokeError::Busy`] means that the log has accepted no commit for 10 s.
     pub async fn next(&mut self) -> Result<Option<BulkProgress>, BatchError> {
         self.await_commits().await?;
-        // Checks for a remaining target before it waits for the pace.
+        // Read one order ahead, so that the end of the list is reported without a pause.
         if !self.fill_portion(1) {
             return Ok(None);
         }
@@ -228,8 +229,8 @@ where
         !self.portion.is_empty()
     }
 
-    /// Submits the portion atomically, and returns the number of orders. An order can make several statements
-    /// (`marks`), one for each spelling of its ID. If there are too many, the last orders wait for the next portion.
+    /// Submits the portion atomically, and returns the number of orders. An order makes one statement (in `marks`) for
+    /// each spelling of its target's ID. If there are too many statements, the last orders wait for the next portion.
     async fn submit(&mut self) -> Result<usize, BatchError> {
         let (mut orders, mut statements) = (Vec::new(), 0);
         for (position, (index, order)) in self.portion.iter().enumerate() {

@@ -46,7 +46,7 @@ impl Default for Policy {
     }
 }
 
-/// A predicate that recognizes an issuer's opaque tokens by their format.
+/// A predicate that recognizes an issuer's opaque tokens by their format. The wrapper makes it comparable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TokenMatcher(fn(&[u8]) -> bool);
 
@@ -231,7 +231,7 @@ impl Rules {
     }
 
     /// Accepts tokens without an audience. An audience that is present must still match. Use this only if no other
-    /// service uses the issuer's tokens without an audience, or if a validating provider itself checks that this
+    /// service uses the issuer's tokens without an audience, or if the introspection endpoint itself checks that this
     /// service may accept them (RFC 7662 section 4). Otherwise a token for another service can be used here.
     #[must_use]
     pub fn danger_without_audience(mut self) -> Self {
@@ -255,12 +255,12 @@ impl Rules {
         self
     }
 
-    /// Makes this issuer's provider also validate opaque tokens for which `is_ours` is true, unless they have another
-    /// issuer's prefix. For authmesh's own crates.
+    /// Makes this issuer's provider also validate opaque tokens for which `has_format` is true, unless they have
+    /// another issuer's prefix. For authmesh's own crates.
     #[doc(hidden)]
     #[must_use]
-    pub const fn opaque_form(mut self, is_ours: fn(&[u8]) -> bool) -> Self {
-        self.opaque_form = Some(TokenMatcher(is_ours));
+    pub const fn opaque_form(mut self, has_format: fn(&[u8]) -> bool) -> Self {
+        self.opaque_form = Some(TokenMatcher(has_format));
         self
     }
 
@@ -300,15 +300,15 @@ impl CompiledPolicy {
     pub(crate) fn new(policy: Policy) -> Result<Self, BuildError> {
         check(&policy)?;
         let fingerprint = fingerprint(&policy);
-        let opaque = policy.issuers.iter().find(|(_, rules)| rules.opaque);
-        let opaque = opaque.map(|(issuer, _)| issuer.clone());
+        let catch_all = policy.issuers.iter().find(|(_, rules)| rules.opaque);
+        let default_opaque_issuer = catch_all.map(|(issuer, _)| issuer.clone());
         let issuers = policy.issuers.iter();
-        let issuers = issuers.filter_map(|(issuer, rules)| Some((rules.opaque_prefix.clone()?, issuer.clone())));
+        let prefixes = issuers.filter_map(|(issuer, rules)| Some((rules.opaque_prefix.clone()?, issuer.clone())));
         Ok(Self {
-            opaque_prefixes: issuers.collect(),
+            opaque_prefixes: prefixes.collect(),
             policy,
             fingerprint,
-            default_opaque_issuer: opaque,
+            default_opaque_issuer,
         })
     }
 
@@ -320,8 +320,7 @@ impl CompiledPolicy {
             return Some(issuer);
         }
         let mut issuers = self.policy.issuers.iter();
-        let by_format =
-            issuers.find(|(_, rules)| rules.opaque_form.is_some_and(|TokenMatcher(is_ours)| is_ours(token)));
+        let by_format = issuers.find(|(_, rules)| rules.opaque_form.is_some_and(|matcher| (matcher.0)(token)));
         by_format
             .map(|(issuer, _)| &**issuer)
             .or(self.default_opaque_issuer.as_deref())
@@ -397,7 +396,8 @@ fn check(policy: &Policy) -> Result<(), BuildError> {
 }
 
 /// SHA-256 over all settings that decide whether a token is accepted, except for `when_blind`, `max_verdict_age` and
-/// `dpop`, which even a cache hit checks.
+/// `dpop`, which even a cache hit checks. Named claims are the same in all policies of a node, so they are left out
+/// too. So is `opaque_form`, which is a function.
 fn fingerprint(policy: &Policy) -> [u8; 32] {
     let mut hasher = Sha256::new();
     let mut hash = |value: &str| {

@@ -1,4 +1,5 @@
-//! `authmesh members`: lists the members of the cluster, and removes dead ones.
+//! `authmesh members`: lists the members (nodes) of the cluster, and removes dead ones.
+//! `Exit::Yes` is exit code 0, and `Exit::No` is 1. An `&[]` argument lists the secrets to hide in errors: none here.
 
 use std::io::{self, Write};
 
@@ -11,7 +12,7 @@ use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{TextTable, format_duration, or_dash, row, sanitize, yes_or_no};
 
-/// Enough to tell incarnations (the random IDs of member processes) apart in a table.
+/// Enough hex digits to tell incarnations (the random IDs of member processes) apart in a table.
 const SHOWN_INCARNATION_DIGITS: usize = 12;
 const INCARNATION_DIGITS: usize = 32;
 
@@ -128,7 +129,7 @@ pub(crate) struct Member {
     pub(crate) in_view: bool,
     /// Age of the latest proof that the queried node has the member's revocations.
     pub(crate) evidence_age_ms: Option<u64>,
-    /// Whether the member has yet to admit the queried node to the cluster.
+    /// Whether the queried node still waits for this member to acknowledge it as a new member.
     #[serde(default, rename = "waited_for")]
     pub(crate) is_awaiting_ack: bool,
 }

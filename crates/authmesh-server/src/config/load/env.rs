@@ -104,6 +104,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
         let location = Location::Env {
             var: printable_name(name),
         };
+        // `Environment` matches the prefix in any case, so this catches names such as `authmesh_log`.
         if !name.starts_with(PREFIX) {
             let upper_case_name = name.to_ascii_uppercase();
             if matches!(match_variable(&upper_case_name, value), VariableMatch::Setting(..)) {
@@ -183,7 +184,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
     }
 }
 
-/// Adds the repeated sections, such as `issuers[2]`, that only variables define. The indexes must have no gaps.
+/// Adds the sections (*instances*) of a group, such as `issuers[2]`, that only variables define. Gaps are errors.
 fn add_instances(
     group: &'static str,
     indexes: &BTreeMap<usize, Location>,
@@ -246,9 +247,9 @@ fn split_indexed(name: &str) -> Option<(&'static Group, &str, &str)> {
         let rest = rest
             .strip_prefix(group.name.to_ascii_uppercase().as_str())?
             .strip_prefix('_')?;
-        let (number, key) = rest.split_once('_')?;
+        let (number, setting_name) = rest.split_once('_')?;
         let is_number = !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit());
-        is_number.then_some((group, number, key))
+        is_number.then_some((group, number, setting_name))
     })
 }
 
@@ -284,9 +285,9 @@ fn has_scheme(value: &str, protocol: &str) -> bool {
 /// What looks like a comment at the end of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TrailingComment {
-    /// ` # ours`
+    /// `value # comment`
     Certain,
-    /// ` #ours`. A `#` before a digit, as in `Store #12`, is not a comment.
+    /// `value #comment`. A `#` before a digit, as in `Store #12`, is not a comment.
     Possible,
 }
 
@@ -335,7 +336,7 @@ fn expand_abbreviation(name: &str) -> Option<String> {
     let candidates = SETTINGS
         .iter()
         .filter_map(|setting| Some((extra_words(setting)?, setting)));
-    // On a tie, prefer a required setting, then the first in the table, where `server.listen` precedes other listeners.
+    // On a tie, prefer a required setting, then the first in `SETTINGS`, where `server.listen` is the first listener.
     let is_optional = |setting: &schema::Setting| !matches!(setting.fallback, schema::Fallback::Required { .. });
     let (_, setting) = candidates.min_by_key(|(extra_words, setting)| (*extra_words, is_optional(setting)))?;
     Some(setting.variable(index))

@@ -1,4 +1,4 @@
-//! Finds the rules that apply to a request. A *rule* is a configured route with the guard that checks its tokens.
+//! Finds the rules that apply to a request. A *rule* is a configured route with its `Guard`, which checks tokens.
 //!
 //! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
 //! `No < Maybe < Yes`, so `min` means "and". A *mode* is one way in which a service may match paths, such as ignoring
@@ -23,8 +23,7 @@ use crate::serve::ServeError;
 
 #[derive(Debug)]
 pub(crate) struct RouteRule {
-    /// Normalized by [`normalize_host`].
-    host: Option<String>,
+    normalized_host: Option<String>,
     path: Prefix,
     /// Empty matches all methods.
     methods: Vec<String>,
@@ -44,6 +43,7 @@ pub(crate) struct Routes {
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
     differ_by_method: bool,
     modes: Modes,
+    /// The protected resource metadata (RFC 9728) of the routes.
     pub(crate) resources: Resources,
     /// Assumed if the proxy sends no path. With `None`, such requests are rejected if any rule depends on the path.
     default_path: Option<&'static str>,
@@ -51,7 +51,7 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// `issuers` are listed in this order in resource metadata. `guard` creates a guard without a policy.
+    /// `issuers` are listed in this order in resource metadata. `guard` creates a guard without requirements.
     /// `ignore_case` says whether the service ignores the case of paths, and is `None` if that is unknown.
     pub(crate) fn new(
         mesh: &AuthMesh,
@@ -93,8 +93,8 @@ impl Routes {
         })
     }
 
-    /// Returns the path and counters of each route that uses the cache only for a `share` of its requests, or only to
-    /// compare results (`shadow`).
+    /// Returns the path and counters of each route in a gradual rollout: it uses the token cache only for a `share` of
+    /// its requests, or only to compare cached and uncached results (`shadow`).
     pub(crate) fn rollouts(&self) -> impl Iterator<Item = (&str, RolloutStats)> {
         self.rules
             .iter()
@@ -149,7 +149,7 @@ impl Routes {
     }
 
     pub(crate) fn differ_by_host(&self) -> bool {
-        self.rules.iter().any(|rule| rule.host.is_some())
+        self.rules.iter().any(|rule| rule.normalized_host.is_some())
     }
 
     /// Returns the indexes of the rules that may apply to a path, without duplicates.
@@ -173,7 +173,8 @@ impl Routes {
         matches
     }
 
-    /// A rule for `GET` also applies to `HEAD`, unless another rule lists `HEAD` for the same path or a path below it.
+    /// A rule for `GET` also applies to a `HEAD` request, unless a rule that lists `HEAD` matches the request, and has
+    /// the same path as `rule` or a path below it.
     fn applies_to_head(&self, rule: &RouteRule, original: &OriginalRequest<'_>, path: &[u8], modes: Modes) -> Match {
         if rule.methods.is_empty() || rule.lists_method(HEAD) {
             return Match::Yes;
@@ -248,7 +249,7 @@ fn merge_indexes(mut lists: Vec<Vec<usize>>) -> Vec<usize> {
 }
 
 impl RouteRule {
-    /// `guard` has no policy yet.
+    /// Adds the route's requirements (*demands*), such as scopes, to `guard`.
     fn new(route: &Route, canonical_index: usize, guard: Guard) -> Result<Self, ServeError> {
         let requirements = policy(route)
             .build()
@@ -262,7 +263,7 @@ impl RouteRule {
         }
         let host = route.host.as_ref();
         Ok(Self {
-            host: host.map(|host| normalize_host(host).unwrap_or_else(|| host.clone())),
+            normalized_host: host.map(|host| normalize_host(host).unwrap_or_else(|| host.clone())),
             path: Prefix::new(&route.path),
             methods: match is_every_method(&route.methods) {
                 true => Vec::new(),
@@ -280,7 +281,7 @@ impl RouteRule {
 
     fn matches(&self, original: &OriginalRequest<'_>, method: Option<&str>) -> Match {
         let host = self
-            .host
+            .normalized_host
             .as_ref()
             .map_or(Match::Yes, |host| original.matches_host(host));
         let method = match &*self.methods {
@@ -316,7 +317,7 @@ pub(crate) fn restrict_to_audiences(
     mesh.verifier_for(policy).map_err(ServeError::new)
 }
 
-/// Converts the configuration of a route. Public routes ignore their other settings.
+/// Converts the configuration of a route. `scopes_all` and `scopes_any` mean the same as `scopes` and `any_scope`.
 fn policy(route: &Route) -> RoutePolicy {
     if route.access == Access::Public {
         return RoutePolicy::public();

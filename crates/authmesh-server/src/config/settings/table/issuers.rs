@@ -2,8 +2,9 @@
 //!
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
 //! is a fixed default, and `Unset` means that there is none. A field without `=` is a nested section. A block without
-//! `pub struct` describes the fields of an SDK type, and takes their defaults from the value after `..`. Numbers are a
-//! minimum and a maximum. `text` and `list` also take a noun for error messages, and a function that checks a string.
+//! `pub struct` describes the fields of an SDK type, and takes their defaults from the value after `..`. The two
+//! numbers of `count`, `seconds`, `millis` and `list` are a minimum and a maximum (for `list`, of its length). `text`
+//! and `list` also take a noun for error messages, and a function that checks a string.
 
 use authmesh::{KeyPolicy, Rules, UpstreamRules};
 
@@ -90,7 +91,7 @@ settings! {
     }
 }
 
-/// Declared without the macro, because [`IssuerPreset`] stores the parameters by name.
+/// Declared without `settings!`, because [`IssuerPreset`] has no field per parameter. `fallback` is the default.
 pub(crate) const PRESET: Section = Section {
     path: "issuers[].preset",
     doc: "A preset configures the issuer for a known identity provider. `authmesh presets` lists the presets and \

@@ -1,7 +1,7 @@
 //! `envoy.service.auth.v3.Authorization/Check`: the gRPC interface of Envoy's filter `ext_authz`.
 //!
-//! Every response has the gRPC status 0, even for an invalid message, because gateways can be configured to allow
-//! requests after a gRPC error.
+//! Every call ends with the gRPC status 0, even for an invalid message, because the *gateway* (Envoy or a similar
+//! proxy) can be configured to allow requests after a gRPC error. A denial has its own code, inside the response.
 
 pub(crate) mod messages;
 
@@ -32,12 +32,12 @@ use crate::serve::routing::resources;
 pub(crate) const PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 /// A message has the client's headers, and may have part of the body. [`check`] allows more if tokens may be very long.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
-/// Envoy sends the body of a denial to the client. Resource metadata (RFC 9728) is served as a denial with this code.
+/// Only a denial can carry a body for the client, so resource metadata (RFC 9728) is a denial with this gRPC code.
 const FAILED_PRECONDITION: i32 = 9;
 /// Headers that override the request's path in some frameworks (IIS, Symfony, Laminas). A client could use them to
 /// reach a path that authmesh did not check.
 const PATH_OVERRIDES: [&str; 2] = ["x-original-url", "x-rewrite-url"];
-/// [`PATH_OVERRIDES`] in the form that [`look_alikes`] takes.
+/// [`PATH_OVERRIDES`] for [`look_alikes`], which finds these headers under any spelling, such as `x_original_url`.
 static PATH_OVERRIDE_MAP: LazyLock<HeaderMap> = LazyLock::new(|| {
     let names = PATH_OVERRIDES.map(HeaderName::from_static);
     names
@@ -47,8 +47,7 @@ static PATH_OVERRIDE_MAP: LazyLock<HeaderMap> = LazyLock::new(|| {
 });
 /// A gateway sets this gRPC metadata to `all` to declare that it forwards all of the client's headers.
 const ALL_HEADERS_METADATA: &str = "x-authmesh-headers";
-/// Enough for most requests, so that the map does not have to grow.
-const HEADER_CAPACITY: usize = 24;
+const TYPICAL_HEADER_COUNT: usize = 24;
 /// The protobuf with which an allowing [`CheckResponse`] begins: an empty `status`, then the tag of `ok_response`.
 const ALLOW_PREFIX: [u8; 3] = [1 << 3 | 2, 0, 3 << 3 | 2];
 /// Number of hyphens in a header's name that vary independently in [`spellings`].
@@ -131,6 +130,7 @@ fn describe_client_request(
     let http = http.ok_or("the gateway's message does not describe an HTTP request")?;
     let mut headers = client_headers(&http)?;
     overrides.extend(look_alikes(&headers, &PATH_OVERRIDE_MAP).cloned());
+    // Other proxies describe the request in these headers, but here they come from the client.
     for name in ["x-original-method", "x-original-uri", "x-original-url"] {
         headers.remove(name);
     }
@@ -166,7 +166,7 @@ const INVALID_REQUEST: &str = "the request has an invalid header, method, path o
 fn client_headers(http: &HttpRequest) -> Result<HeaderMap, &'static str> {
     // Depending on its configuration, Envoy sends the headers in `headers` or in `header_map`.
     let raw = http.header_map.iter().flat_map(|map| &map.headers);
-    let mut headers = HeaderMap::with_capacity(HEADER_CAPACITY);
+    let mut headers = HeaderMap::with_capacity(TYPICAL_HEADER_COUNT);
     for header in http.headers.iter().chain(raw) {
         let value = if header.raw_value.is_empty() {
             &header.value
@@ -209,8 +209,8 @@ struct ClientHeaders<'a> {
     is_complete: bool,
 }
 
-/// Tells Envoy to set the *identity headers*, which describe the caller to the service. Envoy must remove those without
-/// a value, any header that a server could confuse with one (`look_alikes`), and the path overrides.
+/// Tells Envoy to set the *identity headers*, which describe the caller to the service. Envoy must remove the identity
+/// headers that have no value, any header that a service could confuse with an identity header, and the path overrides.
 fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) -> Response {
     let to_set = output.identity.iter().filter(|(_, value)| !value.is_empty());
     let empty = output.identity.iter().filter(|(_, value)| value.is_empty());
@@ -230,6 +230,7 @@ fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) 
     } else {
         &app.encoded_removals
     };
+    // The message is assembled by hand, so that the encoded removals can be appended to `ok_response`.
     let length = ok.encoded_len() + removals.len();
     let mut frame = begin_frame(ALLOW_PREFIX.len() + length_delimiter_len(length) + length);
     frame.extend(ALLOW_PREFIX);
@@ -292,8 +293,8 @@ fn into_grpc_response(frame: Vec<u8>) -> Response {
     ([(CONTENT_TYPE, "application/grpc")], Body::new(body)).into_response()
 }
 
-/// Encodes the headers to remove if the gateway may hide some: other spellings of the identity headers, and path
-/// overrides. The list never changes, so it is encoded once, as a fragment of an [`OkHttpResponse`].
+/// Encodes the headers to remove if authmesh may not see all of the client's headers: path overrides, and other
+/// spellings of the identity headers. The list is fixed, so it is encoded once, as part of an [`OkHttpResponse`].
 pub(super) fn encode_removals(identity: &HeaderMap) -> Vec<u8> {
     let path_overrides = PATH_OVERRIDES.map(HeaderName::from_static);
     let spellings = identity.keys().chain(&path_overrides).flat_map(spellings);
