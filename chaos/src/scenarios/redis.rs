@@ -1,8 +1,8 @@
 //! Scenarios in which Redis loses nodes, writes, or all data. A `Drill` is a running scenario, and a `Shape` describes
 //! its cluster. `drill.time` reports a duration with its goal. The methods of `drill.load` set requests per second.
-//! A *space* is the network namespace of one process. A *proof* is evidence that a fault happened; without one, the
-//! scenario is *not staged* and tests nothing. `drill.check` takes a condition and the name of the rule that it tests,
-//! and `drill.dice` is the seeded random number generator.
+//! Each process can have its own network namespace; that of an authmesh node has the node's index. A *proof* is
+//! evidence that a fault happened; without one, the scenario is *not staged* and tests nothing. `drill.check` takes a
+//! condition and the name of the rule that it tests, and `drill.dice` is the seeded random number generator.
 
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use crate::world::{Network, Shape};
 /// On an idle machine, a failover takes at most 2.6 s.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Each scenario has a number, a name, a fault, an expected result, a cluster shape and a function that runs it.
 pub(super) fn scenarios() -> Vec<Scenario> {
     let in_namespaces = || Shape::on(Network::Kernel);
     vec![
@@ -109,6 +110,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
+/// The baseline without a fault. Measures how long revocations take to reach all nodes.
 async fn control(drill: &mut Drill) {
     drill.wait(Duration::from_secs(10)).await;
     let findings = drill.findings();
@@ -233,13 +235,13 @@ async fn black_hole_primary(drill: &mut Drill) {
     let fault = drill.begin_fault("packets from the nodes to one primary vanish");
     let began = Instant::now();
     let primary = drill.world.redis().primary_of(0).await;
-    let space = drill.world.redis_namespace(primary);
+    let redis_namespace = drill.world.redis_namespace(primary);
     for node in 0..drill.world.shape.nodes {
-        drill.world.namespaces().cut(node, space);
+        drill.world.namespaces().cut(node, redis_namespace);
     }
     drill.wait(Duration::from_secs(10)).await;
     let lost: u64 = (0..drill.world.shape.nodes)
-        .map(|node| drill.world.namespaces().affected_packets(node, space))
+        .map(|node| drill.world.namespaces().affected_packets(node, redis_namespace))
         .sum();
     let fault_latency = drill.latency(began, 0.99);
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets vanished")));
@@ -315,11 +317,11 @@ async fn lost_writes(drill: &mut Drill) {
     let any_data_age = ["CONFIG", "SET", "cluster-replica-validity-factor", "0"];
     redis.cli(replica, &any_data_age).await.unwrap();
     let fault = drill.begin_fault("a primary dies before its replica has received all writes");
-    let (primary_space, replica_space) = (
+    let (primary_namespace, replica_namespace) = (
         drill.world.redis_namespace(primary),
         drill.world.redis_namespace(replica),
     );
-    drill.world.namespaces().cut(primary_space, replica_space);
+    drill.world.namespaces().cut(primary_namespace, replica_namespace);
     let acknowledged = drill.load.revoke_many(0, 15_000, Duration::from_secs(10)).await;
     let written = replication_offset(redis, primary).await;
     let lost_bytes = written.saturating_sub(replication_offset(redis, replica).await);
@@ -334,7 +336,7 @@ async fn lost_writes(drill: &mut Drill) {
     if acknowledged < 5_000 {
         drill.not_staged(format!("only {acknowledged} revocations were committed"));
     } else if lost_bytes > 0 {
-        // A node either detects the loss itself, or adopts the restarted log of a node that has detected it.
+        // The first node that detects the loss restarts the log. The other nodes may only notice (adopt) that restart.
         let detections = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
         drill.check(detections > 0, "noticed", || {
             "no node noticed the lost writes".to_owned()
@@ -352,11 +354,10 @@ async fn lost_writes(drill: &mut Drill) {
 async fn isolate_primary(drill: &mut Drill) {
     let fault = drill.begin_fault("one primary and one authmesh node are cut off from all others");
     let primary = drill.world.redis().primary_of(0).await;
-    let spaces = drill.world.namespaces();
-    // Space 0 is that of authmesh node 0.
+    let namespaces = drill.world.namespaces();
     let minority = [0, drill.world.redis_namespace(primary)];
-    let majority: Vec<usize> = (0..spaces.count()).filter(|space| !minority.contains(space)).collect();
-    spaces.partition(&minority, &majority);
+    let majority: Vec<usize> = (0..namespaces.count()).filter(|n| !minority.contains(n)).collect();
+    namespaces.partition(&minority, &majority);
     let mut dice = drill.dice.clone();
     let mut accepted = 0;
     for _ in 0..10 {
@@ -364,15 +365,15 @@ async fn isolate_primary(drill: &mut Drill) {
         accepted += usize::from(receipt != crate::history::Receipt::Refused);
     }
     drill.wait(Duration::from_secs(5)).await;
-    let drops = spaces.affected_packets(0, 1);
-    spaces.heal();
+    let drops = namespaces.affected_packets(0, 1);
+    namespaces.heal();
     drill.wait(Duration::from_secs(2)).await;
     let proof = format!("the minority accepted {accepted} revocations");
     drill.end_fault(fault, proof_if(drops > 0, proof));
 }
 
 async fn cut_l2_connections(drill: &mut Drill) {
-    // `changes` are writes to cached records, which use L2.
+    // `changes` are writes to application data that the nodes cache in L2.
     drill.load.verifications(10).changes(16);
     let fault = drill.begin_fault("connections of the cluster client are cut one after the other");
     let (began, mut cuts, mut dice) = (Instant::now(), 0, drill.dice.clone());

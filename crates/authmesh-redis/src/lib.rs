@@ -20,14 +20,14 @@
 //!
 //! # Keys
 //!
-//! The data is split into 64 shards, called *channels*. Each has a log of *statements* (revocations and cache
-//! invalidations), and a table of the unexpired revocations. Every key begins with `prefix:1:cluster:{tag}:`. Each
-//! channel has its own hash tag, and the tags are spread evenly over the slots of a Redis Cluster.
+//! The data is split into 64 partitions, the *channels*. Each has a log of *statements* (revocations and cache
+//! invalidations), and a table of the unexpired revocations. Every key begins with `PREFIX:1:CLUSTER:{TAG}:`, with the
+//! configured prefix and cluster name. Each channel has its own hash tag, spread evenly over the Redis Cluster slots.
 //!
 //! | key | type | content |
 //! | --- | --- | --- |
 //! | `log` | stream | the log; each entry has one field `e`, with the same bytes as its pub/sub message. The last entry is called the *head* |
-//! | `marks:0` to `marks:31` | hash | the revocations (sizes in bytes). Field: hour of expiry (8), what is revoked (33). Value: cutoff time (8), digest (16), encrypted revocation |
+//! | `marks:0` to `marks:31` | hash | the table of revocations, split by their hour of expiry. Field: that hour (8 bytes), what is revoked (33 bytes). Value: the issue time up to which tokens are revoked (8 bytes), a digest (16 bytes), the encrypted revocation |
 //! | `e:NAME` | string | a cache entry or its *fill lease* (single-flight lock), with a time to live |
 //! | `c:NAME` | string | a counter, with a time to live |
 //! | `tracking` | string | written and deleted at once, to test `CLIENT TRACKING` |
@@ -45,7 +45,7 @@
 //! - one for commands;
 //! - one on which Redis reports changes of the logs (`CLIENT TRACKING`), which `CLIENT LIST` names `authmesh-heads`;
 //! - on a Redis Cluster, one for cached values, which `CLIENT LIST` names `authmesh-values`;
-//! - if it has replicas, up to 8 for commits, each of which waits for one replica to confirm it (`WAIT`), at most
+//! - if the primary has replicas, up to 8 for commits. A commit waits for one replica to confirm it (`WAIT`), at most
 //!   [`replica_wait`](RedisConfig::replica_wait);
 //! - one for each pub/sub (*bus*) subscription, with a heartbeat every 250 ms, or every second while it is idle.
 //!
@@ -66,23 +66,23 @@
 //!
 //! # When Redis fails
 //!
-//! | fault | what callers get |
+//! | fault | what callers get (a [`PortError`](authmesh::ports::PortError), except in the last row) |
 //! | --- | --- |
 //! | no connection within 1 s, or refused | `Unavailable`; the next attempt waits 50 ms, doubling up to 1 s |
 //! | no reply within 1 s, or the connection broke | `Unknown`: the request may have been executed |
-//! | no permission, wrong password, loading, a key of another application, a replica at the first connection | `Refused`, with advice |
+//! | no permission, a wrong password, Redis is loading its data, a key belongs to another application, or the first connection reaches a replica | `Refused`, with advice on the fix |
 //! | Redis responds but accepts no commits: it was demoted, lacks replicas, or cannot save | `Unavailable`, also for reads of logs and revocations, which would not prove that the node is current |
 //! | above `maxmemory` | `Full`; commits still work, and so does the reset of a log that has lost writes |
 //! | one primary of a cluster is unavailable | as above for its channels; reading the heads fails as a whole, within the timeout |
-//! | a node is cut off from its cluster, or no node serves a slot | `Unavailable` |
+//! | a Redis node is cut off from its cluster, or no Redis node serves a slot | `Unavailable` |
 //! | a subscriber connection is silent for 0.3 to 1 s (eight times its slowest recent reply), ends, or one of its slots moves | [`BusEvent::Broken`](authmesh::ports::BusEvent::Broken), and again once all channels are resubscribed |
 //!
 //! Queued commits of one channel are sent in batches of at most 64. Each commit has its own result, so a rejected
 //! commit does not affect the others. If the connection breaks, any commit of the batch may have been executed.
 //!
 //! The adapter never retries a request that may have been executed. It follows at most 3 redirections, and resends a
-//! script that the server has not cached. After a failure it requests the slot map from another node, at most every
-//! 200 ms.
+//! script that the server has not cached. After a failure it requests the slot map from another Redis node, at most
+//! every 200 ms.
 //!
 //! # While a slot moves
 //!
@@ -131,7 +131,7 @@ use queue::Queues;
 use scripts::Scripts;
 use values::Values;
 
-/// Implements the ports [`Log`](authmesh::ports::Log), [`Bus`](authmesh::ports::Bus), [`Store`](authmesh::ports::Store)
+/// Implements [`Log`](authmesh::ports::Log), [`Bus`](authmesh::ports::Bus), [`Store`](authmesh::ports::Store)
 /// and [`Members`](authmesh::ports::Members) on one Redis server or a Redis Cluster. Clones share the connections for
 /// commands; each subscription to the bus has its own.
 #[derive(Clone)]
@@ -142,6 +142,7 @@ struct AdapterState {
     link: Link,
     /// Sends the requests for L2 values.
     values: Values,
+    /// Builds the names of Redis keys.
     keys: Keys,
     scripts: Scripts,
     /// The commits that wait to be sent, for each channel.

@@ -73,7 +73,8 @@ impl DisabledRule {
     }
 }
 
-/// The command-line options, which `HELP` describes.
+/// The command-line options, which `HELP` describes. There, a *statement* is a revocation or a cache invalidation, a
+/// *deposed* primary has been replaced by a failover, and an *excuse* is a known limitation that explains a failure.
 #[derive(Default)]
 struct Options {
     seeds: u64,
@@ -83,13 +84,13 @@ struct Options {
     keep_going: bool,
     without: DisabledRule,
     deposed_writes: bool,
-    announces: bool,
+    appends_log_only: bool,
     transports: Option<Transports>,
     demotions: bool,
     receipts: bool,
     replacements: bool,
-    aged: bool,
-    limits: bool,
+    passes_two_days: bool,
+    raises_token_lifetime: bool,
     month: bool,
     day: bool,
     issuers: bool,
@@ -119,7 +120,7 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
             "--keep-going" => options.keep_going = true,
             "--without" => options.without = DisabledRule::from_name(&arguments.next().unwrap_or_default())?,
             "--deposed-writes" => options.deposed_writes = true,
-            "--announces" => options.announces = true,
+            "--announces" => options.appends_log_only = true,
             "--trap" => {
                 let name = arguments.next().unwrap_or_default();
                 let trap = Trap::ALL.into_iter().find(|trap| format!("{trap:?}") == name);
@@ -131,8 +132,8 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
             "--demotions" => options.demotions = true,
             "--receipts" => options.receipts = true,
             "--replacements" => options.replacements = true,
-            "--aged" => options.aged = true,
-            "--limits" => options.limits = true,
+            "--aged" => options.passes_two_days = true,
+            "--limits" => options.raises_token_lifetime = true,
             "--month" => options.month = true,
             "--day" => options.day = true,
             "--issuers" => options.issuers = true,
@@ -170,11 +171,11 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
                 .into(),
         );
     }
-    let (fits_other_simulation, fits_this_simulation) = match options.issuers {
+    let (is_rule_of_other_mode, is_rule_of_this_mode) = match options.issuers {
         true => (options.without.cluster.is_some(), options.without.jwks.is_some()),
         false => (options.without.jwks.is_some(), options.without.cluster.is_some()),
     };
-    if fits_other_simulation && !fits_this_simulation {
+    if is_rule_of_other_mode && !is_rule_of_this_mode {
         return Err(
             "--without names a rule of the other world: those of keys need --issuers, and all others do without it"
                 .into(),
@@ -191,8 +192,8 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         None if options.demotions => Scenario::demoted(seed),
         None if options.receipts => Scenario::receipts(seed),
         None if options.replacements => Scenario::replaced(seed),
-        None if options.limits => Scenario::limits(seed, options.transports.unwrap_or(Transports::Both)),
-        None if options.aged => Scenario::aged(seed, options.transports.unwrap_or(Transports::Both)),
+        None if options.raises_token_lifetime => Scenario::limits(seed, options.transports.unwrap_or(Transports::Both)),
+        None if options.passes_two_days => Scenario::aged(seed, options.transports.unwrap_or(Transports::Both)),
         None => match (options.trap, options.transports) {
             (Some(trap), _) => Scenario::trap(seed, trap),
             (None, Some(transports)) => Scenario::with_transports(seed, transports),
@@ -201,7 +202,7 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
     };
     scenario.deposed_writes = options.deposed_writes;
     // A *log-only* entry is in a log in Redis, while its revocation is not in the table yet.
-    scenario.appends_log_only |= options.announces;
+    scenario.appends_log_only |= options.appends_log_only;
     simulate(
         &scenario,
         Rules {
@@ -219,8 +220,8 @@ fn print_violation<T>(outcome: &Outcome<T>) {
     eprintln!("  {} {}", Seconds(violation.at), violation.message);
 }
 
-/// Runs each seed with `run_one`, and sums the event counts with `add`. Prints the sum, and its `excuses`: the failed
-/// checks that a documented limitation explains. Returns whether all invariants held.
+/// Runs each seed with `run_one`, and sums the event counts (the *tally*) with `add`. Prints the sum and its `excuses`.
+/// Returns whether all invariants held.
 fn run<T: Default + Debug + Send>(
     options: &Options,
     run_one: impl Fn(u64) -> Outcome<T> + Sync,

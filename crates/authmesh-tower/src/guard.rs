@@ -43,12 +43,11 @@ pub struct Guard(Arc<Settings>);
 struct Settings {
     /// The verifier without the route policy.
     verifier: Verifier,
-    /// The verifier with the route policy's freshness requirements.
+    /// The verifier with the route policy's settings `sensitive` and `max_age` (its freshness requirements).
     policy_verifier: Verifier,
     source: TokenSource,
     /// The headers that may contain a token or the proof of its possession. Derived from `source` and `possession`.
     credential_headers: Vec<HeaderName>,
-    /// What the route policy requires.
     demands: Demands,
     is_token_optional: bool,
     adds_explain_headers: bool,
@@ -100,7 +99,7 @@ impl Guard {
         self
     }
 
-    /// Sets what a request needs, and replaces an earlier policy. Default: [`RoutePolicy::authenticated`].
+    /// Sets the route's requirements, and replaces an earlier policy. Default: [`RoutePolicy::authenticated`].
     ///
     /// # Errors
     /// If the policy contradicts itself, or has requirements although the token is [optional](Self::optional).
@@ -194,8 +193,8 @@ impl Guard {
         Ok(self.with(|settings| settings.rollout = Some(Arc::new(rollout))))
     }
 
-    /// Compares the cache with direct verification, for requests within the [share](Self::share). The result of direct
-    /// verification is used, and differences are counted ([`Guard::rollout`]) and logged. Default: no.
+    /// Verifies the requests that would use the cache ([share](Self::share)) both with and without it. The result
+    /// without the cache is used, and differences are counted ([`Guard::rollout`]) and logged. Default: no.
     #[must_use]
     pub fn shadow(self) -> Self {
         let (share, _) = self.rollout_settings();
@@ -259,8 +258,8 @@ impl Guard {
         Some(self.check_demands(head, pending, answer))
     }
 
-    /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. Nothing else can
-    /// see the request's scope yet, so the scope is created with the result already in it, and no lock is taken.
+    /// [`Guard::try_admit`] for the usual request, which has a token and has passed no other guard. It has no
+    /// [`RequestScope`] yet, so one is created with the result already in it, which needs no lock.
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
         let used_proof = RequestProof::new();
         // A `Kept` is an answer that can be checked again later in the request.
@@ -319,7 +318,7 @@ impl Guard {
         Rejection::from(error).with_dpop_algorithms(self.policy_verifier().policy().dpop.algorithms)
     }
 
-    /// The response for a rejection. Forbids caching.
+    /// Logs a rejection, and builds its response, whose headers forbid caching.
     pub fn respond(&self, rejection: &Rejection, head: &RequestHead<'_>) -> Response<Bytes> {
         refusal::log(&self.0.verifier, &self.0.source, head, rejection);
         respond::respond(&*self.0.map_rejection, rejection, head)
@@ -416,7 +415,7 @@ impl Guard {
     ) -> Option<Result<Answer, VerifyError>> {
         match &self.0.rollout {
             None => verifier.try_hit_presented(&credentials.presentation(&self.0.possession, used_proof)),
-            // Force the slow path, so that the rollout counts each request once.
+            // Report a miss, so that the caller goes on to `answer`. Only there does the rollout count the request.
             Some(_) => None,
         }
     }

@@ -81,9 +81,9 @@ pub struct ParameterInfo<'a> {
     pub example: &'a str,
     /// A pattern in RE2 syntax that all valid values match, for programs that check values before authmesh does.
     pub pattern: &'static str,
-    /// The required prefix of its value, with other parameters in braces.
+    /// The required prefix of its value. `{name}` stands for the value of another parameter.
     pub starts_with: Option<&'a str>,
-    /// Its value if it is not set, with other parameters in braces. `None` if the parameter is required.
+    /// Its value if it is not set, which may contain `{name}` too. `None` if the parameter is required.
     pub default: Option<&'a str>,
 }
 
@@ -121,7 +121,7 @@ impl Preset {
         &self.data.title
     }
 
-    /// What the preset covers.
+    /// A description of the provider's tokens that the preset accepts.
     #[must_use]
     pub fn about(&self) -> &str {
         &self.data.about
@@ -151,13 +151,13 @@ impl Preset {
         self.data.sign_out.as_ref().map(|sign_out| &*sign_out.needs)
     }
 
-    /// The reasons for the preset's checks of tokens.
+    /// An explanation of why the preset validates tokens as it does.
     #[must_use]
     pub fn why(&self) -> &str {
         &self.data.tokens.why
     }
 
-    /// Its issuer, with parameters in braces.
+    /// The issuer URL, in which `{name}` stands for the value of a parameter.
     #[must_use]
     pub fn issuer_template(&self) -> &str {
         &self.data.issuer
@@ -169,7 +169,7 @@ impl Preset {
         self.data.multi_tenant
     }
 
-    /// The pages of the provider's documentation on which it is based.
+    /// The pages of the provider's documentation on which the preset is based.
     pub fn docs(&self) -> impl ExactSizeIterator<Item = &str> {
         self.data.docs.iter().map(String::as_str)
     }
@@ -180,7 +180,7 @@ impl Preset {
         aliases.map(|(name, pointer)| (name.as_str(), pointer.as_str()))
     }
 
-    /// Its parameters.
+    /// The parameters that [`Preset::with`] accepts.
     pub fn parameters(&self) -> impl ExactSizeIterator<Item = ParameterInfo<'_>> {
         self.data.parameters.iter().map(|(name, parameter)| ParameterInfo {
             name,
@@ -230,14 +230,14 @@ impl Preset {
         self
     }
 
-    /// Builds the provider.
+    /// Builds the provider's settings: its issuer URL, JWKS location and validation rules.
     ///
     /// # Errors
-    /// [`PresetError`]: a parameter or the audience is missing, or two values do not match.
+    /// [`PresetError`]: a parameter or the audience is missing, or a value lacks its required prefix.
     pub fn build(&self) -> Result<Provider, PresetError> {
         let is_unset = |(name, _): &(&String, &data::Parameter)| !self.values.contains_key(*name);
         let unset = || self.data.parameters.iter().filter(is_unset);
-        // A default may refer to a missing parameter, so check those first.
+        // Report missing required parameters first, because a default may refer to one.
         if let Some((name, parameter)) = unset().find(|(_, parameter)| parameter.default.is_none()) {
             return Err(PresetError::Missing {
                 preset: self.name,
@@ -289,7 +289,7 @@ impl Preset {
             return Ok(None);
         };
         let mut preset = self.clone();
-        // Keep these placeholders, which are filled in for each request.
+        // These placeholders are filled in for each request, so `fill` must replace each with itself.
         for placeholder in ["subject", "session", "client"] {
             let value = preset.values.entry(placeholder.into());
             value.or_insert_with(|| format!("{{{placeholder}}}"));
@@ -319,7 +319,7 @@ impl Preset {
         }))
     }
 
-    /// A template that matches the issuers of all tenants. Parameters that were already set stay fixed.
+    /// A pattern that matches the issuer URLs of all tenants. Parameters that were already set stay fixed.
     ///
     /// # Errors
     /// [`PresetError::NotMultiTenant`], [`PresetError::NoAudience`].
@@ -331,7 +331,7 @@ impl Preset {
         Ok(IssuerTemplate { preset: self })
     }
 
-    /// The provider for an issuer that matches the template. Extracts the parameters, such as the tenant, from
+    /// The provider for an issuer that matches the URL pattern. Extracts the parameters, such as the tenant, from
     /// `issuer`, and validates them like configured ones.
     fn for_issuer(&self, issuer: &str) -> Option<Provider> {
         let mut preset = self.clone();
@@ -399,11 +399,11 @@ impl Preset {
         template::fill(text, &self.values).ok_or_else(|| self.data_error("a template uses an unknown parameter"))
     }
 
-    fn value_error(&self, parameter: &str, pattern: String, example: &str) -> PresetError {
+    fn value_error(&self, parameter: &str, requirement: String, example: &str) -> PresetError {
         PresetError::Value {
             preset: self.name,
             parameter: parameter.to_owned(),
-            pattern,
+            pattern: requirement,
             example: example.to_owned(),
         }
     }

@@ -23,7 +23,7 @@ pub(crate) use list::ListSettings;
 use list::{Listing, MAX_LIST_REQUESTS, SessionList};
 use request::{Request, fill_body};
 
-/// Limit on the rounds of listing and ending sessions. A live session can create another one between two rounds.
+/// Limit on the rounds of listing and ending sessions. The user can get a new session between two rounds.
 const MAX_ROUNDS: usize = 4;
 
 /// Calls a provider's API to end a user's sessions and refresh tokens. An authmesh revocation covers only access
@@ -100,7 +100,7 @@ impl SignOut {
         self.subject(&plan.subject)?.session(&plan.session)
     }
 
-    /// The requests that end all sessions of a user, in their order. `{subject}` stands for the user's ID.
+    /// Sets the requests that end all sessions of a user, each as `METHOD URL`. `{subject}` stands for the user's ID.
     ///
     /// # Errors
     /// [`UpstreamFault::Configuration`] when a request is not a method and a URL that the HTTP client allows.
@@ -109,7 +109,7 @@ impl SignOut {
         Ok(self)
     }
 
-    /// The requests that end one session. `{session}` stands for its ID.
+    /// Sets the requests that end one session. `{session}` stands for its ID.
     ///
     /// # Errors
     /// As [`subject`](Self::subject).
@@ -128,7 +128,7 @@ impl SignOut {
         requests.into_iter().map(parse).collect()
     }
 
-    /// The JSON body of the requests for a user. `{subject}` in its strings stands for the user's ID.
+    /// Sets the JSON body of the [`subject`](Self::subject) requests. `{subject}` in its strings is the user's ID.
     ///
     /// # Errors
     /// [`UpstreamFault::Configuration`] when it is not JSON.
@@ -157,14 +157,14 @@ impl SignOut {
         Ok(self)
     }
 
-    /// The `scope` and the `audience` to request with the client credentials grant. Set the OAuth client first.
+    /// The `scope` and `audience` to request with the client credentials grant. Call `client_at` or `client_of` first.
     pub fn access(mut self, scope: Option<String>, audience: Option<String>) -> Self {
         self.api.access.set_token_parameters(scope, audience);
         self
     }
 
-    /// Uses the token in this file, which is read for each request. `header` is the value of `Authorization`, with
-    /// `{token}` as a placeholder.
+    /// Authenticates to the provider with the token in this file, which is read for each request. `header` is the value
+    /// of `Authorization`, with `{token}` as a placeholder.
     pub fn token_file(mut self, path: impl AsRef<Path>, header: impl Into<String>) -> Self {
         self.api.access = Access::TokenFile {
             path: path.as_ref().to_owned(),
@@ -219,8 +219,8 @@ impl SignOut {
     /// Ends all sessions of a user except `kept_session`.
     ///
     /// # Errors
-    /// As [`end_subject`](Self::end_subject), and [`UpstreamFault::Configuration`] without
-    /// [`lists_sessions`](Self::lists_sessions).
+    /// As [`end_subject`](Self::end_subject), and [`UpstreamFault::Configuration`] if
+    /// [`lists_sessions`](Self::lists_sessions) is false.
     pub async fn end_other_sessions(&self, subject: &str, kept_session: &str) -> Result<SignedOut, UpstreamError> {
         if !self.lists_sessions() {
             return Err(config_error("no request lists a user's sessions".to_owned()));

@@ -1,11 +1,11 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
-//! - A *mark* is a revocation. A *bucket* groups revocations by expiry hour.
-//! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 while its source is written.
+//! - A *mark* is a revocation. The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
+//! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 during a database write.
 //! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
 //! - The head's *epoch* (`incarnation`) changes when writes were lost. A `Mint` entry starts an epoch.
 //! - A commit's *effect* adds a revocation to the table (`Mark`), or deletes an L2 value (`Drop`).
-//! - A `Bare` entry is in the log without its effect on the table or L2. It increments the head's *generation*.
+//! - A `Bare` entry is in the log without its effect. It increments the head's *generation*, as a `Mint` entry does.
 //! - An L2 value is valid only while it has the head's epoch and generation.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,7 +21,7 @@ use authmesh_proto::time::Moment;
 use super::values::Values;
 use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
 
-/// The expiry hour and the encoded key (its Redis hash field) of a revocation, which identify it in the table.
+/// Identifies a revocation in the table: its expiry hour, and an encoding of what it revokes (`field`).
 type MarkId = (u64, [u8; 33]);
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
@@ -76,7 +76,7 @@ impl Channel {
     /// Applies the effect of a commit. Revocations whose expiry hour is before `expired_before` may be removed.
     pub(super) fn apply_effect(&mut self, effect: Effect, expired_before: u64) {
         let undo = match effect {
-            // A key invalidation does not remove a hold.
+            // Invalidating a cache entry does not remove a hold on it.
             Effect::Drop(name) if self.holders(&name).is_some() => Undo::Nothing,
             Effect::Drop(name) => match self.values.remove(&name) {
                 Some((value, until)) if !self.is_single_node => Undo::Value(name, value, until),
@@ -183,6 +183,7 @@ impl Channel {
         }
     }
 
+    /// Reads up to `limit` log entries, from `from` on (inclusive).
     pub(super) fn slice(&self, from: Position, limit: usize) -> LogSlice {
         let entries = self.log.iter().filter(|entry| entry.head.position.id >= from.id);
         LogSlice {
@@ -194,14 +195,14 @@ impl Channel {
 
     /// Reports that every bucket has the digest that the caller has (`known`), so that a single node loads nothing.
     fn single_node_table(&self, known: Option<&Digests>) -> MarkTable {
-        let mut same = Buckets::NONE;
-        (0..BUCKETS).for_each(|bucket| same.add(bucket));
+        let mut same_buckets = Buckets::NONE;
+        (0..BUCKETS).for_each(|bucket| same_buckets.add(bucket));
         let digests = known.into_iter().flatten();
         let root = digests.fold(Digest::EMPTY, |root, digest| root.toggled(*digest));
         MarkTable {
             head: self.head().map(|head| Head { root, ..head }),
             marks: Vec::new(),
-            same,
+            same: same_buckets,
             bare: Vec::new(),
         }
     }
@@ -293,7 +294,7 @@ impl Channel {
         stored.is_some_and(|stored| stored.content == Content::Lease(nonce))
     }
 
-    /// `invalid_value` is a value that the caller has read and rejected. The lease may replace it.
+    /// The lease may replace `invalid_value`, which the caller has read and rejected. `nonce` identifies the caller.
     pub(super) fn take_lease(
         &mut self,
         name: EntryName,

@@ -1,7 +1,8 @@
 //! Inputs and actions of the follower, which applies each channel's log of *statements* (revocations and
 //! invalidations). The *head* is a log's last entry, and the *watermark* is the last applied one. A new *epoch* begins
-//! after a log loses writes. It increments the channel's *generation*, a counter whose change invalidates the channel's
-//! L2 values. To *repair* a channel is to fetch the entries that the node has missed.
+//! after a log loses writes. A channel's *generation* is a counter whose change invalidates the channel's L2 values.
+//! Each new epoch increments it, and so does each *log-only* entry, whose commit could change nothing but the log. To
+//! *repair* a channel is to fetch the entries that the node has missed.
 //!
 //! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it. The *driver*
 //! is the node's event loop. A *notification* is a log entry that arrives by pub/sub. *The table* is a channel's
@@ -65,7 +66,7 @@ pub enum OpenedPayload {
     Statement(Statement),
     /// A statement that was logged without updating the table, because Redis Cluster was migrating the hash slot.
     LogOnly(Statement),
-    /// Nothing to apply: the entry has no statement, or starts an epoch.
+    /// Nothing to apply: the entry starts an epoch, or is a log-only entry without a statement.
     Nothing,
     /// The entry could not be decrypted or parsed. The node's lease is then not renewed.
     Refused(Refused),
@@ -91,18 +92,18 @@ pub struct Slice {
     pub entries: Vec<OpenedEntry>,
 }
 
-/// A log that ends more than this long before the watermark counts as restored from a backup. A smaller gap may be the
-/// clock lag of a new primary. It is harmless, because nodes commit their invalidations of the last minute again.
+/// A log that ends more than this long before the watermark counts as restored from a backup. A smaller gap may be a
+/// new primary's clock lag, and loses nothing, because nodes commit their invalidations of the last minute again.
 const RESTORED_LOG_AGE_MS: u64 = 60_000;
 
 impl Slice {
     /// Whether this log, whose epoch differs from the one that the node follows, was restored from a backup and may
-    /// come with outdated L2 values. That is the case if its old entries end long before the watermark, and no epoch or
-    /// generation has begun in it since. A new epoch or generation would already have invalidated those values.
+    /// come with outdated L2 values. That is the case if the last entry before this slice is far older than the
+    /// watermark, and no epoch or generation has begun since, which would already have invalidated those values.
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
-        // A *place* is an epoch with a generation.
+        // `place` returns the pair (epoch, generation).
         let head_place = self.head.map(|head| head.place());
         let (last_old_position, is_same_generation) = match self.entries.first() {
             Some(first) => (first.head.previous, Some(first.head.place()) == head_place),
@@ -125,8 +126,8 @@ pub enum Input {
     Heads(Moment, Option<Vec<Option<Head>>>),
     /// A part of a log. `None`: the read failed.
     Slice(ChannelId, Moment, Option<Slice>),
-    /// The revocations of a channel were loaded and **merged into this node's revocations**, with the log's head at
-    /// that instant. `None`: the load failed, or Redis accepts no writes. `Some(None)`: there is no log.
+    /// The revocations of a channel were loaded and **merged into this node's revocations**. Contains the log's head as
+    /// of the load. `None`: the load failed, or Redis accepts no writes. `Some(None)`: there is no log.
     Loaded(ChannelId, Moment, Option<Option<Head>>),
     /// A channel's revocation table does not match the digest in the head: revocations are missing or were altered. The
     /// revocations that could be decrypted were **merged into this node's revocations**.
@@ -153,12 +154,12 @@ pub enum Action {
     /// Start an epoch if the log still has the given one (`None`: if there is no log); respond with
     /// [`Input::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
-    /// The next [`Action::Apply`] has a revocation that is in the log but not yet in the table in Redis.
+    /// The revocation with this ID, which the next [`Action::Apply`] has, is in the log but not yet in the table.
     Unmerged(StatementName),
     /// Apply a statement of the log. Update this node's revocations first, and then increment the counter that makes
     /// lookups check their cached entries again.
     Apply(Statement, Epoch, Position),
-    /// Invalidate all cached values of the channel.
+    /// Invalidate all values of the channel that this node has cached.
     BumpChannel(ChannelId),
     /// Invalidate the channel's cached values, except introspection responses. The log has lost entries, which may have
     /// been invalidations that this node never applied. Revocations are unaffected.

@@ -78,8 +78,10 @@ struct ActiveRefresh {
     action: u64,
     /// The members to which the refresh may delegate its fetch.
     owners: Vec<usize>,
-    /// The compare-and-set version and the generation of the JWKS that the last L2 read found.
-    l2_version: (Option<u64>, u64),
+    /// The compare-and-set version of the JWKS that the last L2 read found.
+    l2_version: Option<u64>,
+    /// The generation of that JWKS, or 0.
+    l2_generation: u64,
     from_redis: Option<CachedJwks>,
     from_member: Option<CachedJwks>,
     from_issuer: Option<CachedJwks>,
@@ -128,7 +130,7 @@ impl JwksCache {
         }
     }
 
-    /// The current JWKS, if it is trusted.
+    /// The current JWKS, if it is still *trusted*: it was fetched recently enough to verify tokens.
     pub(super) fn trusted(&self, now: Moment) -> Option<&CachedJwks> {
         self.jwks.as_ref().filter(|_| now < self.machine.trusted_until())
     }
@@ -149,8 +151,8 @@ impl KeyWorld {
         if self.wall_time() < expires { generation } else { 0 }
     }
 
-    /// Summarizes another node's JWKS, unless it is too old to use. `is_proof`: the JWKS was fetched after this node's
-    /// request, so a key that it lacks does not exist.
+    /// Describes another node's JWKS to the state machine, unless it is too old to use. `is_proof`: the JWKS was
+    /// fetched after this node's request, so a key that it lacks does not exist.
     fn summarize(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedSet> {
         let cache = self.cache(id);
         let policy = cache.machine.policy();
@@ -184,7 +186,7 @@ impl KeyWorld {
         let nonce = Nonce(self.rng.bytes());
         let cache = self.cache(id);
         let config = RefreshConfig::of(cache.machine.policy());
-        // A node without a trusted JWKS may request one from any member.
+        // A node without a trusted JWKS may `search` for one, which is to request it from any member.
         let search = self.has_gossip && cache.trusted(now.boot).is_none();
         let refresh = KeyRefresh::among(config, request, nonce, owners.len(), search, self.has_redis, now.boot);
         let active = ActiveRefresh {
@@ -192,7 +194,8 @@ impl KeyWorld {
             request,
             action: 0,
             owners,
-            l2_version: (None, 0),
+            l2_version: None,
+            l2_generation: 0,
             from_redis: None,
             from_member: None,
             from_issuer: None,
@@ -247,7 +250,7 @@ impl KeyWorld {
                     KeyEvent::Finished(action_id, ActionResult::Members(MemberResponse::Nothing)),
                 );
             }
-            // Asks the members for the JWKS that they already have. `false`: that JWKS proves no key to be absent.
+            // Asks the members for their cached JWKS. `false`: it is not a new fetch, so it may lack new keys.
             Action::Search => {
                 let response = self
                     .newest_member_jwks(id)
@@ -271,7 +274,7 @@ impl KeyWorld {
                 }
             }
             Action::End { end, proof } => active.retry_at = self.on_refresh_end(id, active.request, end, proof),
-            Action::Publish { changed } => self.publish(action_id, active.l2_version.0, changed),
+            Action::Publish { changed } => self.publish(action_id, active.l2_version, changed),
             // Replaces the lease with a ticket, which keeps other nodes from fetching until it expires.
             Action::Settle { failed } => {
                 let ttl = match failed {
@@ -375,7 +378,7 @@ impl KeyWorld {
         l2_value: Option<(CachedJwks, u64)>,
         ticket: TicketState,
     ) -> Input {
-        active.l2_version = match &l2_value {
+        (active.l2_version, active.l2_generation) = match &l2_value {
             Some((jwks, version)) => (Some(*version), jwks.set.generation),
             None => (None, 0),
         };
@@ -402,15 +405,15 @@ impl KeyWorld {
         };
         let (own_generation, announced) = (cache.generation(), self.announced_generation(id));
         let old_kids = cache.jwks.as_ref().map(CachedJwks::kids);
-        let lost_keys = old_kids.as_ref().is_some_and(|old_kids| !old_kids.is_subset(&kids));
+        let has_removed_keys = old_kids.as_ref().is_some_and(|old_kids| !old_kids.is_subset(&kids));
         let newest = own_generation.max(announced);
-        let same_keys = active.peer_jwks.as_ref().filter(|peer| peer.kids() == kids);
+        let peer_with_same_keys = active.peer_jwks.as_ref().filter(|peer| peer.kids() == kids);
         // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
         // unless the keys are unchanged and their generation is current.
-        let (generation, changed) = match same_keys {
+        let (generation, changed) = match peer_with_same_keys {
             Some(peer) if peer.set.generation >= newest => (peer.set.generation, false),
             _ if old_kids.as_ref() != Some(&kids) || own_generation < announced || own_generation == 0 => {
-                (newest.max(active.l2_version.1) + 1, true)
+                (newest.max(active.l2_generation) + 1, true)
             }
             _ => (own_generation, false),
         };
@@ -429,15 +432,15 @@ impl KeyWorld {
             asked: local_start.boot,
             max_age,
             changed,
-            // `removed` requests a second fetch, to confirm a JWKS that lost keys or may be outdated.
-            removed: (lost_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
+            // `removed` requests a second fetch: keys were removed, or a newer JWKS was announced during this fetch.
+            removed: (has_removed_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }
     }
 
     fn member_request(&self, id: CacheId, reason: Why) -> MemberRequest {
         let cache = self.cache(id);
-        // `Cold`: this node has no trusted JWKS. `Newer`: a generation was announced. `Asked`: by another node.
+        // `Cold`: no JWKS is trusted. `Newer`: a generation was announced. `Asked`: another node has requested a fetch.
         MemberRequest {
             newer_than: cache
                 .jwks
@@ -465,7 +468,7 @@ impl KeyWorld {
         }
         let announced = self.announced_generation(id);
         let cache = self.cache_mut(id);
-        // Passes the announcement on to the state machine.
+        // `heard` passes the announced generation to the state machine.
         cache.machine.heard(now, announced);
         if let Some(request) = cache.machine.tick(now) {
             self.begin_refresh(id, request, true);

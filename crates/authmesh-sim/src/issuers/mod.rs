@@ -1,11 +1,12 @@
 //! Simulates 30 days of JWKS refreshes: nodes with the real [`authmesh_proto::keys`] machines, their shared state in
 //! Redis, and issuers that rotate their keys and fail.
 //!
-//! This simulation is separate from the cluster simulation and far smaller, so that it can play every refresh of a
-//! month. Users arrive all the time: often in the minute after an event, and rarely in between. A
-//! *generation* is the cluster-wide version number of an issuer's JWKS, which nodes announce to each other. An *action*
-//! is a request that a node's JWKS refresh sends to Redis, to the issuer or to another node. A `CacheId` is a node and
-//! an issuer. `KeyRules` are the protocol's rules, which a run can disable to show that the checks notice.
+//! This simulation is separate from the cluster simulation and far smaller, so that it can run every refresh of a
+//! month. Tokens arrive often in the minute after a planned event, such as a key rotation, and rarely at other times.
+//!
+//! A *generation* is the cluster-wide version number of an issuer's JWKS, which nodes announce to each other. An
+//! *action* is a request that a JWKS refresh sends to Redis, to the issuer or to another node. A `CacheId` is a node
+//! and an issuer. `KeyRules` can disable one rule of the protocol, to show that the checks notice.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -17,7 +18,7 @@
 //! | `events` | executes the plan |
 //! | `limits` | the documented limits, with sources |
 //! | `checks` | checks all responses and requests against the limits |
-//! | [`rules`] | rules that a run can disable |
+//! | [`rules`] | the protocol rules that can be disabled |
 
 mod cache;
 mod callers;
@@ -50,10 +51,10 @@ use rules::KeyRules;
 use store::{KeyOp, L2State};
 
 const REDIS_TIMEOUT: Nanos = 250 * MS;
-/// How long users arrive at a high rate after an event.
+/// How long tokens arrive at a high rate after a planned event.
 const BUSY_PERIOD: Nanos = 60 * SECOND;
 
-/// Plays the month of a seed. After a violation, plays it again to record the trace as text.
+/// Simulates the month of a seed. After a violation, simulates it again to record the trace as text.
 #[must_use]
 pub fn simulate(seed: u64, rules: KeyRules) -> Outcome<IssuerTally> {
     let plan = KeyPlan::from_seed(seed);
@@ -88,7 +89,7 @@ enum KeyEvent {
     MemberRequest(usize, ActionId, MemberRequest),
     /// A node learns the newest generation. Holds the number of the node's run.
     Announcement(CacheId, u64, Announcement),
-    /// Nodes tell each other the newest generations again.
+    /// After a Redis fault, nodes commit the announcements that Redis lacks, and read those that they have missed.
     Recommit,
     /// The hourly comparison of each node's JWKS with the issuer's.
     Audit,
@@ -137,9 +138,9 @@ impl KeyWorld {
         let issuers: Vec<Issuer> = plan
             .issuers
             .iter()
-            .map(|age| Issuer::new(age.map(core::time::Duration::from_secs)))
+            .map(|max_age| Issuer::new(max_age.map(core::time::Duration::from_secs)))
             .collect();
-        let mut node = |_| KeyNode {
+        let mut new_node = |_| KeyNode {
             is_up: false,
             run: 0,
             started: 0,
@@ -155,7 +156,7 @@ impl KeyWorld {
             seed,
             rules,
             now: 0,
-            nodes: (0..plan.nodes).map(&mut node).collect(),
+            nodes: (0..plan.nodes).map(&mut new_node).collect(),
             rng,
             trace: Trace::new(records_trace_text),
             has_redis: plan.has_redis,
@@ -186,7 +187,7 @@ impl KeyWorld {
         world
     }
 
-    /// Plays the month, up to the first violation.
+    /// Simulates the month, up to the first violation.
     fn run(mut self) -> Outcome<IssuerTally> {
         let end = DAYS * 86_400 * SECOND;
         while let Some(((at, _), event)) = self.queue.pop_first() {
@@ -225,7 +226,7 @@ impl KeyWorld {
                 self.call(id, Goal::Member(action_id, request));
             }
             KeyEvent::Announcement(id, run, announced) if self.is_running(id.node, run) => self.learn(id, announced),
-            KeyEvent::Recommit => self.recommit(),
+            KeyEvent::Recommit => (0..self.issuers.len()).for_each(|issuer| self.announce_to_all(issuer)),
             KeyEvent::Audit => self.audit(),
             // The node has stopped meanwhile.
             KeyEvent::Timer(..)
@@ -329,7 +330,7 @@ impl KeyWorld {
         self.after(wait, KeyEvent::Finished(action_id, ActionResult::Issuer(result)));
     }
 
-    /// The first two members that outrank a node as *owners* of an issuer. Without Redis, owners fetch for all nodes.
+    /// The nodes that this node may ask to fetch for it (*owners*): the first two that precede it in a hash order.
     fn owners_before(&self, id: CacheId) -> Vec<usize> {
         let rank = |node: usize| {
             let seed = (self.nodes[node].run << 16) | (node << 8 | id.issuer) as u64;
@@ -343,7 +344,7 @@ impl KeyWorld {
         owners
     }
 
-    /// The newest JWKS that another member trusts.
+    /// The newest JWKS that another node trusts, by generation and then by fetch time (`asked`).
     fn newest_member_jwks(&self, id: CacheId) -> Option<CachedJwks> {
         let peers = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
         let jwks = peers.filter_map(|node| {
@@ -359,7 +360,7 @@ impl KeyWorld {
         self.announce_to_all(id.issuer);
     }
 
-    /// Gives a node an announcement, and lets it react if that is news.
+    /// Gives a node an announcement, and runs its state machine if the generation or expiry has changed.
     fn learn(&mut self, id: CacheId, announced: Announcement) {
         let merged = self.merge(self.cache(id).announced, announced);
         if core::mem::replace(&mut self.cache_mut(id).announced, merged) != merged {
@@ -399,10 +400,5 @@ impl KeyWorld {
             let (wait, run) = (self.rng.between(MS, 40 * MS), self.nodes[node].run);
             self.after(wait, KeyEvent::Announcement(CacheId { node, issuer }, run, newest));
         }
-    }
-
-    /// After a Redis fault, nodes commit what Redis lacks, and read what they have missed.
-    fn recommit(&mut self) {
-        (0..self.issuers.len()).for_each(|issuer| self.announce_to_all(issuer));
     }
 }

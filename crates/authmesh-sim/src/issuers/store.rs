@@ -19,24 +19,24 @@ use crate::clock::Nanos;
 enum TicketSlot {
     /// A node is fetching.
     Lease(Nonce),
-    /// The result of a fetch, which expires by the wall clock of the node that wrote it.
+    /// The result of a fetch, and its expiry by the wall clock of the node that wrote it.
     Ticket(Ticket, Unix),
 }
 
 /// A node's request to Redis.
 #[derive(Debug, Clone)]
 pub(super) enum KeyOp {
-    /// Reads the ticket (the outcome of the last fetch) and the JWKS.
+    /// Reads the JWKS, and the lease or ticket.
     Read,
     /// Takes the fetch lease, with this TTL.
     Lease(Nonce, Duration),
-    /// Takes an attempt from the budget for unknown keys.
+    /// Counts one fetch against the budget for unknown key IDs.
     TakeAttempt,
     /// Waits until this lease has ended.
     AwaitLeaseEnd(Nonce),
     /// Renews the lease. The flag says whether the node awaits a response.
     Renew(Nonce, Duration, bool),
-    /// Stores the JWKS with a TTL, if the current value still has this version (compare-and-set).
+    /// Stores the JWKS with a TTL, if the current value has this version (compare-and-set). `None`: if there is none.
     Put(CachedJwks, Option<u64>, Duration),
     /// Replaces the lease by a ticket, with its expiry by the writer's clock and its TTL.
     Settle(Ticket, Unix, Duration),
@@ -46,7 +46,7 @@ pub(super) enum KeyOp {
 
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
-    /// The JWKS with its version, and the ticket.
+    /// The response to `Read`: the JWKS with its compare-and-set version, and the lease or ticket.
     Looked(Option<(CachedJwks, u64)>, TicketState),
     /// `Taken`: the node got the lease. `Held`: another node has it. `Present`: there is a ticket instead.
     Leased(LeaseEnd),
@@ -75,19 +75,18 @@ impl KeyOp {
     }
 }
 
-/// A counter with a TTL.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counter {
-    until: Nanos,
+    expires: Nanos,
     count: u32,
 }
 
 impl Counter {
     /// Increments the counter. The first increment sets its TTL.
     fn add(&mut self, now: Nanos, ttl: Duration) -> u32 {
-        if now >= self.until {
+        if now >= self.expires {
             *self = Self {
-                until: now + ttl.as_nanos() as Nanos,
+                expires: now + ttl.as_nanos() as Nanos,
                 count: 0,
             };
         }
@@ -111,7 +110,7 @@ pub(super) struct L2State {
 }
 
 impl L2State {
-    /// Deletes all data.
+    /// Deletes all data, but keeps `last_version`, so that no compare-and-set version is used twice.
     pub(super) fn empty(&mut self, unwritable_until: Nanos) {
         *self = Self {
             last_version: self.last_version,
@@ -124,7 +123,7 @@ impl L2State {
         let version = self.last_version + 1;
         *self = backup.clone();
         self.last_version = version;
-        // Tickets and leases from before the restore do not count.
+        // Nodes ignore tickets and leases from before the restore.
         self.slot = None;
         self.jwks = self.jwks.take().map(|(jwks, _, until)| (jwks, version, until));
     }
@@ -133,7 +132,8 @@ impl L2State {
         self.slot.filter(|(_, until)| now < *until).map(|(slot, _)| slot)
     }
 
-    /// The ticket's state for a node with this wall clock. `left` is the remaining backoff after a failed fetch.
+    /// What a node with this wall clock reads from the slot. `By` names the holder of the lease, and `Unknown` means
+    /// that L2 is unusable. `Ticket::left` is the remaining backoff after a failed fetch.
     fn ticket(&self, now: Nanos, wall: Unix) -> TicketState {
         match self.slot(now) {
             _ if now < self.unwritable_until => TicketState::Unknown,

@@ -2,9 +2,10 @@
 //!
 //! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
 //! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* (or `Incarnation`) is a stretch of a
-//! log without lost writes. A *slot* selects the counter of a key, or of a *tag*, which invalidates a group of keys.
-//! `shared.versions` holds those counters, whereas a `version` is a simulated value. A key is an index into
-//! `Node::keys`, and its *name* is its hash. A *record* is a value as L2 stores it. `now.boot` is the monotonic clock.
+//! log without lost writes. A *tag* names a group of keys that can be invalidated together. The *slot* of a key or tag
+//! selects its counter in `shared.versions`, and its log. A `version` is unrelated: every simulated value is just its
+//! own version number. A key is an index into `Node::keys`, and its *name* is its hash. A *record* is a value as L2
+//! stores it. `now.boot` is the monotonic clock.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ pub(super) struct Flight {
     log_positions: Vec<Option<(Incarnation, Position)>>,
     /// For each caller: the oldest versions that the checker allows, and whether it joined a running fill.
     waiters: Vec<(Expectation, bool)>,
-    /// The loaded value. Every simulated value is just its own version number.
+    /// The loaded value.
     version: Option<u64>,
 }
 
@@ -60,7 +61,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 impl Node {
-    /// Handles a lookup of a key. `expected` is only passed through, for the checker.
+    /// Handles a lookup of a key. `expected` is only passed through to the checker, which verifies the result.
     pub fn get(&mut self, now: Now, key: usize, expected: Expectation) {
         if let Some(version) = self.l1_version(now, key) {
             if self.is_coherent(now) {
@@ -88,8 +89,8 @@ impl Node {
 
     /// Joins the running fill of a key unless the key was invalidated since it began, or else starts a new fill.
     fn join_or_start(&mut self, now: Now, key: usize, expected: Expectation) {
-        let (name, tag) = (self.keys[key].name, self.keys[key].tags[0]);
-        let start_stamps = [name.slot(), tag.slot()].map(|slot| self.shared.versions.capture(slot));
+        let (name, namespace_tag) = (self.keys[key].name, self.keys[key].tags[0]);
+        let start_stamps = [name.slot(), namespace_tag.slot()].map(|slot| self.shared.versions.capture(slot));
         let can_join = |flight: &&mut Flight| flight.key == key && flight.start_stamps == start_stamps;
         if let Some(flight) = self.flights.iter_mut().find(can_join) {
             flight.waiters.push((expected, true));
@@ -134,8 +135,8 @@ impl Node {
         let mut result = None;
         while let Some(action) = flight.fill.poll() {
             match action {
-                // Reads L2. That counts as a miss if the node is blind, or if `begin_read` knows of an invalidation of
-                // the key that is not in the log yet.
+                // Reads L2. The read is skipped and counts as a miss if the node is blind, or if `begin_read` knows of
+                // an invalidation of the key that is not in the log yet.
                 Action::Look => {
                     flight.counters = self.shared.versions.capture_all();
                     flight.log_positions = ChannelId::all().map(|id| self.machine.applied(id)).collect();
@@ -154,7 +155,7 @@ impl Node {
                         flight.fill.handle(now.boot, input);
                     }
                 }
-                // `over` is the outdated value that the lease may overwrite.
+                // Takes the fill lease. `over` is the outdated record that the lease may overwrite.
                 Action::Lease(over) => {
                     let ttl = nanos(FillConfig::default().lease);
                     let op = Op::Lease { name, nonce, over, ttl };
@@ -173,7 +174,7 @@ impl Node {
                     let ttl = nanos(FillConfig::default().lease);
                     self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
                 }
-                // Returns a value uncached while a writer blocks caching of the key, which no simulated writer does.
+                // Would return the value without caching it, because a writer blocks caching. No simulated writer does.
                 Action::Answer => {}
                 Action::Keep => {
                     if let Some(version) = flight.version {
@@ -266,7 +267,7 @@ impl Node {
             return L2Lookup::Miss;
         };
         let (name, tag) = (self.keys[key].name, self.keys[key].tags[0]);
-        // Values are not encrypted in the simulation.
+        // `open` would decrypt the record, but the simulation does not encrypt records.
         let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| Judgement::Void);
         let read = L2Read { name, asked: sent_at };
         let judgement = node::judge(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);

@@ -2,7 +2,8 @@
 //! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*. A *run* lasts from a node's
 //! start to its stop. `lose` is the number of writes that the replica lacks, and `switch_at` is when a node's link
 //! moves from the former primary to the new one. The numbers passed to `trace.record` only tell kinds of events apart.
-//! A *host* is a node's machine, and a *defect* is a bug that the simulation injects on purpose.
+//! A *host* is a node's machine, and a *link* is its connection to a shard. A *notification* is a pub/sub message, a
+//! *mark* is a revocation, and a *defect* is a bug that the simulation injects on purpose.
 
 use std::rc::Rc;
 
@@ -24,7 +25,7 @@ impl World {
     pub(super) fn inject(&mut self, fault: Fault) {
         self.trace
             .record(self.now, &[Topic::World], 5, || format!("-- {fault:?}"));
-        // Redis may then have lost its list of members too.
+        // A fault that loses data may also lose the registry of nodes, which the checks of departed nodes allow for.
         self.departures.lost_data |= matches!(
             fault,
             Fault::Flush(_)
@@ -45,7 +46,7 @@ impl World {
                 let run = (node, self.hosts[node].run);
                 self.schedule(end, Event::Resume(run));
                 self.hosts[node].suspended_until = end;
-                // After it resumes, the node gets the full time again to become coherent.
+                // Restarts the deadline by which a connected node must be coherent.
                 self.hosts[node].reach.interrupt();
                 if self.has_defect(Defect::ClockStopsInSuspend) {
                     self.hosts[node].clock.miss_time(end - self.now);
@@ -216,7 +217,7 @@ impl World {
         self.shards[shard].demote(self.now);
         for host in &mut self.hosts {
             let link = &mut host.links[shard];
-            // A node that is still connected to the server that was demoted last time is at the primary again.
+            // A node that has stayed with the server that was demoted last time is now connected to the primary again.
             let is_at_primary = was_demoted && self.now < link.switch_at;
             link.switch_at = if is_at_primary { self.now } else { Nanos::MAX };
             link.alternates = false;
@@ -281,8 +282,8 @@ impl World {
         host.run += 1;
         host.is_leaving = false;
         host.will_restart = false;
-        // *Older* nodes run the previous release. `is_existing` is the setting that forbids serving before the
-        // revocations are loaded, which that release lacks. `month` is the state of a 30-day scenario.
+        // *Older* nodes run the previous release, which lacks the setting `is_existing`. That setting forbids serving
+        // before the revocations are loaded. `month` is the state of a 30-day scenario.
         let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded_at;
         let is_older = self.month.is_older || starts_older;
         host.runs_older_version = is_older;
@@ -294,7 +295,7 @@ impl World {
         let rng = self.rng.fork();
         let keys = Rc::clone(&self.keys);
         let setup = Setup {
-            // An older version treats expired revocations as missing.
+            // The previous release treats expired revocations as missing, and applies them again.
             rules: Rules {
                 defect: is_older.then_some(Defect::ExpiredReturn).or(self.rules.defect),
             },

@@ -32,12 +32,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Older connections are closed (recycled), so that some nodes cannot hold all of the server's connections forever.
 const MAX_LIFETIME: Duration = Duration::from_secs(30);
-/// The lifetime of a connection that rejects writes. It limits how often a read-only database causes new connections.
+/// A connection that rejects writes is replaced only after this age, so a read-only database causes few reconnects.
 const READ_ONLY_LIFETIME: Duration = Duration::from_millis(500);
 /// The lifetime of a connection while the server is out of connections (a *shortage*) and callers are waiting.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(1);
 /// During a shortage, how long a connection is kept while no caller needs it.
-const SHORTAGE_IDLE: Duration = Duration::from_millis(200);
+const SHORTAGE_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The shortest time between closing two connections for their age, so that they are not all closed at once.
 const MIN_RECYCLE_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ struct PooledConnection {
     connection: PgConnection,
     /// Whether the connection leads to PostgreSQL itself, and not to a pooler such as PgBouncer.
     is_direct: bool,
-    /// The caller's timeout from which the connection's `statement_timeout` was set. `None` if it was not set yet.
+    /// The `limit` of the last [`Checkout::connection_with_timeout`] that has set `statement_timeout`, if any.
     timeout: Option<Duration>,
     opened_at: Instant,
     used_at: Instant,
@@ -113,7 +113,7 @@ impl ConnectionPool {
         }))
     }
 
-    /// A new, empty pool for the same database. `None` keeps a setting.
+    /// A new, empty pool for the same database. An argument of `None` keeps the current value.
     pub(super) fn rebuild(&self, capacity: Option<u32>, password: Option<Password>) -> Self {
         Self::new(self.0.server.rebuild(password), capacity.unwrap_or(self.0.capacity))
     }
@@ -176,7 +176,7 @@ impl ConnectionPool {
                 // Cannot fail, because `self` owns the sender.
                 _ = last_error.changed() => {
                     let error = last_error.borrow_and_update().clone();
-                    // Waiting does not help if the server has rejected the connection.
+                    // Waiting does not help if the server has rejected the connection, or the table is unusable.
                     if let Some(error @ (StoreError::Refused(_) | StoreError::Table(_))) = error && !self.has_connection() {
                         return Err(error);
                     }
@@ -252,7 +252,7 @@ impl ConnectionPool {
         let mut state = self.state();
         let (lifetime, min_interval) = match (state.has_shortage(), state.waiters) {
             (false, _) => (MAX_LIFETIME, MIN_RECYCLE_INTERVAL),
-            (true, 0) => (SHORTAGE_IDLE, Duration::ZERO),
+            (true, 0) => (SHORTAGE_IDLE_TIMEOUT, Duration::ZERO),
             (true, _) => (SHORTAGE_LIFETIME, MIN_RECYCLE_INTERVAL),
         };
         let is_due =
@@ -374,7 +374,7 @@ impl ConnectTask {
                 _ => REJECTED_RECONNECT_DELAY,
             };
             pool.0.last_error.send_replace(Some(error));
-            // Only the last remaining task retries.
+            // All failed tasks but one exit, so that only one keeps retrying.
             if pool.state().connect_tasks == 1 {
                 sleep(pause).await;
                 if pool.state().waiters > 0 {
@@ -396,7 +396,7 @@ fn is_shortage_error(error: &sqlx::Error) -> bool {
         if error.code().is_some_and(|code| code == "53300") || error.message().contains("max_client_conn"))
 }
 
-/// The task that closes idle connections. Holds `None` once it has finished.
+/// The task that closes idle connections. If it is cancelled, `drop` resets `has_reaper`. `None`: `run` has reset it.
 struct IdleReaper(Option<Weak<PoolInner>>);
 
 impl Drop for IdleReaper {
@@ -409,7 +409,7 @@ impl Drop for IdleReaper {
 
 impl IdleReaper {
     async fn run(mut self) {
-        let mut pause = SHORTAGE_IDLE;
+        let mut pause = SHORTAGE_IDLE_TIMEOUT;
         loop {
             sleep(pause).await;
             let Some(pool) = self.0.as_ref().and_then(Weak::upgrade).map(ConnectionPool) else {
@@ -425,7 +425,7 @@ impl IdleReaper {
                 return;
             }
             pause = match state.has_shortage() {
-                true => SHORTAGE_IDLE,
+                true => SHORTAGE_IDLE_TIMEOUT,
                 false => IDLE_CHECK_INTERVAL,
             };
         }
@@ -434,7 +434,7 @@ impl IdleReaper {
 
 fn is_idle_too_long(state: &State, entry: &PooledConnection) -> bool {
     let idle_timeout = match state.idle.len() {
-        _ if state.has_shortage() => SHORTAGE_IDLE,
+        _ if state.has_shortage() => SHORTAGE_IDLE_TIMEOUT,
         1 => LAST_IDLE_TIMEOUT,
         _ => IDLE_TIMEOUT,
     };

@@ -1,6 +1,7 @@
 //! Revokes tokens: first on all nodes (the mesh), then in the database table. To "end" a row is to set its `ended_at`.
 //!
 //! An *owner* is the user that a token belongs to. A *cutoff* is the issue time up to which a revocation covers tokens.
+//! A `Record` is the public form of a `Row`. `after_revocation` notes in an error that the tokens are already rejected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +43,8 @@ impl Tokens {
     /// Revokes a token. From now on every node rejects the API key, or the access tokens of the session. The call is
     /// idempotent.
     ///
-    /// Cancel safety: if cancelled, the token may be rejected only for a day, because the table was not updated. Repeat
-    /// the call.
+    /// Cancel safety: a cancelled call may have revoked the token in the mesh, but not in the table. The token then
+    /// becomes valid again when that revocation expires after a day, so repeat the call.
     ///
     /// # Errors
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
@@ -60,11 +61,11 @@ impl Tokens {
         let confirmed = self.revoke_in_mesh([(id, kind.as_deref())]).await?;
         let row = self.store().get(id).await;
         let row = row.map_err(|error| Error::from(error).after_revocation())?;
-        // Signing keys are revoked with `rotate`.
+        // The table also stores the keys that sign access tokens. Only `rotate` may revoke those.
         let row = row.filter(|row| row.kind != SIGNING_KEY);
         let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
-        // Another node may have seen this revocation and updated the row first. Still count the token as revoked by
-        // this call.
+        // A node that sees a revocation in the mesh can end the row too. If one has done so since `started_at`, the
+        // token still counts as revoked by this call.
         let is_ended_by_this_call = !was_revoked && row.ended_at.is_none_or(|at| at >= started_at);
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_end(id, "its ID was revoked");
@@ -79,8 +80,8 @@ impl Tokens {
     /// Whether this node knows a revocation of exactly this API key or session.
     fn is_revoked_in_mesh(&self, id: TokenId) -> bool {
         let (inner, id) = (&self.0, id.to_string());
-        // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer. With an issue
-        // time of 0, a revocation matches whatever its cutoff is.
+        // An API key is revoked as a JWT ID, and a session as a session ID, each under its own issuer. The 0 is the
+        // token's issue time, which is before every cutoff.
         let is_revoked = |issuer, kind| inner.mesh.revoked_by(issuer, 0, &[(kind, id.as_bytes())]).is_some();
         is_revoked(&inner.api_key_issuer, ScopeKind::JwtId) || is_revoked(inner.signing.issuer(), ScopeKind::Session)
     }
@@ -88,7 +89,7 @@ impl Tokens {
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
     pub(super) async fn mark_row_ended(&self, row: Row) -> Result<bool, Error> {
         let (store, now, owner) = (Arc::clone(self.store()), self.now(), row.owner.clone());
-        let swap = async move {
+        let end_row = async move {
             let mut row = row;
             for _ in 0..MAX_SWAP_ATTEMPTS {
                 if row.ended_at.is_some() {
@@ -96,10 +97,11 @@ impl Tokens {
                 }
                 row.version += 1;
                 row.ended_at = Some(now);
+                // A compare-and-swap on `version`.
                 if store.swap(&row).await? {
                     return Ok(true);
                 }
-                // A concurrent refresh changed the row.
+                // Another call, such as a refresh of the session, has changed the row.
                 let Some(current_row) = store.get(row.id).await? else {
                     return Ok(false);
                 };
@@ -108,12 +110,12 @@ impl Tokens {
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
         // `write` runs the change, and invalidates the owner's cached records.
-        self.0.cache.write(&owner, swap).await
+        self.0.cache.write(&owner, end_row).await
     }
 
     /// Revokes an owner's tokens of one kind: `session`, `api-key`, or the purpose of single-use links and codes, such
-    /// as `reset`. Also revokes the access tokens of sessions that ended within the last day, for example because the
-    /// user consumed a link with [`New::ends`](crate::New::ends).
+    /// as `reset`. Also revokes the access tokens of sessions whose rows ended within the last day, for example
+    /// because the user consumed a link that revokes sessions ([`New::ends`](crate::New::ends)).
     ///
     /// # Errors
     /// As [`Tokens::end`].

@@ -24,7 +24,8 @@ use crate::value::{Brand, TokenId, Value, ValueKind, constant_time_eq, digest, r
 const MAX_GUESSES: u8 = 5;
 /// The number of possible six-digit codes.
 const CODE_COUNT: u32 = 1_000_000;
-const MAC_PURPOSE: &str = "code";
+/// The domain separator of the MACs of codes. It is unrelated to the purpose of a code.
+const MAC_DOMAIN: &str = "code";
 /// The digit zero of each script that keyboards may produce (Unicode category Nd). The digits 1 to 9 follow each zero.
 const ZERO_DIGITS: [u32; 20] = [
     0x0660, 0x06f0, 0x07c0, 0x0966, 0x09e6, 0x0a66, 0x0ae6, 0x0b66, 0x0be6, 0x0c66, 0x0ce6, 0x0d66, 0x0e50, 0x0ed0,
@@ -32,7 +33,7 @@ const ZERO_DIGITS: [u32; 20] = [
 ];
 
 impl Tokens {
-    /// Generates a code. Also returns its MAC, for the database, and the ID of the key ring's key for that MAC.
+    /// Generates a code. Also returns what the database stores: the code's MAC, and the ID of the MAC's key.
     pub(super) fn new_code(&self, id: TokenId) -> Result<(Value, Secret, SealKeyId), Error> {
         let ring = self.ring()?;
         // Rejection sampling: below this multiple of the number of codes, all codes are equally likely.
@@ -44,7 +45,7 @@ impl Tokens {
             }
         };
         let code = Value::new(format!("{number:06}"));
-        let (mac, key_id) = ring.mac(MAC_PURPOSE, &[id.as_bytes(), code.as_bytes()])?;
+        let (mac, key_id) = ring.mac(MAC_DOMAIN, &[id.as_bytes(), code.as_bytes()])?;
         Ok((code, Secret::Code { guesses: 0, mac }, key_id))
     }
 
@@ -99,8 +100,8 @@ impl Tokens {
     }
 
     /// Consumes a link inside your transaction: `consume_in(&mut *tx, ..)`. After a rollback the link can be used
-    /// again. Commit within 10 s. If the link [revokes](super::New::ends) other tokens, call [`Tokens::end_all`]
-    /// afterwards, so that their cached verdicts are revoked too.
+    /// again. Commit within 10 s: the owner's records are kept out of the caches only for that long. If the link
+    /// [revokes](super::New::ends) other tokens, then call [`Tokens::end_all`] to revoke their cached verdicts too.
     ///
     /// # Errors
     /// [`Error::Refused`] gives the reason. Roll back after every error.
@@ -123,7 +124,7 @@ impl Tokens {
     }
 
     /// Consumes a code that the user typed. Only the latest code for the owner and purpose is valid, for at most 5
-    /// guesses. For an address that belongs to no user, call this with any owner: the response is the same.
+    /// guesses. If the e-mail address has no user, call this with a made-up owner, to get the same response.
     ///
     /// # Errors
     /// [`Refusal::Unknown`] if the code is wrong, used or expired, or there were too many guesses.
@@ -158,7 +159,7 @@ impl Tokens {
             if !store.swap(&updated_row).await? {
                 continue;
             }
-            let matching_key = ring.verify_mac(MAC_PURPOSE, &[updated_row.id.as_bytes(), code.as_bytes()], &mac);
+            let matching_key = ring.verify_mac(MAC_DOMAIN, &[updated_row.id.as_bytes(), code.as_bytes()], &mac);
             matching_key.ok_or(Error::Refused(Refusal::Unknown))?;
             return self.consume_row(updated_row, now).await;
         }
@@ -176,6 +177,7 @@ impl Tokens {
             false => Vec::new(),
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
+        // `write` runs the change, and invalidates the owner's cached records.
         let ended_ids: Vec<TokenId> = self.0.cache.write(&row.owner, end).await?;
         let is_api_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
         for id in ended_ids.iter().filter(is_api_key) {

@@ -19,8 +19,10 @@ const MAX_FORMATS: usize = 8;
 const MAX_ISSUERS: usize = 4096;
 /// Long enough for `google-oauth2|`.
 const MAX_PREFIX_BYTES: usize = 24;
+/// A dummy claim name in [`IssuerFormats`]. Its presence records that the warning about a missing `sub` was logged.
+const MISSING_SUB_WARNED: &str = "";
 
-/// Why a revocation may match no token. See [`AuthMesh::doubt`](crate::AuthMesh::doubt).
+/// A warning that a revocation may match no token. See [`AuthMesh::doubt`](crate::AuthMesh::doubt).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Doubt {
@@ -105,10 +107,10 @@ impl IdFormat {
         let kind = FormatKind::classify(rest);
         // Split off the prefix only if the rest looks like a generated ID, or the prefix like a namespace. Otherwise
         // `john_doe` would have the prefix `john_`.
-        let is_id = ![FormatKind::PlainName, FormatKind::WithSpaces, FormatKind::LdapName].contains(&kind);
+        let is_generated_id = ![FormatKind::PlainName, FormatKind::WithSpaces, FormatKind::LdapName].contains(&kind);
         let is_namespace = prefix.ends_with('|') || (prefix.ends_with(':') && rest.contains(':'));
         let (prefix, kind, text) = match FormatKind::classify(value) {
-            FormatKind::PlainName | FormatKind::Random if is_prefix(prefix) && (is_id || is_namespace) => {
+            FormatKind::PlainName | FormatKind::Random if is_prefix(prefix) && (is_generated_id || is_namespace) => {
                 (prefix, kind, rest)
             }
             whole_kind => ("", whole_kind, value),
@@ -142,8 +144,8 @@ impl IdFormat {
         }
     }
 
-    /// The letter case of a value in this format, if the issuer does not seem to use that case. IDs are case-sensitive,
-    /// but some databases print UUIDs in upper case, and people capitalize addresses.
+    /// The letter case of `value`, if the issuer does not seem to use that case. IDs are case-sensitive, so such a
+    /// value matches no token. It can come from a database that prints UUIDs in upper case, or a capitalized address.
     fn unusual_case(&self, value: &str) -> Option<LetterCase> {
         let case = LetterCase::classify(value.strip_prefix(&*self.prefix)?)?;
         // Whether the case could occur by chance, although it has not been seen yet.
@@ -258,6 +260,7 @@ pub(crate) struct IdFormats {
     pub(crate) subjects: Option<SeenSubjects>,
 }
 
+/// The claim that holds this kind of ID. A `ScopeKind` is what a revocation matches on, and not an OAuth scope.
 const fn standard_claim(kind: ScopeKind) -> Option<&'static str> {
     match kind {
         ScopeKind::Subject => Some("sub"),
@@ -283,7 +286,7 @@ impl IdFormats {
             (ScopeKind::Client, &token.client),
         ];
         let values = values.iter().filter_map(|(kind, id)| Some((*kind, id.as_deref()?)));
-        // More IDs of these kinds, for issuers that are configured to take them from further claims.
+        // An issuer can be configured with a second claim for an ID, such as `oid` in addition to `sub`.
         let other_ids = token.other_ids.iter().map(|(kind, value)| (*kind, &**value));
         let standard_ids = values
             .chain(other_ids)
@@ -300,15 +303,14 @@ impl IdFormats {
         let Some(claims) = issuers.get_mut(issuer) else {
             return;
         };
-        if token.subject.is_none() && !claims.contains_key("sub") && !claims.contains_key("") {
+        if token.subject.is_none() && !claims.contains_key("sub") && !claims.contains_key(MISSING_SUB_WARNED) {
             tracing::warn!(
                 target: "authmesh::verify", issuer,
                 "accepted a token without `sub`: revoking a user does not affect such tokens. If these are user \
                  tokens, configure the issuer to add `sub` (Keycloak: give the client the scope `basic`), or map \
                  `subject` to the claim with the user ID in the issuer's named claims"
             );
-            // The empty name records that the warning was logged.
-            claims.insert("".into(), ClaimFormats::default());
+            claims.insert(MISSING_SUB_WARNED.into(), ClaimFormats::default());
         }
         let mut add = |claim: &str, value: &str| match claims.get_mut(claim) {
             Some(seen) => seen.add(value),
@@ -331,8 +333,8 @@ impl IdFormats {
         issuers.get(issuer).is_some_and(|claims| !claims.contains_key("sid"))
     }
 
-    /// Returns a warning if the issuer's tokens probably never have `value` as the `kind` of ID to revoke, such as a
-    /// subject. For a non-standard claim, `pointer` is its JSON pointer.
+    /// Returns a warning if a revocation of `value` probably matches no token of the issuer. `kind` says what `value`
+    /// is, such as a subject or a session ID. For a non-standard claim, `pointer` is its JSON pointer.
     pub(crate) fn doubt(&self, issuer: &str, kind: ScopeKind, pointer: Option<&str>, value: &str) -> Option<Doubt> {
         let claim = pointer.or_else(|| standard_claim(kind))?;
         let issuers = self.by_issuer.lock();

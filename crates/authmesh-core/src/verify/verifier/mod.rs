@@ -11,7 +11,8 @@
 //! confirms a signed token with its provider, and an *upstream* is a provider that the node calls. A *presentation* is
 //! a token with the sender's proof of possession. A *template* is a URL pattern for issuers that are added on demand.
 //! An `Answer` is a verdict together with how it was reached. An `EntryName` is the hash of a token by which all nodes
-//! invalidate it, and its *slot* selects an invalidation counter. `boot` is the time by the monotonic clock.
+//! invalidate it, and its *slot* selects an invalidation counter. `boot` is the time by the monotonic clock. The *miss
+//! report* shows an operator where cache misses come from.
 
 mod age_limit;
 mod entry;
@@ -142,7 +143,7 @@ impl Verifier {
         self
     }
 
-    /// The policy.
+    /// The policy under which tokens are verified.
     #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy.policy
@@ -366,7 +367,7 @@ impl Verifier {
         }
         if now.wall >= entry.until {
             return match &entry.source {
-                // A fresh response implies an unexpired token, so the wall clock has jumped forward. Verify again.
+                // A response is never fresh beyond the token's expiry, so the wall clock has jumped. Verify again.
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
                 _ => Err(VerifyError::expired(now.wall, entry.verdict.expires_at)),
             };
@@ -377,12 +378,13 @@ impl Verifier {
                 VerdictSource::Rechecked(state) => {
                     let has_key = state.issuer.is_trusted(now.boot) && self.has_key(&state.issuer, entry);
                     let has_stricter_age_limit = self.max_age < self.policy.policy.max_verdict_age;
+                    // The slower path, if the recheck's schedule has work due, or the route wants a younger result.
                     if has_key && (!state.needs_no_action(now.boot) || has_stricter_age_limit) {
                         return self.finish_rechecked_hit(token, entry, state, now);
                     }
                     has_key
                 }
-                // The response is from before Redis last lost writes, which may have included its invalidation.
+                // Redis has lost writes since this response was cached. One of them may have invalidated the response.
                 VerdictSource::Provider(_) if self.sensitive && age >= node.validity.since_loss(now.boot) => {
                     return Ok(None);
                 }
@@ -416,7 +418,8 @@ impl Verifier {
         }))
     }
 
-    /// Whether the issuer's JWKS still has the signing key. The edition is this node's count of JWKS changes.
+    /// Whether the issuer's JWKS still has the signing key. The `edition` counts the JWKS changes on this node, and
+    /// `jwks_version` is the last edition in which the key was found.
     fn has_key(&self, issuer: &Issuer, entry: &VerdictEntry) -> bool {
         let edition = issuer.edition();
         if entry.jwks_version.load(Ordering::Acquire) == edition {
@@ -468,7 +471,7 @@ impl Verifier {
         presentation: &Presentation<'_>,
     ) -> Result<Answer, VerifyError> {
         if answer.verdict.binding.is_some() || presentation.scheme() == Scheme::Dpop {
-            let proof_result = self.prove(&answer.verdict, presentation);
+            let proof_result = self.check_proof(&answer.verdict, presentation);
             self.count_proof(&proof_result);
             proof_result?;
         }
@@ -484,7 +487,7 @@ impl Verifier {
     }
 
     /// Checks the proof of possession for a bound token, or for a token that came with the scheme `DPoP`.
-    fn prove(&self, verdict: &Verdict, presentation: &Presentation<'_>) -> Result<(), VerifyError> {
+    fn check_proof(&self, verdict: &Verdict, presentation: &Presentation<'_>) -> Result<(), VerifyError> {
         let Some(binding) = verdict.binding() else {
             // RFC 9449 section 7.1: the scheme DPoP is only for bound tokens.
             return Err(VerifyError::NotBound);
@@ -576,7 +579,7 @@ impl Verifier {
             claims::check(rules, jws.header().typ(), node.now().wall, &payload).map(drop)
         })?;
         let keys = self.shared.keys_for(issuer, &jws).await.inspect_err(|_| {
-            // Keeps an issuer from a template from being removed as unused during an outage.
+            // Issuers that a template added are removed when idle. During an outage, valid tokens still count as use.
             let now = node.now();
             issuer.record_use_if_genuine(now.boot, |old_keys| {
                 claims::check(rules, jws.header().typ(), now.wall, &payload).is_ok()
@@ -584,7 +587,7 @@ impl Verifier {
             });
         })?;
         let rechecker = self.shared.rechecks.get(&issuer.url);
-        // A recheck's response has the same cache key as the verdict, so that one invalidation covers both.
+        // The verdict gets the same `EntryName` as its recheck's response, so that one invalidation covers both.
         let name = match rechecker {
             Some(rechecker) => rechecker.upstream.entry_name(token),
             None => node.codec.namer.entry(VERDICT_NAMESPACE, token),
@@ -597,7 +600,7 @@ impl Verifier {
         let key = check_signature(&keys, &jws, rules.algorithms)?;
         let claims = claims::check(rules, jws.header().typ(), started_at.wall, &payload)?;
         node.check_lifetime(claims.issued_at, claims.expires_at, started_at.wall)?;
-        // A record of the key, algorithm and JWKS version, which all verdicts with these values share.
+        // Verdicts with the same key, algorithm and cluster-wide JWKS version (`generation`) share one `signer`.
         let signer = keys
             .signers
             .signer(&key, jws.header().algorithm(), keys.generation())
@@ -646,7 +649,7 @@ impl Verifier {
         self.make_answer(verdict, outcome, Level::Source, Duration::ZERO)
     }
 
-    /// The current invalidation versions of the verdict with this cache key, and of all verdicts.
+    /// Copies two invalidation counters: the one for the verdict with this name, and the one for all verdicts.
     fn capture_stamps(&self, name: &EntryName) -> [Stamp; 2] {
         let versions = &self.shared.node.validity.versions;
         [name.slot(), self.shared.all_verdicts.slot()].map(|slot: Slot| versions.capture(slot))
@@ -787,7 +790,7 @@ fn token_scopes(
     TokenScopes::new(&node.codec.namer, issuer, claims.issued_at, values)
 }
 
-/// Whether any subscriber wants `debug` events. `tracing::enabled!` would be exact, but it leaves state behind that
+/// Whether any subscriber may want `debug` events. `tracing::enabled!` would be exact, but it leaves state behind that
 /// hides the next span from layers with filters.
 fn may_log() -> bool {
     LevelFilter::current() >= LevelFilter::DEBUG

@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub(crate) struct OriginalRequest<'a> {
     headers: &'a HeaderMap,
     method: Option<Cow<'a, str>>,
-    /// The path as the client sent it, with the query.
+    /// The value of `X-Forwarded-Uri` or `X-Original-URI`: the path with the query.
     uri: Option<Cow<'a, str>>,
     /// The value of `X-Original-URL`.
     url: Option<Cow<'a, str>>,
@@ -28,7 +28,7 @@ pub(crate) struct OriginalRequest<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Hosts {
-    /// As the proxy sends them. The authority of `X-Original-URL` comes first.
+    /// Each host with its optional port, from `X-Original-URL` and then from `X-Forwarded-Host`.
     authorities: Vec<String>,
     /// Normalized by [`normalize_host`]. `None` for a value that is not a host.
     normalized: Vec<Option<String>>,
@@ -41,7 +41,7 @@ pub(crate) const HEAD: &str = "HEAD";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Match {
     No,
-    /// The proxy does not send enough to decide.
+    /// The proxy's headers are missing or ambiguous.
     Maybe,
     Yes,
 }
@@ -94,7 +94,7 @@ impl<'a> OriginalRequest<'a> {
     }
 
     /// The path as the client sent it, without the query. It keeps any `#`, because only some servers end the path
-    /// there. The module `interpretations` compares both forms.
+    /// there. Routes are matched against the path both with and without that fragment.
     pub(crate) fn path(&self) -> Option<&str> {
         self.target()?.split('?').next()
     }
@@ -135,7 +135,7 @@ impl<'a> OriginalRequest<'a> {
         if normalized.windows(2).any(|pair| pair[0] != pair[1]) {
             return None;
         }
-        // The headers name the same host, but not all of them include the port.
+        // All headers name the same host. Prefer one that includes the port.
         let with_port = authorities.iter().find(|authority| has_port(authority));
         scheme.zip(with_port.or(authorities.first()).map(String::as_str))
     }
@@ -212,11 +212,11 @@ pub(super) fn match_method(method: Option<&str>, methods: &[String]) -> Match {
     }
 }
 
-/// Some gateways send no `X-Forwarded-*` headers. They keep the client's method and host, and append the client's path
-/// to `prefix`. This adds those headers to such a request.
+/// Adds `X-Forwarded-*` headers to the auth request of a gateway that sends none. Such a gateway keeps the client's
+/// method and host, and appends the client's path to `prefix`.
 ///
-/// Fails if there is no host, or if headers describe another request. The HTTP library cuts a path at `#`, so gateways
-/// must reject such paths themselves, as Envoy does.
+/// Fails if there is no host, or if existing headers contradict the added ones. The HTTP library cuts a path at `#`
+/// before this function sees it, so gateways must reject such paths themselves, as Envoy does.
 pub(crate) fn add_forwarded_headers(parts: &mut Parts, prefix: &str) -> Result<(), AmbiguousRequest> {
     let host = match parts.uri.authority() {
         Some(authority) => HeaderValue::from_bytes(authority.as_str().as_bytes()).ok(),
@@ -268,7 +268,7 @@ fn header_text(value: &HeaderValue) -> Cow<'_, str> {
 /// The scheme and authority, if any, and the path with the query.
 type Url<'a> = (Option<(&'a str, &'a str)>, &'a str);
 
-/// Splits `X-Original-URL`, in which IIS sends only the path.
+/// Splits a URL, which may be only a path: IIS sends `X-Original-URL` that way.
 fn split_url(url: &str) -> Result<Url<'_>, AmbiguousRequest> {
     if url.starts_with('/') {
         return Ok((None, url));
@@ -277,7 +277,7 @@ fn split_url(url: &str) -> Result<Url<'_>, AmbiguousRequest> {
         .split_once("://")
         .filter(|(scheme, _)| ["http", "https"].iter().any(|name| scheme.eq_ignore_ascii_case(name)))
         .ok_or(AmbiguousRequest("X-Original-URL is not an http or https URL"))?;
-    // nginx inserts the client's `Host` header unchecked before the path, so only a slash ends the authority.
+    // nginx copies the client's `Host` header into the URL unchecked, so a `?` or `#` must not end the authority.
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     Ok((Some((scheme, authority)), if path.is_empty() { "/" } else { path }))
 }
@@ -287,7 +287,7 @@ fn split_url(url: &str) -> Result<Url<'_>, AmbiguousRequest> {
 pub(super) fn normalize_host(authority: &str) -> Option<String> {
     if let Some((literal, port)) = authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         let address: Ipv6Addr = literal.parse().ok()?;
-        return is_port(port).then(|| format!("[{address}]"));
+        return is_optional_port(port).then(|| format!("[{address}]"));
     }
     let (name, port) = authority.split_at(authority.find(':').unwrap_or(authority.len()));
     let name = name.strip_suffix('.').unwrap_or(name);
@@ -295,11 +295,11 @@ pub(super) fn normalize_host(authority: &str) -> Option<String> {
         let mut bytes = label.bytes();
         !label.is_empty() && bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
-    (is_port(port) && name.split('.').all(is_label)).then(|| name.to_ascii_lowercase())
+    (is_optional_port(port) && name.split('.').all(is_label)).then(|| name.to_ascii_lowercase())
 }
 
 /// Whether the text is empty, or a colon and digits.
-fn is_port(text: &str) -> bool {
+fn is_optional_port(text: &str) -> bool {
     text.is_empty()
         || text
             .strip_prefix(':')

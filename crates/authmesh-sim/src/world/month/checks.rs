@@ -1,9 +1,10 @@
-//! The invariants of a 30-day run. They are checked after each window, which is a group of planned events.
+//! The invariants of a 30-day simulation. They are checked after each window, which is a group of planned events.
 //!
-//! A *mark* is a revocation. A *lifetime guarantee* is a node's promise of how long revocations live, and is stored as
-//! a mark of the kind `KeySet`. An `Excuse` is a documented limitation that explains a failed check. An *origin* is the
-//! ID of one run of a node, and a node's *view* is the set of members that it knows. A *statement* is a revocation or
-//! a cache invalidation. A `Topic` selects the trace lines for a failure.
+//! A *mark* is an entry of the revocation table. Most marks are revocations. In this simulation, one of the kind
+//! `KeySet` is a *lifetime guarantee*: it announces the minimum lifetime of revocations, and is renewed now and then.
+//! An `Excuse` is a documented limitation that explains a failed check. A *run* lasts from a node's start to its stop,
+//! and an *origin* is its ID. A node's *view* is the set of members that it knows. A *statement* is a revocation or a
+//! cache invalidation. A `Topic` selects the trace lines for a failure.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ impl World {
     pub(super) fn find_problem(&self) -> Option<Problem> {
         let running = self.running();
         let origin = |node: &usize| self.hosts[*node].node.as_ref().map(|node| node.machine.origin());
-        let live_runs: BTreeSet<Origin> = running.iter().filter_map(origin).collect();
+        let origins: BTreeSet<Origin> = running.iter().filter_map(origin).collect();
         running.into_iter().find_map(|n| {
             let node = self.hosts[n].node.as_ref()?;
             let problem = |invariant, message: String| {
@@ -62,10 +63,10 @@ impl World {
             let gossip = node.machine.gossip()?;
             let view: BTreeSet<Origin> = gossip.members().map(|(peer, ..)| peer.origin).collect();
             let me = node.machine.origin();
-            if let Some(origin) = live_runs.iter().find(|origin| **origin != me && !view.contains(origin)) {
+            if let Some(origin) = origins.iter().find(|origin| **origin != me && !view.contains(origin)) {
                 let message = format!("does not have {origin:?} in its view");
                 return problem("gossip: all nodes know each other", message);
-            } else if let Some(origin) = view.difference(&live_runs).next() {
+            } else if let Some(origin) = view.difference(&origins).next() {
                 let message = format!("still has {origin:?} in its view");
                 return problem("gossip: dead members are dropped", message);
             }
@@ -87,9 +88,10 @@ impl World {
         }
     }
 
-    /// Lets all nodes audit all tables twice. The first pass may repair tables. The second must commit nothing.
+    /// Checks that an idle cluster causes no needless traffic. Nodes must exchange no revocations by gossip. They then
+    /// audit all tables twice: the first pass may repair tables, but the second must commit nothing.
     pub(super) fn stay_idle(&mut self) {
-        // Runs without new statements until everything is repaired.
+        // `heal` runs the simulation without new statements until everything is repaired.
         self.heal();
         self.stay_coherent(STEADY_PERIOD);
         // Members open a TCP stream only to exchange revocations, so an idle cluster must open none.
@@ -137,8 +139,8 @@ impl World {
             };
             let revocations = instance.revocations();
             let marks = ChannelId::all().flat_map(|id| revocations.of_channel(id));
-            let renewals = marks.filter(|mark| mark.kind == ScopeKind::KeySet);
-            guarantees.extend(renewals.map(|mark| (node, mark.key, mark.expires)));
+            let guarantee_marks = marks.filter(|mark| mark.kind == ScopeKind::KeySet);
+            guarantees.extend(guarantee_marks.map(|mark| (node, mark.key, mark.expires)));
         }
         guarantees
     }
@@ -149,8 +151,8 @@ impl World {
         while self.now < until && self.checker.violation.is_none() {
             self.run_for(SECOND / 4);
             let is_blind = |node: &usize| {
-                let run = self.hosts[*node].node.as_ref();
-                run.is_some_and(|run| !run.is_coherent(self.local_time(*node)))
+                let instance = self.hosts[*node].node.as_ref();
+                instance.is_some_and(|instance| !instance.is_coherent(self.local_time(*node)))
             };
             if let Some(node) = self.running().into_iter().find(is_blind) {
                 let message = format!("node {node} is not coherent, although no other node fails");
@@ -177,7 +179,6 @@ impl World {
         let excuse = match mark {
             Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
             Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
-            // The node runs an older version of authmesh.
             Some(_) if self.hosts[node].runs_older_version => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
             _ => None,
@@ -193,8 +194,8 @@ impl World {
         }
     }
 
-    /// Checks that all nodes have the same unexpired revocations. Their cutoffs (`not_before`) are not compared: nodes
-    /// merge two revocations of the same tokens, but a new node gets only the one that has not expired.
+    /// Checks that all nodes have the same unexpired revocations. Their cutoff times may differ: a node that has seen
+    /// two revocations of the same tokens has merged them, while a node that started later got only the unexpired one.
     fn check_equal(&mut self) {
         let now = self.wall_time();
         let live_marks = |node: &usize| {
