@@ -158,7 +158,11 @@ async fn a_key_that_is_removed_at_once_blinds_no_new_node() {
     b.set_key_ring(&of(&[NEW])).unwrap();
     let c = starts("c", &[NEW], &cluster, &issuer).await;
     knows_all(&c, &revoked, &issuer.token("bystander")).await;
-    assert!(!is_needed(&cluster, OLD).await);
+    // A node is coherent without the entry that says how long revocations live, so that one may be re-encrypted later.
+    eventually("nothing needs the old key", || async {
+        !is_needed(&cluster, OLD).await
+    })
+    .await;
 }
 
 #[tokio::test]
