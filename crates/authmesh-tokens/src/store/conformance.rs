@@ -116,7 +116,8 @@ async fn lists_are_ordered(store: &dyn Store) -> Result<(), Broken> {
     let mut rows = Vec::new();
     for n in 0..6 {
         let row = Row {
-            created_at: NOW + n,
+            // Not in the order of insertion.
+            created_at: NOW + n * 5 % 6,
             kind: if n % 2 == 0 { "session" } else { "api-key" }.into(),
             ended_at: (n == 3).then_some(NOW),
             ..with_new_id(&first)?
