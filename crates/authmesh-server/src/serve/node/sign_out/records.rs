@@ -65,6 +65,15 @@ enum RecordsState {
 }
 
 impl RecordsState {
+    /// The state that needs the operator's attention most.
+    fn worst(states: Vec<Self>) -> Option<Self> {
+        states.into_iter().max_by_key(|state| match state {
+            Self::Revoked => 0,
+            Self::Pending(_) => 1,
+            Self::StillValid { .. } => 2,
+        })
+    }
+
     /// `arguments` are those of `authmesh tokens end`, and empty if that command cannot select the records.
     fn still_valid(reason: impl Into<String>, arguments: &[impl AsRef<str>]) -> Self {
         let arguments: Vec<_> = arguments.iter().map(|text| shell_quote(text.as_ref())).collect();
@@ -102,15 +111,12 @@ impl SignOutService {
 
     /// Reports "ended" (revoked) only if the records of every selector were revoked.
     pub(super) async fn revoke_records(&self, records: &RecordSet, deadline: Instant) -> RecordsOutcome {
-        let mut state = None;
+        let mut states = Vec::new();
         for selector in &records.selectors {
             let issuer = records.issuer.as_deref();
-            state = match (self.revoke_selected(issuer, selector, deadline).await, state) {
-                (None, old_state) | (Some(RecordsState::Revoked), old_state @ Some(_)) => old_state,
-                (new_state, _) => new_state,
-            };
+            states.extend(self.revoke_selected(issuer, selector, deadline).await);
         }
-        let (records, records_reason, records_command) = match state {
+        let (records, records_reason, records_command) = match RecordsState::worst(states) {
             None => return RecordsOutcome::default(),
             Some(RecordsState::Revoked) => ("ended", None, None),
             Some(RecordsState::Pending(error)) => ("pending", error, None),
@@ -202,6 +208,13 @@ fn shell_quote(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_that_stay_valid_are_not_reported_as_pending() {
+        let still_valid = RecordsState::still_valid("no table", &["id"]);
+        let worst = RecordsState::worst(vec![still_valid, RecordsState::Pending(None), RecordsState::Revoked]);
+        assert!(matches!(worst, Some(RecordsState::StillValid { .. })));
+    }
 
     #[test]
     fn a_shell_reads_an_argument_as_it_is() {
