@@ -54,8 +54,8 @@ pub struct Table {
 #[cfg(feature = "sql")]
 impl Table {
     /// Opens the table at `postgres://..` or `sqlite://..` with its own key ring from `authmesh keyring generate`. Do
-    /// not use the cluster's key ring, because every service could then sign tokens. Services that do not sign use
-    /// [`Table::read_only`].
+    /// not use the cluster's key ring, because every service could then sign tokens. Services that do not sign need
+    /// no ring. They use [`Table::read_only`], which can still write rows.
     ///
     /// # Errors
     /// When the ring cannot be read, or the database cannot be reached or has no table ([`Table::migrate`]).

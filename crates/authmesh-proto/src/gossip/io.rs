@@ -188,8 +188,8 @@ pub enum Action {
     Merge(Vec<Mark>),
     /// Invalidate all of a channel's L1 entries, on this node only.
     BumpChannel(ChannelId),
-    /// Start a new epoch, to invalidate the channel's cached entries on every node. A statement that may have
-    /// invalidated one of them is lost.
+    /// Start a new epoch, to invalidate the channel's cached entries on every node. This makes up for a lost
+    /// statement, which may have invalidated one of them.
     InvalidateChannel(ChannelId),
     /// Stop committing this statement. It was evicted from the ring buffer before it had a position.
     Forget(StatementName),
@@ -219,7 +219,7 @@ pub enum Event {
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old
     /// copy of itself, such as a virtual machine restored from a memory snapshot. It counts as removed.
     Outdated(Origin),
-    /// This node has completed a full sync (a comparison of all state) with this member.
+    /// This node has completed a full sync with this member: it has taken over that member's data.
     TakenOver(Origin),
     /// A statement is lost: no member has it.
     LostStatement(StatementName),

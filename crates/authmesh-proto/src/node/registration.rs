@@ -220,7 +220,8 @@ impl Registration {
 }
 
 impl<S: Rules> NodeMachine<S> {
-    /// Writes the registration if it is due. `at`: the time by a clock that runs even if a test has stopped `now`.
+    /// Writes the registration if it is due. `at` schedules the writes. It is the same time as `now.boot`, except in
+    /// tests that stop the node's clock.
     pub(super) fn register(&mut self, now: Now, at: Moment) {
         // The write is overdue, as after a suspend of the host, so other members may have removed the record.
         let is_overdue = |record: &OwnRecord| now.boot.since(record.written_at) > self.config.register_period;
@@ -230,8 +231,8 @@ impl<S: Rules> NodeMachine<S> {
         if at < self.registration.poll_timeout() {
             return;
         }
-        // The record lists the members that this node knows by gossip: its *view*. A new member that finds itself there
-        // relies on the log alone, so `vouches_for` is empty while this node has a statement that the log lacks.
+        // The record lists the members that this node knows by gossip: its *view*. Listing a member promises it that
+        // the log has all statements of this node, so `vouches_for` is empty while the log lacks one.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
         let registration = &mut self.registration;
         registration.in_flight = true;
@@ -262,8 +263,8 @@ impl<S: Rules> NodeMachine<S> {
                 } else {
                     self.on_registered_anew(now, sent_at);
                 }
-                // Tells gossip that other members may have dropped this node. Doubt alone, as after a failed write, is
-                // no reason for that if the record still existed.
+                // Tells gossip that other members may have dropped this node. A failed write is no reason for that
+                // if the record still existed. Only tests turn that rule off.
                 if !existed || was_in_doubt && !self.rules.on(Rule::RegisteredNodesGoOn) {
                     self.on_unregistered();
                 }
@@ -375,8 +376,8 @@ impl<S: Rules> NodeMachine<S> {
             self.work
                 .push_back(Work::Gossip(gossip::Input::Registered(sent_at, registered)));
         }
-        // `listed_at` also allows `remove_old_runs` to remove this node's earlier runs. It waits until this run is
-        // listed, so that an earlier run that is still alive finds this run's record when it registers again.
+        // `remove_old_runs` removes this node's earlier runs only once `listed_at` is set. An earlier run that is still
+        // alive then finds this run's record when it registers again.
         self.registration.listed_at = is_listed.then_some(sent_at);
         self.require_confirmations(now, &names);
     }

@@ -40,8 +40,8 @@ pub(crate) struct Values {
 struct Client {
     map: Arc<SlotMap>,
     connection: ClusterConnection<NodeConnection>,
-    /// A dummy request that is never sent and never finishes. The library's task wakes itself once more whenever it has
-    /// polled all of its requests, which slows an L2 hit by 20%. The idle dummy always leaves one request unpolled.
+    /// An empty pipeline, which [`NodeConnection`] leaves pending forever. While a request is pending, the library's
+    /// task skips a needless wake-up after each other request. That wake-up would slow an L2 hit by 20%.
     #[expect(dead_code, reason = "only dropped")]
     dummy_request: JoinSet<()>,
 }

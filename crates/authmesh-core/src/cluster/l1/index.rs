@@ -1,7 +1,7 @@
-//! The index of L1: maps keys to rows (cache entries), in shards with a lock each.
+//! The index of L1: maps keys to rows (cache entries), in shards. Each shard has two locks.
 //!
-//! A shard's lock is only held to access its map. It is not held while a value is dropped, which can run user code. Nor
-//! is it held during calls to mini-moka, which calls [`RowIndex::release`] when it evicts a row.
+//! `rows` is held only to access the map: not while a value is dropped, which can run user code, and not during calls
+//! to mini-moka, which calls [`RowIndex::release`] when it evicts a row. `write_order` is held around those calls.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

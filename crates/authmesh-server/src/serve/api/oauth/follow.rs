@@ -50,7 +50,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     if let Some(cursor) = request.headers().get(LAST_EVENT_ID).and_then(|id| id.to_str().ok()) {
         stream = stream.resume(cursor);
     }
-    let Some(permit) = app.endpoint_metrics.try_admit_long_poll() else {
+    // One semaphore limits the streams and long polls, and provides their gauge.
+    let Some(permit) = app.endpoint_metrics.try_admit_long_request() else {
         return unavailable(RETRY_AFTER, "this node has too many followers: connect to another node");
     };
     let (sender, receiver) = mpsc::channel(1);

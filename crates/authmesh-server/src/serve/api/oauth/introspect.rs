@@ -81,7 +81,7 @@ impl OAuthState {
 
     /// Waits up to `wait` for the token to become invalid, and then verifies it again.
     async fn long_poll(&self, client: &OAuthClient, token: &[u8], mut answer: Answer, wait: Duration) -> VerifyResult {
-        let Some(_permit) = self.endpoint_metrics.try_admit_long_poll() else {
+        let Some(_permit) = self.endpoint_metrics.try_admit_long_request() else {
             return Err(unavailable(
                 Duration::from_secs(1),
                 "too many requests are waiting on this node: retry without `wait`, or use another node",

@@ -82,7 +82,7 @@ impl EndpointMetrics {
     }
 
     /// Admits a long-lived request for as long as the permit is held. Returns `None` if there are too many.
-    pub(crate) fn try_admit_long_poll(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_admit_long_request(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.long_polls).try_acquire_owned().ok()
     }
 
