@@ -24,7 +24,8 @@ pub enum Excuse {
     /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
     ClockAhead,
     /// After `max_token_lifetime` was raised, a node still applied the old limit to a newer token. A node whose clock
-    /// was ahead had made a revocation under the old limit, and its cutoff covers the token's time of issue.
+    /// was ahead had made a revocation under the old limit, and its cutoff covers the token's time of issue. Until that
+    /// cutoff, each new node also moves the start of its lifetime guarantee, which is a write to Redis.
     LimitAfterClockAhead,
     /// A node applied the old `max_token_lifetime` to a token that was issued before the limit was raised.
     RaisedLimit,

@@ -107,6 +107,14 @@ impl World {
         }
     }
 
+    /// Whether this lifetime guarantee of `node` begins in the future, because a clock that was ahead has made a
+    /// shorter revocation whose cutoff has not passed.
+    pub(super) fn is_delayed_by_clock_ahead(&self, node: usize, guarantee: &Mark) -> bool {
+        let history = self.lifetimes.get(&self.hosts[node].max_token_hours);
+        let cutoff = history.map_or(0, |history| history.cutoff_ahead);
+        (guarantee.note.at + 1..=cutoff + 1).contains(&guarantee.not_before)
+    }
+
     /// Checks the token with this index, which a node rejected because its lifetime is too long.
     pub(super) fn check_too_long(&mut self, node: usize, index: usize) {
         self.tally.too_long += 1;

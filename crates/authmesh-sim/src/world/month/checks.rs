@@ -177,7 +177,10 @@ impl World {
             _ => None,
         };
         let excuse = match mark {
-            Some(mark) if mark.kind == ScopeKind::KeySet => Some(Excuse::GuaranteeRenewal),
+            Some(mark) if mark.kind == ScopeKind::KeySet => Some(match self.is_delayed_by_clock_ahead(node, mark) {
+                true => Excuse::LimitAfterClockAhead,
+                false => Excuse::GuaranteeRenewal,
+            }),
             Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
             Some(_) if self.hosts[node].runs_older_version => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
