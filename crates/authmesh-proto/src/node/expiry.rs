@@ -280,8 +280,9 @@ impl<S: Rules> NodeMachine<S> {
                 guarantee.since <= clocks.earliest || clocks.latest.abs_diff(clocks.earliest) <= CLOCK_SKEW_SECS
             };
             if let Some(guarantee) = guarantee.filter(has_safe_start) {
-                // Applies the guarantee on this node, and commits it to Redis.
-                self.restate(now, guarantee.mark(scope, now.wall), shared);
+                // Applies the guarantee on this node, and commits it to Redis. It is dated by the same clock as its
+                // expiry, because tables keep it for the difference between the two.
+                self.restate(now, guarantee.mark(scope, clocks.earliest), shared);
             }
         }
     }
@@ -588,6 +589,29 @@ mod tests {
             let mut node = with_a_longer_limit(60, &shared);
             assert_eq!(first_start(&mut node, ahead, &shared), since, "{ahead} s");
         }
+    }
+
+    /// Once its clock is corrected, a node without the guarantee would begin a new one, and so reject earlier tokens.
+    #[test]
+    fn a_node_whose_clock_is_ahead_keeps_its_guarantee() {
+        let (_, shared) = node();
+        let mut node = with_a_longer_limit(60, &shared);
+        *shared.held.borrow_mut() = Revocations::new(10);
+        let ahead = |hours| Now {
+            wall: at(hours).wall + 300 * HOUR,
+            ..at(hours)
+        };
+        // The node takes its logs for those of an older version, and first waits for their guarantees.
+        for hours in [0, 1] {
+            shared.other_clock.set(Some(at(hours).wall));
+            node.renew_guarantee(ahead(hours), &shared);
+        }
+        let scope = lifetimes::scope(shared.namer());
+        let guarantees = || shared.read(|revocations| lifetimes::known(revocations, scope));
+        let published = guarantees();
+        assert!(published.iter().any(|guarantee| guarantee.hours == 168));
+        node.remove_expired(ahead(4), &shared);
+        assert_eq!(guarantees(), published);
     }
 
     #[test]
