@@ -258,6 +258,19 @@ async fn senseless_combinations_are_refused() {
     assert_eq!(a.mesh.stats().marks, 33, "nothing else was revoked");
 }
 
+#[tokio::test(start_paused = true)]
+async fn revocations_that_are_made_together_share_the_limit_of_claims() {
+    let place = Place::new();
+    let [a, ..] = sites(&place).await;
+    let claim = |n: usize| Claim::new(place.issuer.url(), format!("/claim-{n}"), "x");
+    let error = a.mesh.revoke_all((0..40).map(claim)).await.unwrap_err();
+    assert_eq!((error.at, a.mesh.stats().marks), (Some(32), 0));
+    a.mesh.revoke_all((0..31).chain(0..31).map(claim)).await.unwrap();
+    let two_new = a.mesh.revoke(claim(31).only(claim(32))).await;
+    assert!(matches!(two_new, Err(RevokeError::BadValue(_))), "{two_new:?}");
+    a.mesh.revoke(claim(31).only(claim(0))).await.unwrap();
+}
+
 /// An older node cannot obey them, and would turn blind.
 #[tokio::test(start_paused = true)]
 async fn none_is_made_beside_a_member_that_does_not_know_them() {

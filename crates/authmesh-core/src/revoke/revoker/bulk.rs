@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::combined::NewClaims;
 use super::submission::{self, Tickets};
 use super::{Confirmer, PendingReceipt, Receipt, RevocationOrder, Revoker};
 use crate::base::error::{BatchError, RevokeError};
@@ -233,8 +234,9 @@ where
     /// each spelling of its target's ID. If there are too many statements, the last orders wait for the next portion.
     async fn submit(&mut self) -> Result<usize, BatchError> {
         let (mut orders, mut statements) = (Vec::new(), 0);
+        let mut new_claims = NewClaims::default();
         for (position, (index, order)) in self.portion.iter().enumerate() {
-            match order.prepare(self.revoker).await {
+            match order.prepare(self.revoker, &mut new_claims).await {
                 Ok(order) => {
                     statements += order.marks.len();
                     orders.push(order);

@@ -92,22 +92,28 @@ impl Claim {
     }
 }
 
-/// Rejects a new claim if the issuer's active revocations already use [`limits::REVOKED_CLAIMS`] different claims.
-pub(super) fn check_claim_limit<'a>(
-    revoker: &Revoker,
-    mut claims: impl Iterator<Item = &'a ClaimPlace>,
-) -> Result<(), RevokeError> {
-    let revocations = revoker.node().revocations();
-    let exceeds_limit = |claim: &'a ClaimPlace| {
-        let used_pointers = revocations.claims_of(claim.issuer);
-        used_pointers.len() >= limits::REVOKED_CLAIMS && !used_pointers.contains(&&*claim.pointer)
-    };
-    match claims.any(exceeds_limit) {
-        true => Err(RevokeError::BadValue(
-            "the active revocations already use 32 different claims of this issuer: use one of those claims, or wait \
-             until the revocations expire",
-        )),
-        false => Ok(()),
+/// The claims that a batch of revocations is the first to use. The revocation table does not have them yet.
+#[derive(Debug, Default)]
+pub(super) struct NewClaims(Vec<ClaimPlace>);
+
+impl NewClaims {
+    /// Adds a claim, unless its issuer's revocations would then use more than [`limits::REVOKED_CLAIMS`] claims.
+    pub(super) fn admit(&mut self, revoker: &Revoker, claim: &ClaimPlace) -> Result<(), RevokeError> {
+        let revocations = revoker.node().revocations();
+        let mut pointers = revocations.claims_of(claim.issuer);
+        let of_issuer = self.0.iter().filter(|new| new.issuer == claim.issuer);
+        pointers.extend(of_issuer.map(|new| new.pointer.as_str()));
+        if pointers.contains(&claim.pointer.as_str()) {
+            return Ok(());
+        }
+        if pointers.len() >= limits::REVOKED_CLAIMS {
+            return Err(RevokeError::BadValue(
+                "the active revocations already use 32 different claims of this issuer: use one of those claims, or \
+                 wait until the revocations expire",
+            ));
+        }
+        self.0.push(claim.clone());
+        Ok(())
     }
 }
 

@@ -41,6 +41,7 @@ pub use bulk::{BulkProgress, BulkRevocation};
 pub use collapse::API_KEYS_SUFFIX;
 use collapse::SubjectCounts;
 pub use combined::Claim;
+use combined::NewClaims;
 pub(crate) use confirm::Wait;
 pub use confirm::{Confirm, Confirmer};
 use follow_up::Reminders;
@@ -296,7 +297,7 @@ impl<'a> Revocation<'a> {
     async fn execute_inner(self) -> Result<Receipt, RevokeError> {
         let node = self.revoker.node();
         node.check_room(1)?;
-        let order = self.order.prepare(self.revoker).await?;
+        let order = self.order.prepare(self.revoker, &mut NewClaims::default()).await?;
         let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_all(bodies))?;
         let (receipt, tickets) = submitted.pop().ok_or(RevokeError::Busy)?;
         Ok(receipt.wait(node, tickets, self.wait.deadline()).await)
@@ -376,8 +377,9 @@ impl<'a> RevocationBatch<'a> {
         }
         self.revoker.node().check_room(self.orders.len()).map_err(batch_error)?;
         let mut orders = Vec::with_capacity(self.orders.len());
+        let mut new_claims = NewClaims::default();
         for (index, order) in self.orders.iter().enumerate() {
-            let order = order.prepare(self.revoker).await;
+            let order = order.prepare(self.revoker, &mut new_claims).await;
             orders.push(order.map_err(|error| BatchError { at: Some(index), error })?);
         }
         let node = self.revoker.node();

@@ -10,9 +10,10 @@ use authmesh_proto::statement::{Condition, Extension, MAX_NOTE_BYTES, Mark, Mark
 use authmesh_proto::time::Unix;
 
 use super::collapse::TOKEN_RECORDS_SCOPE;
+use super::combined::NewClaims;
 use super::submission::PreparedOrder;
 use super::target::Scope;
-use super::{MAX_TIME_AHEAD, PendingReceipt, Revoker, Target, Token, combined};
+use super::{MAX_TIME_AHEAD, PendingReceipt, Revoker, Target, Token};
 use crate::base::error::RevokeError;
 
 /// One revocation of a batch: a target with its options. Any target can be converted into an order. See
@@ -99,8 +100,12 @@ impl RevocationOrder {
     }
 
     /// Builds one revocation for each spelling of the order's IDs (as given, unquoted, percent-decoded), without
-    /// submitting them. Verifies any tokens that the order contains.
-    pub(super) async fn prepare(&self, revoker: &Revoker) -> Result<PreparedOrder, RevokeError> {
+    /// submitting them. Verifies any tokens that the order contains. The orders of a batch share `new_claims`.
+    pub(super) async fn prepare(
+        &self,
+        revoker: &Revoker,
+        new_claims: &mut NewClaims,
+    ) -> Result<PreparedOrder, RevokeError> {
         let is_too_long = |note: &String| note.len() > MAX_NOTE_BYTES;
         if self.by.iter().chain(&self.why).any(is_too_long) {
             return Err(RevokeError::BadValue("`by` and `why` may have at most 256 bytes each"));
@@ -108,6 +113,9 @@ impl RevocationOrder {
         let mut order = PreparedOrder::default();
         for scope in self.target.resolve_forms(revoker).await? {
             let (receipt, mark) = self.build_mark(revoker, scope).await?;
+            for claim in mark.extension.iter().flat_map(|extension| &extension.claims) {
+                new_claims.admit(revoker, claim)?;
+            }
             // Only a revocation that compares `iat` with a cutoff time needs repeating, unlike that of a single token.
             if !self.repeat_after.is_zero() && mark.kind.compares_time() {
                 let reminder = revoker.reminders.build(revoker.node(), &mark, self.repeat_after);
@@ -145,8 +153,6 @@ impl RevocationOrder {
         if extension.is_some() && !revoker.allows_claim_revocations {
             return Err(RevokeError::ClaimRevocationsOff);
         }
-        let claims = extension.iter().flat_map(|extension| &extension.claims);
-        combined::check_claim_limit(revoker, claims)?;
         let node = revoker.node();
         // `not_before` is the cutoff: tokens issued in or before that second are revoked.
         let now = revoker.now(&scope.issuer);
