@@ -354,7 +354,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // This value may be outdated: its source is being written (`OnHold`), or another writer has stored a value
             // (`Present`) or has the lock (`Held`).
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
-            // L2 failed, or is in another epoch than this node: only L1 gets the value.
+            // L2 is in another epoch than this node, so only L1 gets the value. Fills must not wait for the lock.
+            Some(LeaseOutcome::Taken(..)) => self.shared.node.release_lease(name, nonce).await,
+            // L2 failed: only L1 gets the value.
             _ => {}
         }
         self.shared.keep_in_l1(&name, |slot| captured.stamp(slot), &prepared);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use authmesh_proto::ident::{Epoch, Nonce};
 use authmesh_testkit::{DEADLINE, eventually, soon};
 use tokio::sync::{Barrier, Notify};
 
@@ -16,7 +17,7 @@ use crate::base::error::CacheError;
 use crate::clock::ManualClock;
 use crate::memory::{Cluster, FixedKeys};
 use crate::mesh::handle::AuthMesh;
-use crate::ports::BoxFuture;
+use crate::ports::{BoxFuture, Log as _, Store};
 use crate::verify::policy::Rules;
 use crate::{KeyRing, WhenBlind};
 
@@ -247,6 +248,22 @@ async fn insert_replaces_a_value_on_every_node() {
     users(&a).insert("key", "new".to_owned()).await.unwrap();
     assert_eq!(load(&users(&a), "key", "loaded").await, "new");
     until_value(&users(&b), "key", "new").await;
+}
+
+/// Other nodes would wait for the lock until it expires.
+#[tokio::test(start_paused = true)]
+async fn an_insert_that_cannot_use_l2_releases_its_lock() {
+    let cluster = Cluster::new();
+    let mesh = node(&cluster).await;
+    let cache = users(&mesh);
+    let name = cache.name(b"key");
+    let epoch = Store::read(&cluster, name).await.unwrap().head.unwrap().incarnation;
+    // The log starts a new epoch, which the node cannot load.
+    let started = cluster.mint(name.slot().channel, Some(epoch), Epoch([9; 16]), Nonce([9; 16]));
+    cluster.set_takes_commits(false);
+    assert!(started.await.unwrap());
+    cache.insert("key", "one".to_owned()).await.unwrap();
+    assert_eq!(Store::read(&cluster, name).await.unwrap().value, None);
 }
 
 /// Many callers try on two nodes. In each round one wins, and all see its value.
