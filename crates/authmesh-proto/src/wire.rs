@@ -42,10 +42,7 @@ impl fmt::Display for WireError {
             Self::Malformed => f.write_str("the bytes are truncated or have an invalid value"),
             Self::TooLong => write!(f, "the value is longer than {DECODE_LIMIT} bytes"),
             Self::TrailingBytes => f.write_str("extra bytes follow the value"),
-            Self::Version(v) => write!(
-                f,
-                "the bytes have wire version {v}, but this node reads version {VERSION}"
-            ),
+            Self::Version(v) => write!(f, "the bytes have wire version {v}, which this node cannot read"),
         }
     }
 }

@@ -168,7 +168,7 @@ impl fmt::Display for OpenError {
             Self::Truncated => f.write_str("the encrypted value is truncated"),
             Self::Version(v) => write!(
                 f,
-                "the encrypted value has wire version {v}, but this node reads version {VERSION}"
+                "the encrypted value has wire version {v}, which this node cannot read"
             ),
             Self::Kind(k) => write!(f, "the encrypted value has the unexpected kind {k}"),
             Self::UnknownKey(id) => write!(
