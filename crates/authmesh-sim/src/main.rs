@@ -163,11 +163,14 @@ fn parse_options(mut arguments: impl Iterator<Item = String>) -> Result<Option<O
         options.day,
         options.issuers,
         options.trap.is_some(),
-        options.transports.is_some(),
+        options.passes_two_days,
+        options.raises_token_lifetime,
+        // These two scenarios take their transports from `--transports`.
+        options.transports.is_some() && !options.passes_two_days && !options.raises_token_lifetime,
     ];
     if mode_flags.into_iter().filter(|is_given| *is_given).count() > 1 {
         return Err(
-            "--nodes, --transports, --demotions, --receipts, --replacements, --month, --day, --issuers and --trap choose the world: give one of them"
+            "--nodes, --transports, --demotions, --receipts, --replacements, --aged, --limits, --month, --day, --issuers and --trap choose the scenario: give only one of them"
                 .into(),
         );
     }

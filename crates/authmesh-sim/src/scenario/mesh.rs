@@ -18,7 +18,7 @@ const REGISTRATION_LIFE: (Duration, Duration) = (Duration::from_secs(9), Duratio
 /// How long nodes may still list a dead member. Its registration must be unchanged for `STALE_AFTER` plus a 3 s lease.
 /// Nodes read the registrations once per `REGISTER_PERIOD`, and three reads are needed: to see the member's last write,
 /// to remove its registration, and for the other nodes to notice that.
-const DROPPED_WITHIN: Nanos = (STALE_AFTER.as_secs() + 3 + 3 * REGISTER_PERIOD.as_secs()) * SECOND;
+pub(super) const DROPPED_WITHIN: Nanos = (STALE_AFTER.as_secs() + 3 + 3 * REGISTER_PERIOD.as_secs()) * SECOND;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {

@@ -5,16 +5,17 @@
 
 use std::time::Duration;
 
-use super::mesh::GossipScenario;
+use super::mesh::{DROPPED_WITHIN, GossipScenario};
 use super::{Direction, Fault, HEALED_WITHIN, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
 const FAULTS_START: Nanos = 7 * SECOND;
 const FAULTS_END: Nanos = 40 * SECOND;
-const RUN_END: Nanos = FAULTS_END + HEALED_WITHIN + 25 * SECOND;
-/// A duration that is long enough for a fault to last until `FAULTS_END`, whenever it starts.
-const TO_THE_END: Nanos = FAULTS_END;
+/// How long a run continues after its faults have ended.
+const RECOVERY_TIME: Nanos = HEALED_WITHIN + 25 * SECOND;
+/// A duration that is long enough for a fault to last until all faults end, whenever it starts.
+const TO_THE_END: Nanos = FAULTS_END + DROPPED_WITHIN;
 
 /// An adversarial sequence of faults. Most are aimed at a rule of gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub enum Trap {
     UnknownJoiner,
     /// A node can read Redis but not register. The other nodes drop it from their member lists, and then lose Redis.
     Unregistered,
-    /// A node registers late, and the others lose Redis.
+    /// Redis loses the registration of a node that cannot renew it, but can still commit. The others then lose Redis.
     LateRegistration,
     /// Two isolated nodes keep telling each other of their last contact with a third. That must not renew their leases.
     EndlessRelay,
@@ -50,10 +51,12 @@ pub enum Trap {
     /// A node that accepts tokens of 168 hours, longer than the others, starts. It loses Redis as it publishes that all
     /// revocations must now live longer (its *lifetime guarantee*).
     LostGuarantee,
+    /// An isolated node misses a key invalidation. Its sender dies, and Redis loses it before the node reconnects.
+    LostInvalidation,
 }
 
 impl Trap {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::RedisAlone,
         Self::BlindMajority,
         Self::UnknownJoiner,
@@ -68,6 +71,7 @@ impl Trap {
         Self::CrashedInOutage,
         Self::RestartInOutage,
         Self::LostGuarantee,
+        Self::LostInvalidation,
     ];
 }
 
@@ -87,7 +91,6 @@ impl Scenario {
         // Per mille of the planned writes. With few writes, a later invalidation rarely hides a lost one.
         scenario.write_rate = *pick(&mut rng, &[30, 100, 300]);
         scenario.faults_end = FAULTS_END;
-        scenario.end = RUN_END;
         let at = FAULTS_START + rng.below(SECOND);
         // Cuts gossip between these nodes and all others. `sides` is a bit mask of node indexes, and no node is a
         // `bridge` that reaches both sides.
@@ -115,13 +118,33 @@ impl Scenario {
             Trap::Unregistered => {
                 scenario.faults.push((at, split(&[2])));
                 scenario.faults.push((at, Fault::NoRegistration(2, TO_THE_END)));
-                scenario.cut_from_redis(at + 20 * SECOND, &[0, 1]);
+                scenario.cut_from_redis(at + DROPPED_WITHIN, &[0, 1]);
+                scenario.faults_end = at + DROPPED_WITHIN + 10 * SECOND;
             }
             Trap::LateRegistration => {
                 gossip.max_failed_probes = 1;
                 scenario.faults.push((at, split(&[2])));
-                scenario.faults.push((at, Fault::NoRegistration(2, 6 * SECOND)));
-                scenario.cut_from_redis(at + 6 * SECOND, &[0, 1]);
+                // The first shard has the registrations.
+                scenario.shards = 2;
+                scenario
+                    .faults
+                    .push((at, Fault::Link(2, 0, LinkFault::Cut, TO_THE_END)));
+                scenario.faults.push((at, Fault::Flush(0)));
+                let outage_at = at + rng.between(4 * SECOND, 9 * SECOND);
+                scenario.cut_from_redis(outage_at, &[0, 1]);
+                scenario.faults.push((outage_at + 100 * MS, Fault::Burst(2)));
+            }
+            Trap::LostInvalidation => {
+                // The second shard has no registrations, so the isolated node gets a Redis lease as it reconnects.
+                scenario.shards = 2;
+                scenario.faults.push((at, split(&[1])));
+                scenario
+                    .faults
+                    .push((at, Fault::Link(1, 1, LinkFault::Cut, 2 * SECOND)));
+                scenario.faults.push((at + 200 * MS, Fault::Burst(2)));
+                scenario.faults.push((at + 400 * MS, Fault::Die(2)));
+                scenario.faults.push((at + 500 * MS, Fault::Flush(1)));
+                scenario.faults.push((at + 15 * SECOND, Fault::Forget(2)));
             }
             Trap::ProofBeforeStatement => {
                 scenario.cut_from_redis(at, &[1]);
@@ -202,9 +225,9 @@ impl Scenario {
                 scenario.cut_from_redis(join_at + rng.between(MS, SECOND), &[2]);
             }
             Trap::Chain => {
-                // No Redis. Two nodes may form a new cluster.
+                // No Redis. With a lower `expect`, each half of the row could form a cluster of its own.
                 gossip.has_log = false;
-                gossip.expect = 2;
+                gossip.expect = 3;
                 // SWIM does not probe through a third node.
                 gossip.indirect = false;
                 for (from, to) in [(0, 2), (0, 3), (1, 3)] {
@@ -213,6 +236,7 @@ impl Scenario {
                 scenario.faults.push((at, Fault::Cut(1, 2, TO_THE_END)));
             }
         }
+        scenario.end = scenario.faults_end + RECOVERY_TIME;
         scenario.faults.sort_by_key(|(at, _)| *at);
         // These two traps run with Redis only.
         if !matches!(trap, Trap::LongOutage | Trap::LostGuarantee) {

@@ -106,8 +106,14 @@ fn nodes_get_time_to_heal_after_a_late_fault() {
 /// (4831), half of the cluster dies before Redis is emptied (3163), and all nodes that have a revocation stop (4603).
 #[test]
 fn rare_holes_are_excused() {
-    for seed in [4831, 3163, 4603] {
-        assert_holds(&simulate(&Scenario::mixed(seed), Rules::default()));
+    for (seed, excuse) in [
+        (4831, Excuse::JoinDuringRemoval),
+        (3163, Excuse::SilentMajority),
+        (4603, Excuse::LostCommit),
+    ] {
+        let outcome = simulate(&Scenario::mixed(seed), Rules::default());
+        assert_holds(&outcome);
+        assert!(outcome.tally.excuses.periods(excuse) > 0, "{seed}: {:?}", outcome.tally);
     }
 }
 
@@ -192,53 +198,35 @@ fn the_checker_notices_nodes_that_stay_blind_after_an_outage() {
     }
 }
 
-/// For each gossip control, the trap that detects it. `None` if random faults are enough.
-const TRAPS: [(Defect, Option<Trap>); 14] = [
-    (Defect::NoAntiEntropy, None),
-    (Defect::DedupAcrossTransports, None),
-    (Defect::PlainMajority, Some(Trap::BlindMajority)),
-    (Defect::MajorityConfirms, Some(Trap::RedisAlone)),
-    (Defect::JoinerAtOnce, Some(Trap::UnknownJoiner)),
-    (Defect::UnpositionedForgotten, None),
-    (Defect::ViewsNotCompared, Some(Trap::Chain)),
-    (Defect::RedisLeaseUnregistered, Some(Trap::Unregistered)),
-    (Defect::DroppedEarly, Some(Trap::LateRegistration)),
-    (Defect::AgesLost, Some(Trap::EndlessRelay)),
-    (Defect::ProvenBeforeApplied, Some(Trap::ProofBeforeStatement)),
-    (Defect::FoundedByFew, Some(Trap::CutOffStart)),
-    (Defect::BlindFromBirth, Some(Trap::LongOutage)),
-    (Defect::LossesForgiven, None),
+/// For each gossip control: the trap that detects it, or `None` if random faults are enough, and a seed that does.
+const TRAPS: [(Defect, Option<Trap>, u64); 14] = [
+    (Defect::NoAntiEntropy, None, 0),
+    (Defect::DedupAcrossTransports, None, 0),
+    (Defect::PlainMajority, Some(Trap::BlindMajority), 0),
+    (Defect::MajorityConfirms, Some(Trap::RedisAlone), 0),
+    (Defect::JoinerAtOnce, Some(Trap::UnknownJoiner), 0),
+    (Defect::UnpositionedForgotten, None, 0),
+    (Defect::ViewsNotCompared, Some(Trap::Chain), 0),
+    (Defect::RedisLeaseUnregistered, Some(Trap::Unregistered), 0),
+    (Defect::DroppedEarly, Some(Trap::LateRegistration), 12),
+    (Defect::AgesLost, Some(Trap::EndlessRelay), 0),
+    (Defect::ProvenBeforeApplied, Some(Trap::ProofBeforeStatement), 0),
+    (Defect::FoundedByFew, Some(Trap::CutOffStart), 0),
+    (Defect::BlindFromBirth, Some(Trap::LongOutage), 4),
+    (Defect::LossesForgiven, Some(Trap::LostInvalidation), 1),
 ];
 
-/// Each rule is left out in the scenario that needs it (`--trap NAME --without RULE`).
+/// Each rule is left out in the scenario that needs it (`--trap NAME --without RULE`). A trap depends on the timing of
+/// the protocol, so this test also fails if a change of a period has made a trap harmless.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn the_checker_notices_every_missing_rule_of_gossip() {
-    assert!(TRAPS.iter().map(|(control, _)| *control).eq(Defect::FOR_GOSSIP));
-    let unnoticed: Vec<Defect> = TRAPS
-        .into_iter()
-        .filter(|(control, trap)| {
-            let rules = Rules { defect: Some(*control) };
-            (0..NOTICED_WITHIN).step_by(20).all(|first| {
-                let outcomes = in_parallel(first..first + 20, rules, |seed| match trap {
-                    Some(trap) => Scenario::trap(seed, *trap),
-                    None => Scenario::with_transports(seed, Transports::Both),
-                });
-                let caught = outcomes.iter().find(|outcome| is_unsafe(outcome));
-                if let Some(caught) = caught {
-                    let violation = caught.violation.as_ref().unwrap();
-                    println!("{control:?}: seed {} violates {}", caught.seed, violation.invariant);
-                }
-                caught.is_none()
-            })
-        })
-        .map(|(control, _)| control)
-        .collect();
-    assert_eq!(
-        unnoticed,
-        [],
-        "the checker did not notice these missing rules within {NOTICED_WITHIN} seeds"
-    );
+    assert!(TRAPS.iter().map(|(control, ..)| *control).eq(Defect::FOR_GOSSIP));
+    for (control, trap, first_seed) in TRAPS {
+        assert_noticed(control, first_seed, |seed| match trap {
+            Some(trap) => Scenario::trap(seed, trap),
+            None => Scenario::with_transports(seed, Transports::Both),
+        });
+    }
 }
 
 #[test]
