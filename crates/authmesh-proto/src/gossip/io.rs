@@ -227,7 +227,7 @@ pub enum Event {
     Malformed(Origin),
     /// A member has applied a statement of a kind that this release does not know, so this node gets no evidence of it.
     UnknownKind(Origin, u16),
-    /// A statement was rejected because its times are implausible, even by the clock of the node that created it.
+    /// A statement was rejected because its expiry is implausible, even by the clock of the node that created it.
     Absurd(StatementName),
     /// The clock of an origin was ahead of this node's when it made a revocation. Reported once a minute at most.
     ClockAhead {

@@ -62,8 +62,6 @@ mod tests;
 
 /// The longest plausible lifetime of a revocation, in seconds. Longer than any node would choose.
 const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
-/// How many seconds `not_before`, the latest revoked `iat`, may be in the future. The issuer's clock may run ahead.
-const MAX_NOT_BEFORE_AHEAD: Unix = 3600;
 /// If another node's clock is at least this many seconds ahead of this node's, the operator is warned.
 const CLOCK_WARNING_THRESHOLD: Unix = 300;
 const CLOCK_WARNING_PERIOD: Duration = Duration::from_secs(60);
@@ -544,11 +542,10 @@ impl Gossip {
             return true;
         }
         if let Body::Mark(mark) = &statement.body {
-            // Uses the later of the two nodes' clocks: rejecting a statement for clock skew would make this node blind.
+            // Uses the latest of all times, because rejecting a statement for a wrong clock would make this node blind.
+            // If both nodes' clocks are behind, only `not_before` has the issuer's time.
             let made_at = mark.note.at.max(now.wall);
-            if mark.expires > made_at.saturating_add(MAX_MARK_LIFETIME)
-                || mark.not_before > made_at.saturating_add(MAX_NOT_BEFORE_AHEAD)
-            {
+            if mark.expires > made_at.max(mark.not_before).saturating_add(MAX_MARK_LIFETIME) {
                 self.actions.push_back(Action::Tell(Event::Absurd(statement.name)));
                 return false;
             }

@@ -398,6 +398,22 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
     }
 }
 
+/// All clocks were set back, as on a shared machine. The revocation still covers the tokens that were accepted before.
+#[test]
+fn a_cutoff_that_is_ahead_of_all_clocks_makes_no_member_blind() {
+    for behind in [2 * net::HOUR, 30 * 24 * net::HOUR] {
+        let mut net = Net::after_secs(3, 2);
+        let mut mark = net.mark("alice");
+        mark.not_before += behind;
+        mark.expires += behind;
+        net.state(1, crate::statement::Body::Mark(mark));
+        net.secs(10);
+        for node in 1..=3 {
+            assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
+        }
+    }
+}
+
 #[test]
 fn invalid_messages_of_members_change_nothing() {
     let mut net = Net::after_secs(2, 2);
