@@ -276,6 +276,9 @@ impl Revocations {
         from_snapshot: bool,
         namer: &Namer,
     ) -> bool {
+        if mark.kind.is_about_tokens() {
+            self.record_lifetime(now, &mark);
+        }
         let is_tag = mark.kind == ScopeKind::Tag;
         let channel = &mut self.channels[mark.key.scope.slot().channel.index()];
         if is_tag {
@@ -293,11 +296,6 @@ impl Revocations {
             if !is_older {
                 *current = new;
             }
-        }
-        if mark.kind.is_about_tokens() {
-            let (hours, starts_at) = lifetimes::hours_of(&mark);
-            let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
-            *newest = saturate(starts_at.min(now.wall.saturating_add(MAX_CLOCK_AHEAD))).max(*newest);
         }
         // Counts the lifetime from now or from when the revocation was made (`note.at`), whichever is earlier. So if
         // this node's clock is days ahead, it does not shorten the lifetime. An expired revocation from a snapshot is
@@ -342,6 +340,18 @@ impl Revocations {
         };
         self.revision += u64::from(changed && !is_tag);
         changed || is_tag
+    }
+
+    /// Records a token revocation for [`Revocations::revoked_for_less`], before it is applied.
+    fn record_lifetime(&mut self, now: Now, mark: &Mark) {
+        let (hours, starts_at) = lifetimes::hours_of(mark);
+        let latest_start = now.wall.saturating_add(MAX_CLOCK_AHEAD);
+        // A revocation from a clock that is ahead was made before it first arrived. Counting it again on each arrival
+        // would keep moving the start of the guarantee.
+        if starts_at <= latest_start || !self.covers(mark) {
+            let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
+            *newest = saturate(starts_at.min(latest_start)).max(*newest);
+        }
     }
 
     /// The first revocation that matches a token, ignoring the token's claims.

@@ -68,6 +68,25 @@ fn a_token_issued_in_the_same_second_is_void() {
 }
 
 #[test]
+fn a_revocation_from_a_clock_that_is_ahead_is_dated_by_its_first_arrival() {
+    let namer = namer();
+    let mut marks = Revocations::new(10);
+    let not_before = NOW.wall + 10 * 86_400;
+    let ahead = Mark {
+        expires: lifetimes::expires(not_before, 24),
+        ..subject(&namer, not_before, None)
+    };
+    for secs in [0, 1000] {
+        marks.apply(after(secs, secs), ahead.clone(), None, &namer);
+        assert_eq!(marks.revoked_for_less(168), NOW.wall + MAX_CLOCK_AHEAD);
+    }
+    // A later revocation counts, although the table already covers it.
+    let later = subject(&namer, NOW.wall + 2000, None);
+    assert!(!marks.apply(after(2000, 2000), later, None, &namer));
+    assert_eq!(marks.revoked_for_less(168), NOW.wall + 2000);
+}
+
+#[test]
 fn an_exception_spares_a_session_only_from_its_own_mark() {
     // One revocation covers all but session s1 up to 100, and the other covers all up to 90.
     let namer = namer();
