@@ -158,7 +158,9 @@ impl State {
             Effect::Register(origin, record) => {
                 self.members.insert(*origin, Rc::clone(record));
             }
-            Effect::Forget(origin) => self.remove_member(origin),
+            Effect::Forget(origin) => {
+                self.members.remove(origin);
+            }
             Effect::Merge(id, element) => {
                 self.marks.insert(*id, element.clone());
             }
@@ -192,10 +194,6 @@ impl State {
     pub fn holds(&self, name: &EntryName, nonce: Nonce, now: Nanos) -> bool {
         self.current_value(name, now)
             .is_some_and(|stored| stored.content == Content::Lease(nonce))
-    }
-
-    pub fn remove_member(&mut self, origin: &Origin) {
-        self.members.remove(origin);
     }
 
     fn next_id(&self, millis: u64) -> StreamId {

@@ -278,22 +278,15 @@ impl Shard {
         if script.now < self.down_until {
             return Err(CallError);
         }
-        let state = &mut self.states[channel.index()];
-        let (mut answer, effects) = state.run(op, script)?;
+        let (mut answer, effects) = self.states[channel.index()].run(op, script)?;
         if let Answer::Members(_, history_id) = &mut answer {
             *history_id = self.history_id;
         }
+        let entries = appended_entries(&effects);
         if !effects.is_empty() {
-            effects.iter().for_each(|effect| state.apply(effect, cap));
-            let entries = appended_entries(&effects);
-            self.replication_backlog
-                .push_back(effects.into_iter().map(|effect| (channel, effect)).collect());
-            while self.replication_backlog.len() > MAX_REPLICA_LAG {
-                self.replicate_one();
-            }
-            return Ok((answer, entries));
+            self.write(channel, effects);
         }
-        Ok((answer, Vec::new()))
+        Ok((answer, entries))
     }
 
     pub fn heads(&self, channels: &[ChannelId], at_deposed: bool, now: Nanos) -> Result<Answer, CallError> {
@@ -387,8 +380,20 @@ impl Shard {
 
     /// An operator deletes a member's record. The members' records are stored with channel 0.
     pub fn remove_member(&mut self, origin: &Origin) {
-        for state in [&mut self.states[0], &mut self.replica[0]] {
-            state.remove_member(origin);
+        if let Some(channel) = ChannelId::all().next() {
+            self.write(channel, vec![Effect::Forget(*origin)]);
+        }
+    }
+
+    /// Applies the effects of one script at the primary. The replica gets them later, in the same order.
+    fn write(&mut self, channel: ChannelId, effects: Vec<Effect>) {
+        for effect in &effects {
+            self.states[channel.index()].apply(effect, self.cap);
+        }
+        self.replication_backlog
+            .push_back(effects.into_iter().map(|effect| (channel, effect)).collect());
+        while self.replication_backlog.len() > MAX_REPLICA_LAG {
+            self.replicate_one();
         }
     }
 
