@@ -34,8 +34,6 @@ pub enum Excuse {
     ExpiryWithWrongClock,
     /// A starting node recommitted an expired revocation before it had compared its clock with Redis or a member.
     NoSecondClock,
-    /// A node decided to recommit a revocation, which expired before the commit as the simulation skipped time.
-    FastForward,
     /// A node of an older version kept or recommitted an expired revocation.
     OlderVersion,
     /// An idle cluster wrote to Redis: it merged two revocations of the same tokens, after one of them had expired.
@@ -44,6 +42,8 @@ pub enum Excuse {
     GuaranteeRenewal,
     /// A backup restored revocations under a former encryption key, which delayed a node or required a restart.
     KeyOfBackup,
+    /// A backup restored an entry under a removed key, and no running node had that entry to re-encrypt it.
+    UnreadableBackup,
     /// Nodes waited for dead members that made up at least half of the cluster, after Redis had lost data.
     SilentMajority,
     /// Without Redis, nodes waited for a member whose leave message no running node had received.
@@ -88,34 +88,35 @@ pub enum Period {
 ///
 /// Whether nodes still wait for a member is checked only at the end of a short run, so those excuses have the limit 1.
 /// Scenarios set a clock up to 11.6 days ahead, which affects tokens for that long plus a week, so the excuses for a
-/// clock that is ahead have high limits. The other limits leave room for the worst of 10,000 seeds.
+/// clock that is ahead have high limits. The other limits are at most about twice what the worst run needs, among
+/// 10,000 short runs, 200 runs of each special scenario and 1,000 months of each kind.
 const LIMITS: [(Excuse, [u64; 3]); 27] = [
-    (Excuse::BlindNode, [45, 30, 0]),
-    (Excuse::StartInOutage, [40, 60, 0]),
-    (Excuse::LostCommit, [65, 40, 0]),
-    (Excuse::ClockBehind, [30, 50, 0]),
+    (Excuse::BlindNode, [8, 2, 0]),
+    (Excuse::StartInOutage, [5, 60, 0]),
+    (Excuse::LostCommit, [25, 35, 0]),
+    (Excuse::ClockBehind, [30, 12, 0]),
     (Excuse::ClockAhead, [65, 190, 0]),
     (Excuse::LimitAfterClockAhead, [0, 190, 0]),
-    (Excuse::RaisedLimit, [70, 150, 0]),
-    (Excuse::ExpiryWithWrongClock, [10, 20, 0]),
-    (Excuse::NoSecondClock, [2, 5, 0]),
-    (Excuse::FastForward, [4, 10, 0]),
-    (Excuse::OlderVersion, [8, 20, 0]),
-    (Excuse::MergedRevocation, [0, 20, 0]),
-    (Excuse::GuaranteeRenewal, [0, 40, 0]),
-    (Excuse::KeyOfBackup, [0, 10, 0]),
-    (Excuse::SilentMajority, [1, 10, 0]),
-    (Excuse::UnheardLeave, [1, 25, 0]),
-    (Excuse::CrashWithoutRedis, [1, 3, 0]),
+    (Excuse::RaisedLimit, [70, 80, 0]),
+    (Excuse::ExpiryWithWrongClock, [8, 25, 0]),
+    (Excuse::NoSecondClock, [2, 2, 0]),
+    (Excuse::OlderVersion, [4, 2, 0]),
+    (Excuse::MergedRevocation, [0, 2, 0]),
+    (Excuse::GuaranteeRenewal, [0, 30, 0]),
+    (Excuse::KeyOfBackup, [0, 2, 0]),
+    (Excuse::UnreadableBackup, [0, 1, 0]),
+    (Excuse::SilentMajority, [1, 6, 0]),
+    (Excuse::UnheardLeave, [1, 2, 0]),
+    (Excuse::CrashWithoutRedis, [1, 2, 0]),
     (Excuse::JoinDuringRemoval, [4, 0, 0]),
     (Excuse::DeathBeforeJoin, [1, 0, 0]),
     (Excuse::TooFewNodes, [1, 0, 0]),
     (Excuse::RemovedNode, [1, 0, 0]),
     (Excuse::IssuerOutage, [0, 0, 500]),
-    (Excuse::LaggingIssuer, [0, 0, 20]),
-    (Excuse::NewKey, [0, 0, 10]),
-    (Excuse::ForgedKeyIds, [0, 0, 10]),
-    (Excuse::KeysWithoutRedis, [0, 0, 400]),
+    (Excuse::LaggingIssuer, [0, 0, 2]),
+    (Excuse::NewKey, [0, 0, 2]),
+    (Excuse::ForgedKeyIds, [0, 0, 2]),
+    (Excuse::KeysWithoutRedis, [0, 0, 300]),
     (Excuse::KeysWithWrongClock, [0, 0, 300]),
 ];
 

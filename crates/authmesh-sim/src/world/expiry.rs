@@ -15,8 +15,6 @@ use crate::trace::Topic;
 
 /// How long a node may keep an expired revocation: one hour for clock skew, and one hour for a node that just started.
 const MAX_RETENTION_SECS: Unix = 2 * 3600;
-/// How long nodes may continue work that they began before a fast-forward.
-const FAST_FORWARD_GRACE: Nanos = 2 * SECOND;
 
 impl World {
     /// The exact Unix time, from which the nodes' clocks may differ.
@@ -40,7 +38,6 @@ impl World {
     /// Advances all clocks together.
     pub(super) fn fast_forward(&mut self, seconds: u64) {
         self.skipped_secs += seconds;
-        self.last_skip_at = self.now;
         if seconds >= 3600 {
             // Each Redis replica catches up with its primary.
             self.shards.iter_mut().for_each(Shard::catch_up);
@@ -75,8 +72,6 @@ impl World {
         } else if !self.hosts[node].node.as_ref().is_some_and(Node::was_coherent) {
             // The node is starting, and has not yet compared its clock with that of Redis or another node.
             self.excuse(Excuse::NoSecondClock);
-        } else if self.now <= self.last_skip_at + FAST_FORWARD_GRACE {
-            self.excuse(Excuse::FastForward);
         } else {
             let message = format!(
                 "node {node} wrote the revocation of {:?} again, {expired_secs} s after it had expired",

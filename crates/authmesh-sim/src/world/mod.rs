@@ -232,7 +232,6 @@ pub(crate) struct World {
     guarantees_tracked_at: Unix,
     /// The idle time that a scenario of a month has skipped so far. `now` does not include it.
     skipped_secs: u64,
-    last_skip_at: Nanos,
     /// The encryption keys. The first one encrypts.
     ring: Vec<SealingKey>,
     /// The last backup of Redis: for each shard, the state of each channel.
@@ -306,7 +305,6 @@ impl World {
             lifetimes: BTreeMap::new(),
             guarantees_tracked_at: 0,
             skipped_secs: 0,
-            last_skip_at: 0,
             ring: vec![0],
             backup: Vec::new(),
             month: month::MonthState::default(),

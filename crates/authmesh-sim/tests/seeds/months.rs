@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::rules::{Defect, Rules};
-use authmesh_sim::scenario::Scenario;
+use authmesh_sim::scenario::{ClusterEvent, RedisRecovery, Rotation, Scenario, Window};
 use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
 
@@ -71,6 +71,32 @@ fn every_invariant_holds_for_the_eventful_days_of_a_month() {
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn every_invariant_holds_for_a_month() {
     assert_all_hold(&[0, 1, 2, 3, 4, 23, 29].map(Scenario::month));
+}
+
+/// The restart loses the tag invalidations that the backup has. In some seeds, no later invalidation replaces them.
+#[test]
+fn emptying_redis_repairs_a_backup_that_no_node_can_decrypt() {
+    let steps = [
+        vec![ClusterEvent::Partition(40)],
+        vec![ClusterEvent::Backup],
+        vec![
+            ClusterEvent::Outage(17, RedisRecovery::Empty),
+            ClusterEvent::FullRestart { is_quiet: true },
+        ],
+        vec![ClusterEvent::Ring(Rotation::Stolen)],
+        vec![ClusterEvent::Outage(12, RedisRecovery::Backup)],
+    ];
+    let mut scenario = Scenario::month(851);
+    let windows = (1..).zip(steps).map(|(hour, events)| Window {
+        at: hour * 3600,
+        events,
+    });
+    scenario.month.as_mut().unwrap().windows = windows.collect();
+    let tally = assert_seeds_hold(0..4, |seed| Scenario {
+        seed,
+        ..scenario.clone()
+    });
+    assert!(tally.excuses.periods(Excuse::UnreadableBackup) > 0, "{tally:?}");
 }
 
 /// In the first excerpt, a node joins after all nodes have restarted without Redis. In the second one, nodes start

@@ -17,6 +17,7 @@ use super::super::{Delivery, Event, World};
 use crate::checker::Excuse;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::Node;
+use crate::redis::{Element, SealingKey};
 use crate::scenario::{ClusterEvent, Direction, Fault, RedisRecovery, Rotation};
 use crate::trace::Topic;
 
@@ -28,6 +29,8 @@ const MAX_REENCRYPTION_TIME: Nanos = 12 * SECOND;
 const EXPIRY_GRACE: Unix = 3600;
 /// How often a node writes its snapshot, if its revocations have changed.
 const SNAPSHOT_PERIOD: Nanos = SECOND;
+/// How long nodes need to notice that Redis was emptied. They read its logs once per second.
+const LOSS_NOTICED_WITHIN: Nanos = 2 * SECOND;
 /// The longest time before operators forget members that do not return.
 const MAX_OPERATOR_DELAY: Nanos = 10 * SECOND;
 
@@ -227,7 +230,11 @@ impl World {
     fn has_unknown_keys_at(&self, wall: Unix) -> bool {
         let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
         let mut keys = states.flat_map(|state| state.keys(wall));
-        keys.any(|key| !self.ring.contains(&key) && self.month.restored_keys.contains(&key))
+        keys.any(|key| self.is_removed_key_of_backup(key))
+    }
+
+    fn is_removed_key_of_backup(&self, key: SealingKey) -> bool {
+        !self.ring.contains(&key) && self.month.restored_keys.contains(&key)
     }
 
     /// Handles a known limitation: a backup contains revocations that have expired, and whose key was removed. A node
@@ -242,6 +249,25 @@ impl World {
             self.restart_in_place(node);
         }
         is_affected
+    }
+
+    /// Handles a known limitation: a backup has restored an unexpired entry under a removed key, and no running node
+    /// has that entry, so none can re-encrypt it. Operators empty Redis. Returns whether that was needed.
+    pub(super) fn discard_unreadable_backup(&mut self) -> bool {
+        let nodes = || self.hosts.iter().filter_map(|host| host.node.as_ref());
+        let is_unreadable = |element: &Element| {
+            self.is_removed_key_of_backup(element.key)
+                && element.mark.expires + EXPIRY_GRACE >= self.wall_time()
+                && !nodes().any(|node| node.revocations().covers(&element.mark))
+        };
+        let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
+        let is_needed = states.flat_map(|state| state.elements()).any(is_unreadable);
+        if is_needed {
+            self.excuse(Excuse::UnreadableBackup);
+            self.inject(Fault::FlushAll);
+            self.run_for(LOSS_NOTICED_WITHIN);
+        }
+        is_needed
     }
 
     fn stop_redis(&mut self, time: Nanos, recovery: RedisRecovery) {

@@ -169,8 +169,7 @@ impl World {
             self.count_silent();
             let Some(problem) = self.find_problem() else { return };
             let is_late = self.now > since + HEALED_WITHIN;
-            // In two known cases, only an operator can help: by removing silent members or by correcting a clock.
-            if is_late && (self.forget_silent(problem.node) || self.fix_late_clock(problem.node)) {
+            if is_late && self.call_operator(problem.node) {
                 since = self.now;
             } else if is_late {
                 let message = format!("{}, {} s after the last fault", problem.message, HEALED_WITHIN / SECOND);
@@ -179,6 +178,11 @@ impl World {
             }
             self.run_for(SECOND / 4);
         }
+    }
+
+    /// Handles the known cases in which only an operator can help a node. Returns whether one of them applied.
+    fn call_operator(&mut self, node: usize) -> bool {
+        self.forget_silent(node) || self.fix_late_clock(node) || self.discard_unreadable_backup()
     }
 
     /// Restarts the nodes that were removed from the cluster while they were running, as a process supervisor does.
