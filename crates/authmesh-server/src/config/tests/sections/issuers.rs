@@ -191,6 +191,8 @@ fn introspection_without_a_client_needs_a_token_or_a_known_endpoint() {
     assert_eq!(hydra(", admin = \"https://b\"").warnings(&[]), [""; 0]);
     hydra("").refuses_with(&[], "or set preset.admin");
     hydra(", admin = \"http://b\"").refuses_with(&[], "preset.admin is plain HTTP");
+    let warnings = hydra(", admin = \"http://b\"").warnings(&[("AUTHMESH_DANGER_ALLOW_HTTP", "true")]);
+    assert_one(&warnings, "preset.admin is plain HTTP, and danger.allow_http is on");
 }
 
 #[test]
