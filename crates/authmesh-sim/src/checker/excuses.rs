@@ -89,7 +89,8 @@ pub enum Period {
 /// Whether nodes still wait for a member is checked only at the end of a short run, so those excuses have the limit 1.
 /// Scenarios set a clock up to 11.6 days ahead, which affects tokens for that long plus a week, so the excuses for a
 /// clock that is ahead have high limits. The other limits are at most about twice what the worst run needs, among
-/// 10,000 short runs, 200 runs of each special scenario and 1,000 months of each kind.
+/// 10,000 short runs, 200 runs of each special scenario and 1,000 months of each kind. An excuse that those runs
+/// rarely or never need has a limit of up to 5.
 const LIMITS: [(Excuse, [u64; 3]); 27] = [
     (Excuse::BlindNode, [8, 2, 0]),
     (Excuse::StartInOutage, [5, 60, 0]),

@@ -378,9 +378,9 @@ impl Shard {
         self.history_id += 1;
     }
 
-    /// An operator deletes a member's record. The members' records are stored with channel 0.
+    /// An operator deletes a member's record.
     pub fn remove_member(&mut self, origin: &Origin) {
-        if let Some(channel) = ChannelId::all().next() {
+        if let Some(channel) = Op::Forget(*origin).channel() {
             self.write(channel, vec![Effect::Forget(*origin)]);
         }
     }

@@ -127,7 +127,7 @@ impl World {
             }
         }
         if self.has_redis() {
-            let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
+            let states = self.channel_states();
             let mut marks = states.flat_map(|state| state.marks().map(|mark| (mark.key, mark.not_before)));
             tables.push(("the table".to_owned(), None, newest_cutoffs(&mut marks)));
         }

@@ -416,6 +416,11 @@ impl World {
         self.schedule(self.now + delay, event);
     }
 
+    /// The data of each channel, at the primary that has the channel now.
+    fn channel_states(&self) -> impl Iterator<Item = &State> {
+        ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id))
+    }
+
     fn local_time(&self, node: usize) -> Now {
         self.hosts[node].clock.at(self.now)
     }

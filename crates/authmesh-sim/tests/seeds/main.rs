@@ -198,7 +198,7 @@ fn the_checker_notices_nodes_that_stay_blind_after_an_outage() {
     }
 }
 
-/// For each gossip control: the trap that detects it, or `None` if random faults are enough, and a seed that does.
+/// Each gossip control, the trap that reveals it, and the first seed to try. `None`: random faults are enough.
 const TRAPS: [(Defect, Option<Trap>, u64); 14] = [
     (Defect::NoAntiEntropy, None, 0),
     (Defect::DedupAcrossTransports, None, 0),

@@ -10,14 +10,14 @@
 use std::collections::BTreeSet;
 
 use authmesh_proto::gossip::Gossip;
-use authmesh_proto::ident::{ChannelId, Origin};
+use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Unix;
 
 use super::super::{Delivery, Event, World};
 use crate::checker::Excuse;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::Node;
-use crate::redis::{Element, SealingKey};
+use crate::redis::{Element, SealingKey, State};
 use crate::scenario::{ClusterEvent, Direction, Fault, RedisRecovery, Rotation};
 use crate::trace::Topic;
 
@@ -228,8 +228,7 @@ impl World {
     }
 
     fn has_unknown_keys_at(&self, wall: Unix) -> bool {
-        let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
-        let mut keys = states.flat_map(|state| state.keys(wall));
+        let mut keys = self.channel_states().flat_map(|state| state.keys(wall));
         keys.any(|key| self.is_removed_key_of_backup(key))
     }
 
@@ -260,8 +259,7 @@ impl World {
                 && element.mark.expires + EXPIRY_GRACE >= self.wall_time()
                 && !nodes().any(|node| node.revocations().covers(&element.mark))
         };
-        let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
-        let is_needed = states.flat_map(|state| state.elements()).any(is_unreadable);
+        let is_needed = self.channel_states().flat_map(State::elements).any(is_unreadable);
         if is_needed {
             self.excuse(Excuse::UnreadableBackup);
             self.inject(Fault::FlushAll);
@@ -343,8 +341,9 @@ impl World {
     /// How many revocations in Redis are not encrypted with the newest key.
     fn count_under_former_keys(&self) -> usize {
         let (first_key, wall) = (self.ring.first().copied(), self.wall_time());
-        let states = ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id));
-        states.map(|state| state.not_sealed_by(first_key, wall)).sum()
+        self.channel_states()
+            .map(|state| state.not_sealed_by(first_key, wall))
+            .sum()
     }
 
     /// Checks that a key that was replaced a day ago is unused.
