@@ -1,6 +1,6 @@
 //! An axum service protected by authmesh: one layer, and extractors that declare what each handler requires.
 //!
-//! `cargo run -p authmesh-examples --example axum`. The guide is `docs/rust.md`.
+//! `cargo run -p authmesh-examples --example axum`. The guide is `docs/rust/sdk.md`.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Needs a Redis Cluster 7.0 or newer, and the same key ring on every node (`authmesh keyring generate`). Start it
-//! twice with different values of `LISTEN`: what one node revokes, the other refuses. The guide is `docs/clustering.md`.
+//! twice with different values of `LISTEN`: what one node revokes, the other refuses. The guide is `docs/run/cluster.md`.
 
 use std::path::PathBuf;
 

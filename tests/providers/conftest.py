@@ -65,5 +65,5 @@ def realm(keycloak: Keycloak) -> Iterator[Realm]:
 
 @pytest.fixture
 def cluster(realm: Realm, sandbox: Sandbox) -> Cluster:
-    """With the configuration of docs/keycloak.md."""
+    """With the configuration of docs/providers/keycloak.md."""
     return Cluster(sandbox, realm.read_guide(sandbox))

@@ -24,7 +24,7 @@ static PROJECT: LazyLock<PathBuf> = LazyLock::new(|| {
     symlink(root(), folder.join("authmesh")).unwrap();
     reuse_dependencies_of_the_workspace(&project);
 
-    let page = "docs/rust.md";
+    let page = "docs/rust/sdk.md";
     let first = block(page, "fn list").text;
     let (before, statement) = first.split_once("    let mesh = ").unwrap();
     let (_, after) = statement.split_once(";\n").unwrap();
@@ -182,7 +182,7 @@ async fn programs_of_the_guide_serve_signed_in_users() {
         .run("curl -s -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8080/orders")
         .run("server authmesh 8502 <<< 'authmesh serve --dev --nodes 3'")
         .run(&format!("server service 8080 <<< 'exec {dev}'"))
-        .follow("docs/rust.md")
+        .follow("docs/rust/sdk.md")
         .printed()
         .await;
     assert!(printed.starts_with("401\nhello, alice"), "{printed}");

@@ -41,7 +41,7 @@ impl Architecture {
     }
 }
 
-/// Builds the program for this machine from a checkout, linked statically to glibc (docs/decisions/0021).
+/// Builds the program for this machine from a checkout, linked statically to glibc (docs/design/decisions/0021).
 pub(crate) fn build(source: &Source) -> Result<Program> {
     let host = match (env::consts::OS, env::consts::ARCH) {
         ("linux", "x86_64") => Architecture::X86_64,

@@ -46,13 +46,13 @@ pub(crate) fn cell(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The pages for users. Omits `docs/follow.md`, which specifies a protocol.
+/// The pages for users. Omits `docs/reference/stream.md`, which specifies a protocol.
 pub(crate) fn pages() -> Vec<ManualPage> {
     let root = repository_root();
     let mut names: Vec<String> = std::fs::read_dir(root.join("docs"))
         .unwrap()
         .map(|entry| format!("docs/{}", entry.unwrap().file_name().to_str().unwrap()))
-        .filter(|name| name.ends_with(".md") && name != "docs/follow.md")
+        .filter(|name| name.ends_with(".md") && name != "docs/reference/stream.md")
         .collect();
     names.sort();
     names.extend(["README.md", "SECURITY.md"].map(str::to_owned));

@@ -47,7 +47,7 @@
 //! | [`forge`] | forged tokens |
 //! | [`eventually`], [`soon`] | waiting with a deadline |
 //!
-//! Not for production: the key ring is not secret, and errors panic. See `docs/testing.md`.
+//! Not for production: the key ring is not secret, and errors panic. See `docs/rust/testing.md`.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 // A panic fails the test, which is the right way to report an error here.

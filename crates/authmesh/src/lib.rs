@@ -219,6 +219,6 @@ pub mod prelude {
 mod guides {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
-    #[doc = include_str!("../../../docs/rust.md")]
+    #[doc = include_str!("../../../docs/rust/sdk.md")]
     struct Rust;
 }

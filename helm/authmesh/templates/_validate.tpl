@@ -7,7 +7,7 @@
 {{- fail "the release name contains a character that is not allowed in a Service name or a cluster name: set fullnameOverride to lower-case letters, digits and \"-\"" -}}
 {{- end -}}
 {{- if not $v.image.repository -}}
-{{- fail "image.repository is empty, and authmesh has no public image. Build one in a clone of the repository with `cargo xtask dist --image REGISTRY/authmesh`, push it as described in docs/install.md, and add --set image.repository=REGISTRY/authmesh" -}}
+{{- fail "image.repository is empty, and authmesh has no public image. Build one in a clone of the repository with `cargo xtask dist --image REGISTRY/authmesh`, push it as described in docs/start/install.md, and add --set image.repository=REGISTRY/authmesh" -}}
 {{- end -}}
 {{- if regexMatch "(:[^/]*|@.*)$" $v.image.repository -}}
 {{- fail "image.repository contains a tag or a digest: use image.tag or image.digest instead" -}}

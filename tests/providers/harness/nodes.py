@@ -105,7 +105,7 @@ class Node:
 
 
 class Cluster:
-    """Two running nodes with Redis and gossip, as in docs/clustering.md.
+    """Two running nodes with Redis and gossip, as in docs/run/cluster.md.
 
     Only the first node gets logout tokens and CLI commands, so the second one has to learn from it.
     """

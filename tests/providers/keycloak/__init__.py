@@ -1,1 +1,1 @@
-"""Keycloak, set up as in docs/keycloak.md."""
+"""Keycloak, set up as in docs/providers/keycloak.md."""

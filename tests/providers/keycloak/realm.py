@@ -1,4 +1,4 @@
-"""A realm as in section 1 of docs/keycloak.md, and the configuration of section 2."""
+"""A realm as in section 1 of docs/providers/keycloak.md, and the configuration of section 2."""
 
 import uuid
 from dataclasses import dataclass

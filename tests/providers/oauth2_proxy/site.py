@@ -1,4 +1,4 @@
-"""Runs oauth2-proxy, nginx and a service as in docs/oauth2-proxy.md."""
+"""Runs oauth2-proxy, nginx and a service as in docs/proxies/oauth2-proxy.md."""
 
 import secrets
 

@@ -1,4 +1,4 @@
-"""A Spring service with the settings of docs/any-language.md and the beans of AuthmeshSecurity.java."""
+"""A Spring service with the settings of docs/services/introspection.md and the beans of AuthmeshSecurity.java."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass

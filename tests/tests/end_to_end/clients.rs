@@ -210,7 +210,7 @@ async fn django_introspects_and_knows_the_user() {
     let url = format!("http://{}/introspect", world.node.address());
     let [read, write] = [Order::scope("orders:read"), Order::scope("orders:write")];
     let tokens = [idp.token(read).await, idp.token(write).await, "garbage".to_owned()];
-    let settings = block("docs/any-language.md", "OAUTH2_PROVIDER").text;
+    let settings = block("docs/services/introspection.md", "OAUTH2_PROVIDER").text;
     let mut django = command(tools::python());
     django.arg(root().join("tests/django/resource.py"));
     let output = output_with_input(django.args([&url, &world.secret]).args(tokens), &settings);

@@ -158,7 +158,7 @@ fn features_need_about_as_many_packages_as_documented() {
             .map(|line| line.split(' ').take(2).collect::<Vec<_>>());
         names.collect::<BTreeSet<_>>().len()
     };
-    let guide = read("docs/rust.md");
+    let guide = read("docs/rust/sdk.md");
     let (_, table) = guide.split_once("| packages |").unwrap();
     let mut checked = 0;
     for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
@@ -173,7 +173,7 @@ fn features_need_about_as_many_packages_as_documented() {
             let (found, documented) = (packages(set), counts[at.min(counts.len() - 1)]);
             assert!(
                 found.abs_diff(documented) <= 10,
-                "docs/rust.md: {set:?} needs {found} packages, not {documented}"
+                "docs/rust/sdk.md: {set:?} needs {found} packages, not {documented}"
             );
             checked += 1;
         }

@@ -6,8 +6,8 @@ use super::{ASK, assert_order};
 
 #[tokio::test]
 async fn fastapi_asks_about_each_token() {
-    let service = block("docs/from-fastapi.md", "FastAPI()").text;
-    let configuration = block("docs/any-language.md", "clients = ").text;
+    let service = block("docs/services/python.md", "FastAPI()").text;
+    let configuration = block("docs/services/introspection.md", "clients = ").text;
     let printed = Reader::new("fastapi_asks_about_each_token")
         .run("provider\nexport AUTHMESH_ADMIN_TOKEN=only-for-this-test")
         .run("authmesh keyring generate /etc/authmesh/key-ring.toml > /dev/null")
@@ -40,7 +40,7 @@ docker() {
 
 #[tokio::test]
 async fn compose_starts_what_the_tutorial_needs() {
-    let page = "docs/tutorial.md";
+    let page = "docs/start/redis-outage.md";
     let mut reader = Reader::new("compose_starts_what_the_tutorial_needs")
         .run(COMPOSE)
         .follow(page);
@@ -77,7 +77,7 @@ docker() {
 
 #[tokio::test]
 async fn a_container_with_a_volume_revokes_without_a_chosen_credential() {
-    let page = "docs/install.md";
+    let page = "docs/start/install.md";
     let (run, revoke) = (block(page, "docker run").text, block(page, "docker exec").text);
     let printed = Reader::new("a_container_with_a_volume_revokes_without_a_chosen_credential")
         .run("provider")

@@ -44,7 +44,7 @@ log_out_everywhere(sys.argv[1])"#;
 
 #[tokio::test]
 async fn logouts_of_keycloak_and_of_services_end_access_everywhere() {
-    let page = "docs/keycloak.md";
+    let page = "docs/providers/keycloak.md";
     let nginx = block(page, "server_name orders").text;
     let (node, python) = (block(page, "export async").text, block(page, "def log_out").text);
     let services = format!(

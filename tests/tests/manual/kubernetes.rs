@@ -32,7 +32,7 @@ async fn operators_follow_the_pages_about_kubernetes() {
         .run(NOTES)
         // The API mocks no tunnel, but it knows the pod.
         .run("kubectl() { command kubectl \"$@\" 2>&1 || true; }")
-        .follow("docs/status-page.md")
+        .follow("docs/run/status-page.md")
         .printed()
         .await;
     let steps = [

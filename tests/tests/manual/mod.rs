@@ -69,13 +69,13 @@ curl -s -H \"Authorization: Bearer $alice\" http://127.0.0.1:8080/";
         .run("provider\nsystem_nginx")
         .run(&format!("server service 3000 <<'COMMANDS'\n{service}COMMANDS"))
         .follow_with(
-            "docs/quickstart.md",
+            "docs/start/quickstart.md",
             &[("cargo install", GREETING), ("authmesh revoke", signed_in)],
         )
         .run("status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8080/")
         .printed()
         .await;
-    let shown = shown("docs/quickstart.md", "development mode");
+    let shown = shown("docs/start/quickstart.md", "development mode");
     assert_order(&printed, &shown.iter().map(String::as_str).collect::<Vec<_>>());
     assert_order(
         &printed,
@@ -86,7 +86,7 @@ curl -s -H \"Authorization: Bearer $alice\" http://127.0.0.1:8080/";
 #[tokio::test]
 async fn tutorial_ends_with_a_user_revoked_without_redis() {
     let (page, reader) = (
-        "docs/tutorial.md",
+        "docs/start/redis-outage.md",
         Reader::new("tutorial_ends_with_a_user_revoked_without_redis"),
     );
     let answers = blocks(page).into_iter().filter(|block| block.language == "text");
@@ -109,7 +109,7 @@ async fn tutorial_ends_with_a_user_revoked_without_redis() {
 
 #[tokio::test]
 async fn shells_get_completions_and_manual_pages() {
-    let reader = Reader::new("shells_get_completions_and_manual_pages").follow("docs/install.md");
+    let reader = Reader::new("shells_get_completions_and_manual_pages").follow("docs/start/install.md");
     let complete = "export XDG_DATA_HOME=$HOME/.local/share
 . $XDG_DATA_HOME/bash-completion/completions/authmesh
 complete -p authmesh
@@ -125,7 +125,7 @@ async fn doctor_accepts_the_documented_provider() {
     let reader = Reader::new("doctor_accepts_the_documented_provider").run("provider");
     let found = "ok    issuer https://acme.eu.auth0.com/: 3 keys, found by discovery";
     assert_order(
-        &reader.follow("docs/providers.md").printed().await,
+        &reader.follow("docs/providers/overview.md").printed().await,
         &["An Auth0 tenant", found],
     );
 }
@@ -152,7 +152,7 @@ authmesh() { script -qec "$(printf '%q ' command authmesh "$@")" /dev/null <<< y
     let printed = Reader::new("a_crashed_node_is_forgotten_as_documented")
         .run("provider\nexport AUTHMESH_ADMIN_TOKEN=only-for-this-test")
         .run("export AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
-        .follow_with("docs/clustering.md", &[("members forget", crash)])
+        .follow_with("docs/run/cluster.md", &[("members forget", crash)])
         .run("until_it_is coherent")
         .printed()
         .await;

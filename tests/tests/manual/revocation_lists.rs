@@ -2,7 +2,7 @@
 
 use authmesh_tests::manual::{Reader, block, blocks};
 
-const PAGE: &str = "docs/revocation-lists.md";
+const PAGE: &str = "docs/sign-out/many-users.md";
 
 /// A list on the page, with the command that reads it.
 struct Example {

@@ -40,8 +40,8 @@ fn assert_shown(page: &str, part: &str, answer: &str) {
 
 #[tokio::test]
 async fn nodes_start_with_the_configuration_for_proxies() {
-    let page = "docs/proxies.md";
-    let nginx = "docs/nginx.md";
+    let page = "docs/proxies/forward-auth.md";
+    let nginx = "docs/proxies/nginx.md";
     let location = block(nginx, "oauth-protected-resource").text;
     let printed = Reader::new("nodes_start_with_the_configuration_for_proxies")
         .run("provider")
@@ -65,7 +65,7 @@ async fn nodes_start_with_the_configuration_for_proxies() {
 
 #[tokio::test]
 async fn services_in_any_language_ask_about_tokens() {
-    let page = "docs/any-language.md";
+    let page = "docs/services/introspection.md";
     let node = format!("{NODE}\ntoken https://app.example.com > token.txt");
     let script = block(page, "await fetch")
         .text
@@ -90,7 +90,7 @@ async fn services_in_any_language_ask_about_tokens() {
 
 #[tokio::test]
 async fn nginx_passes_the_certificates_of_clients() {
-    let page = "docs/bound-tokens.md";
+    let page = "docs/providers/bound-tokens.md";
     let header = block(page, "X-Client-Cert $").text;
     let service = service();
     let printed = Reader::new("nginx_passes_the_certificates_of_clients")
@@ -119,9 +119,9 @@ status "${certificate[@]}" -H "Authorization: Bearer $(token)" https://api.examp
 async fn users_are_signed_out_at_a_terminal() {
     let printed = Reader::new("users_are_signed_out_at_a_terminal")
         .run("export AUTHMESH_ADMIN_TOKEN=only-for-this-test")
-        .follow("docs/status-page.md")
+        .follow("docs/run/status-page.md")
         .run("curl -s -d sub=alice http://127.0.0.1:8600/token > token.txt")
-        .follow("docs/sign-out.md")
+        .follow("docs/sign-out/revoke.md")
         .run("status -H \"Authorization: Bearer $(cat token.txt)\" http://127.0.0.1:8402/verify")
         .run("curl -s http://127.0.0.1:8500/ | grep -o '<title>.*</title>'")
         .printed()

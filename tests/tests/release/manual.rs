@@ -1,4 +1,4 @@
-//! Follows docs/install.md with the packages of the release.
+//! Follows docs/start/install.md with the packages of the release.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -56,7 +56,7 @@ fn quoted(words: &[&str]) -> String {
 
 #[test]
 fn debian_has_the_packages_of_the_tutorial() {
-    let install = block("docs/tutorial.md", "sudo apt install").text;
+    let install = block("docs/start/redis-outage.md", "sudo apt install").text;
     let packages = install.trim().strip_prefix("sudo apt install ").unwrap();
     let root = Root::debian();
     root.run(&["apt-get", "update"]);
@@ -75,7 +75,7 @@ async fn debian_package_is_installed_as_documented() {
     let printed = reader
         .run(&format!("provider\nDEBIAN={}", root.path().display()))
         .run(SUDO)
-        .follow("docs/install.md")
+        .follow("docs/start/install.md")
         .run(ASK)
         .printed()
         .await;
@@ -98,7 +98,7 @@ async fn image_runs_as_documented() {
         quoted(&line)
     );
     let reader = Reader::new("image_runs_as_documented").run("provider").run(&image);
-    let printed = reader.run(DOCKER).follow("docs/install.md").run(ASK).printed().await;
+    let printed = reader.run(DOCKER).follow("docs/start/install.md").run(ASK).printed().await;
     assert_eq!(printed, "200\n");
 }
 
@@ -113,7 +113,7 @@ fn packages_for_a_registry(scratch: &Path) -> PathBuf {
         .unwrap()
         .trim_end_matches(".tar.gz");
     let results = scratch.join("packages");
-    let page = block("docs/install.md", "skopeo copy").text;
+    let page = block("docs/start/install.md", "skopeo copy").text;
     let line = page.lines().next().unwrap().strip_prefix("cargo ").unwrap();
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root()).args(line.split(' '));
@@ -136,7 +136,7 @@ async fn registries_and_helm_take_the_release() {
         .install("kubectl")
         .run(&format!("mkdir target\nln -s {} target/packages", packages.display()))
         .run("provider\nregistry\nkubernetes")
-        .follow("docs/install.md")
+        .follow("docs/start/install.md")
         .run(&format!("status https://registry.example.com/v2/authmesh/manifests/{digest} -H 'Accept: application/vnd.oci.image.index.v1+json'"))
         .run("kubectl -n auth get pod authmesh-0 -o 'jsonpath={.spec.containers[0].image}'");
     let printed = reader.printed().await;

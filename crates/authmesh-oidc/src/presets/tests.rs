@@ -93,7 +93,7 @@ fn describe(name: &str) -> String {
 
 #[test]
 fn reference_of_presets_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/providers.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/providers/overview.md");
     let written = std::fs::read_to_string(path).unwrap();
     let note = "<!-- The program writes what follows: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference`. -->";
     let (by_hand, _) = written.split_once(note).unwrap();
@@ -112,7 +112,7 @@ fn reference_of_presets_is_up_to_date() {
     }
     assert!(
         written == page,
-        "docs/providers.md does not match the presets: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference` updates it"
+        "docs/providers/overview.md does not match the presets: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference` updates it"
     );
 }
 

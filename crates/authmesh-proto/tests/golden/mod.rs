@@ -2,7 +2,7 @@
 //!
 //! Each test compares what the crate encodes with the bytes written here, and then reads these bytes with [`reader`],
 //! which shares no code with the crate. So the format cannot change by accident, and bincode can be replaced by a few
-//! lines. `docs/protocol` describes the same formats.
+//! lines. `docs/design/protocol` describes the same formats.
 mod extended;
 mod gossip;
 mod keys;

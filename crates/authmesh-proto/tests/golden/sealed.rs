@@ -98,7 +98,7 @@ pub fn field(label: u8, bytes: &[u8]) -> Vec<u8> {
     [&[label][..], &(bytes.len() as u64).to_be_bytes(), bytes].concat()
 }
 
-/// Opens an envelope as `docs/protocol/formats.md` describes it. Returns the plaintext.
+/// Opens an envelope as `docs/design/protocol/formats.md` describes it. Returns the plaintext.
 fn open(kind: u8, fields: &[Vec<u8>], envelope: &[u8]) -> Vec<u8> {
     open_in(1, kind, fields, envelope)
 }

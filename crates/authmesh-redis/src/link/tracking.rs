@@ -5,7 +5,7 @@
 //! once a reply has arrived, a head that is still cached was current when Redis ran that command.
 //!
 //! The cache is only an optimization: if it does not return a head, the caller reads that head from Redis.
-//! `docs/decisions/0092-heads-are-cached-with-client-tracking.md` gives the reasons for each check.
+//! `docs/design/decisions/0092-heads-are-cached-with-client-tracking.md` gives the reasons for each check.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Chooses the expiry and the *cutoff* (`not_before`) of a new revocation, which covers tokens issued up to the cutoff.
 //!
-//! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in docs/protocol/formats.md.
+//! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in docs/design/protocol/formats.md.
 
 use authmesh_proto::lifetimes;
 use authmesh_proto::node::SharedState as _;

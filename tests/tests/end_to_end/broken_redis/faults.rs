@@ -58,7 +58,7 @@ pub(super) enum Certificate {
 
 /// The ACL rules of the manual.
 pub(super) fn documented_rules() -> Vec<String> {
-    let page = chart::read("docs/clustering.md");
+    let page = chart::read("docs/run/cluster.md");
     let mut lines = page.lines();
     let rules = lines.find_map(|line| line.strip_prefix("ACL SETUSER authmesh on >PASSWORD "));
     rules.unwrap().split(' ').map(str::to_owned).collect()

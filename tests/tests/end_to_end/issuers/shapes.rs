@@ -205,7 +205,7 @@ async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
     node.verify(&viewer).await.expect(200, "of another organization");
 }
 
-/// Each proxy's snippet is changed as `docs/proxies.md` says.
+/// Each proxy's snippet is changed as `docs/proxies/forward-auth.md` says.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_proxy_can_pass_the_token_in_another_header() {
     let (idp, upstream) = (IdpDouble::start().await, Upstream::start().await);

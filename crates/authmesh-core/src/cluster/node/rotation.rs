@@ -3,7 +3,7 @@
 //!
 //! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations (*marks*). A
 //! running node has every revocation, so it can re-encrypt even elements whose key was removed. See
-//! `docs/decisions/0061-key-rotation-re-encrypts-revocations.md`.
+//! `docs/design/decisions/0061-key-rotation-re-encrypts-revocations.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

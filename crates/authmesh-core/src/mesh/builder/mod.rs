@@ -274,7 +274,7 @@ impl Builder {
     /// learn the issuer now, it returns [`VerifyError::CouldNotAsk`](crate::VerifyError::CouldNotAsk).
     ///
     /// Policies and [`Builder::logout`] refer to a template by its pattern. An individually configured issuer takes
-    /// precedence over a template. Default: none. See `docs/providers.md`.
+    /// precedence over a template. Default: none. See `docs/providers/overview.md`.
     pub fn issuer_template(
         mut self,
         template: impl Into<IssuerTemplate>,
@@ -288,7 +288,7 @@ impl Builder {
 
     /// Adds an issuer whose provider validates the tokens, by introspection or any other call. `issuer` is the value of
     /// `iss`, or any name if its tokens have none. The node asks the provider about each JWS with that `iss`, and about
-    /// opaque tokens if the rules accept them. See `docs/opaque-tokens.md`.
+    /// opaque tokens if the rules accept them. See `docs/providers/opaque-tokens.md`.
     pub fn upstream(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
         self.upstreams.push((issuer.into(), source, rules));
         self
@@ -299,7 +299,7 @@ impl Builder {
     /// is unavailable, the signature decides, except for [sensitive](crate::Verifier::sensitive) verifiers.
     ///
     /// Start with [`UpstreamRules::recheck_every`]. The fields `tokens` and `stale_for` have no effect. Default: no
-    /// rechecks. See `docs/recheck.md`.
+    /// rechecks. See `docs/sign-out/recheck.md`.
     pub fn recheck(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
         self.rechecks.insert(issuer.into(), (source, rules));
         self

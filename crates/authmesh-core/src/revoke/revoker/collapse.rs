@@ -4,7 +4,7 @@
 //! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
 //! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay
 //! valid. Only tokens that were verified here count, since a `sid` or a `jti` alone does not identify the subject. See
-//! `docs/decisions/0012-token-revocations-collapse-per-subject.md`.
+//! `docs/design/decisions/0012-token-revocations-collapse-per-subject.md`.
 
 use std::collections::BTreeMap;
 

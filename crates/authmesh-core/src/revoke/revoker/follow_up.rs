@@ -3,7 +3,7 @@
 //! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a *reminder*:
 //! an entry of the revocation table (a `Mark`) that matches no token, because its scope (hashed ID) is made up. Nodes
 //! commit, distribute and save a reminder like any revocation, and every node executes the reminders that are due. See
-//! `docs/decisions/0067-follow-up-revocations-are-stored.md`.
+//! `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

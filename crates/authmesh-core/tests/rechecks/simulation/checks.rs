@@ -1,4 +1,4 @@
-//! Checks every request of a history against the promises of `docs/recheck.md`.
+//! Checks every request of a history against the promises of `docs/sign-out/recheck.md`.
 
 use std::time::Duration;
 

@@ -168,7 +168,7 @@ fn settings_in_the_manual_exist() {
         is_section(name) || is_section(&format!("{name}[]"))
     };
     let mut checked = 0;
-    for page in pages().iter().filter(|page| page.name != "docs/configuration.md") {
+    for page in pages().iter().filter(|page| page.name != "docs/reference/configuration.md") {
         for code in page.code() {
             let path = code.split(" = ").next().unwrap_or_default();
             let Some((first, rest)) = path.split_once('.') else {
@@ -194,7 +194,7 @@ fn settings_in_the_manual_exist() {
 /// Defaults that the text of a page states: the page, what it says, the setting, and its default.
 const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
     (
-        "docs/compare.md",
+        "docs/start/compare.md",
         "The limit is 24 hours by default",
         "issuers[].max_token_lifetime",
         "24h",
@@ -207,98 +207,98 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "24h",
     ),
     (
-        "docs/migrate.md",
+        "docs/rust/migrate.md",
         "`Policy::max_verdict_age` | 5 min |",
         "cache.max_verdict_age",
         "5m",
     ),
     (
-        "docs/migrate.md",
+        "docs/rust/migrate.md",
         "`Builder::verdict_bytes` | 64 MiB |",
         "cache.verdict_bytes",
         "64MiB",
     ),
     (
-        "docs/migrate.md",
+        "docs/rust/migrate.md",
         "`KeyPolicy` | 10 min |",
         "issuers[].keys.soft_lifetime",
         "10m",
     ),
-    ("docs/migrate.md", "`Rules::leeway` | 30 s |", "issuers[].leeway", "30s"),
+    ("docs/rust/migrate.md", "`Rules::leeway` | 30 s |", "issuers[].leeway", "30s"),
     (
-        "docs/migrate.md",
+        "docs/rust/migrate.md",
         "`UpstreamRules` | 5 min |",
         "issuers[].upstream.lifetime",
         "5m",
     ),
     (
-        "docs/migrate.md",
+        "docs/rust/migrate.md",
         "a lifetime over 24 h",
         "issuers[].max_token_lifetime",
         "24h",
     ),
     (
-        "docs/opaque-tokens.md",
+        "docs/providers/opaque-tokens.md",
         "after `lifetime` (5 min)",
         "issuers[].upstream.lifetime",
         "5m",
     ),
     (
-        "docs/opaque-tokens.md",
+        "docs/providers/opaque-tokens.md",
         "for 5 more minutes (`stale_for`)",
         "issuers[].upstream.stale_for",
         "5m",
     ),
     (
-        "docs/opaque-tokens.md",
+        "docs/providers/opaque-tokens.md",
         "waits 250 ms",
         "issuers[].upstream.soft_timeout",
         "250ms",
     ),
     (
-        "docs/opaque-tokens.md",
+        "docs/providers/opaque-tokens.md",
         "waits up to 10 s",
         "issuers[].upstream.hard_timeout",
         "10s",
     ),
     (
-        "docs/opaque-tokens.md",
+        "docs/providers/opaque-tokens.md",
         "share 64 concurrent calls",
         "issuers[].upstream.calls",
         "64",
     ),
     (
-        "docs/opaque-tokens.md",
+        "docs/providers/opaque-tokens.md",
         "Another 16 are reserved",
         "issuers[].upstream.reserved_calls",
         "16",
     ),
     (
-        "docs/bound-tokens.md",
+        "docs/providers/bound-tokens.md",
         "valid for 60 s (`window`)",
         "possession.window",
         "60s",
     ),
     (
-        "docs/providers.md",
+        "docs/providers/overview.md",
         "(stale-serve) for 24 h (`keys.max_trust_age`)",
         "issuers[].keys.max_trust_age",
         "24h",
     ),
     (
-        "docs/providers.md",
+        "docs/providers/overview.md",
         "10 fetches, then one each 10 s",
         "issuers[].keys.unknown_kid_burst",
         "10",
     ),
     (
-        "docs/providers.md",
+        "docs/providers/overview.md",
         "10 fetches, then one each 10 s",
         "issuers[].keys.unknown_kid_period",
         "10s",
     ),
     (
-        "docs/proxies.md",
+        "docs/proxies/forward-auth.md",
         "listen = \"127.0.0.1:8400\"",
         "server.listen",
         "127.0.0.1:8400",
@@ -356,7 +356,7 @@ const STATED_LIMITS: &[(&str, &str, &str, &str)] = &[
         "to 168h",
     ),
     (
-        "docs/compare.md",
+        "docs/start/compare.md",
         "you can raise it to 7 days",
         "issuers[].max_token_lifetime",
         "to 168h",
@@ -374,7 +374,7 @@ const STATED_LIMITS: &[(&str, &str, &str, &str)] = &[
         "to 168h",
     ),
     (
-        "docs/sign-out.md",
+        "docs/sign-out/revoke.md",
         "`covers = \"subject\"`",
         "issuers[].logout.covers",
         "subject",

@@ -6,7 +6,7 @@ const { scopeNames } = require('./names.js');
 /** @import { IssuerRule } from './names.js' */
 
 /**
- * A message of the stream. docs/follow.md describes the fields.
+ * A message of the stream. docs/reference/stream.md describes the fields.
  * @typedef {object} Message
  * @property {string} [key]
  * @property {[pattern: string, extraClaims: [number, string][], ignoresSlash?: boolean][]} [issuers]

@@ -1,1 +1,1 @@
-"""The client for a node's stream of revocations. docs/follow.md specifies the protocol."""
+"""The client for a node's stream of revocations. docs/reference/stream.md specifies the protocol."""

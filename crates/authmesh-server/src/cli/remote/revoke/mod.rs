@@ -43,7 +43,7 @@ Revoking a list with --from:
   - Rows that a spreadsheet has damaged are reported by line number. The other rows are revoked.
   - The command limits its rate, so that other revocations are not delayed.
   - Progress is saved in FILE.progress. To resume after an interruption, run the same command again.
-  - Lines that begin with # and a space are comments. See docs/revocation-lists.md for the file formats.
+  - Lines that begin with # and a space are comments. See docs/sign-out/many-users.md for the file formats.
 
 Exit codes:
   0  the revocation is committed (with --confirm all-live: and confirmed by every live member)

@@ -1,5 +1,5 @@
 //! `GET /follow`: streams all revocations to a *follower*, which is a service that verifies tokens itself.
-//! `docs/follow.md` describes the protocol.
+//! `docs/reference/stream.md` describes the protocol.
 
 use std::convert::Infallible;
 use std::sync::Arc;
