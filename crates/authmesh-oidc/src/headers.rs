@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use reqwest::StatusCode;
 use reqwest::header::{
-    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, DATE, ETAG, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+    AGE, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, DATE, ETAG, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
     WWW_AUTHENTICATE,
 };
 
@@ -128,8 +128,13 @@ fn delta_seconds(digits: &str) -> Option<u64> {
 }
 
 /// The provider's time, in seconds since the Unix epoch (RFC 9110 section 6.6.1).
-pub(crate) fn date(headers: &HeaderMap) -> Option<u64> {
-    unix_seconds(header_str(headers, DATE)?)
+///
+/// A cache adds `Age`, and may keep the provider's `Date` or write its own, so the time lies between `Date` and their
+/// sum. Within that range, nothing contradicts this machine's time `now`.
+pub(crate) fn date(headers: &HeaderMap, now: u64) -> Option<u64> {
+    let date = unix_seconds(header_str(headers, DATE)?)?;
+    let age = header_str(headers, AGE).and_then(delta_seconds).unwrap_or(0);
+    Some(now.clamp(date, date.saturating_add(age)))
 }
 
 fn unix_seconds(http_date: &str) -> Option<u64> {
@@ -271,9 +276,16 @@ mod tests {
     #[test]
     fn date_is_unix_seconds() {
         let given = headers(&[(DATE, "Sun, 06 Nov 1994 08:49:37 GMT")]);
-        assert_eq!(date(&given), Some(784_111_777));
-        assert_eq!(date(&headers(&[(DATE, "yesterday")])), None);
-        assert_eq!(date(&HeaderMap::new()), None);
+        assert_eq!(date(&given, 0), Some(784_111_777));
+        assert_eq!(date(&headers(&[(DATE, "yesterday")]), 0), None);
+        assert_eq!(date(&HeaderMap::new(), 0), None);
+    }
+
+    #[test]
+    fn a_cached_response_is_no_sign_of_a_slow_clock() {
+        let given = headers(&[(DATE, "Thu, 01 Jan 1970 01:00:00 GMT"), (AGE, "600")]);
+        let dates = [0, 3700, 9000].map(|now| date(&given, now).unwrap());
+        assert_eq!(dates, [3600, 3700, 4200]);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh::clock::SystemClock;
+use authmesh::ports::{BoxFuture, Clock as _, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
 use parking_lot::Mutex;
 use reqwest::Url;
 
@@ -113,7 +114,7 @@ impl HttpKeySource {
             body,
             etag,
             max_age: headers::max_age(&response.headers),
-            date: headers::date(&response.headers),
+            date: headers::date(&response.headers, SystemClock.now().wall),
         })
     }
 }
