@@ -23,6 +23,7 @@
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
 //! | [`member`] | a node's record in the list of members in Redis |
 //! | [`announced`] | the time and the settings that a node announces to the other nodes |
+//! | [`clocks`] | whether other clocks overrule the node's wall clock |
 //! | [`notice`] | messages between members through Redis |
 //! | [`observe`] | how the background consistency check compares the members of a cluster |
 //! | [`outage`] | whether a node that has loaded no revocations may serve requests |
@@ -40,6 +41,7 @@ extern crate std;
 
 pub mod announced;
 mod canon;
+pub mod clocks;
 pub mod commit;
 pub mod crypto;
 pub mod fill;

@@ -6,7 +6,8 @@
 //!
 //! `exactly()` reads the precise clock instead of the coarse one. Its `boot` is monotonic, and its `wall` is Unix time.
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 
 use authmesh::ports::Clock;
 use authmesh_proto::time::{Moment, Now, Unix};
@@ -18,9 +19,10 @@ use crate::store::{Store, StoreError};
 const MAX_SKEW_SECS: Unix = 5;
 
 /// A node's clock, corrected by the median of three clocks.
-#[derive(Debug)]
 pub(crate) struct TableClock {
     local: Arc<dyn Clock>,
+    /// Returns the seconds that the node adds to the local clock.
+    node_correction: OnceLock<Box<dyn Fn() -> i64 + Send + Sync>>,
     /// The monotonic time of the last comparison, and the median then. `None` until three clocks have been compared.
     last_comparison: RwLock<Option<(Moment, Unix)>>,
 }
@@ -29,13 +31,24 @@ impl TableClock {
     pub(crate) fn new(local: Arc<dyn Clock>) -> Self {
         Self {
             local,
+            node_correction: OnceLock::new(),
             last_comparison: RwLock::default(),
         }
     }
 
-    /// The time of the node's own clock, which the node's verifier uses.
-    pub(crate) fn uncorrected(&self) -> Unix {
-        self.local.exactly().wall
+    /// Follows the node when the clocks of the cluster and of other issuers overrule the local clock. Otherwise a node
+    /// without a database clock would reject the tokens that it signs.
+    pub(crate) fn follow_node(&self, correction: impl Fn() -> i64 + Send + Sync + 'static) {
+        let _ = self.node_correction.set(Box::new(correction));
+    }
+
+    /// The time that the node's verifier uses.
+    pub(crate) fn node_time(&self) -> Now {
+        let (now, correction) = (self.local.exactly(), self.node_correction.get());
+        let wall = now
+            .wall
+            .saturating_add_signed(correction.map_or(0, |seconds| seconds()));
+        Now { wall, ..now }
     }
 
     /// Stores the median of the three clocks. `database` is the database's time, and `ahead_secs` says how far this
@@ -64,9 +77,15 @@ impl TableClock {
     }
 }
 
+impl fmt::Debug for TableClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TableClock").finish_non_exhaustive()
+    }
+}
+
 impl Clock for TableClock {
     fn now(&self) -> Now {
-        let now = self.local.exactly();
+        let now = self.node_time();
         let last_comparison = *self.last_comparison.read();
         let median = last_comparison.map(|(at, wall)| wall.saturating_add(now.boot.since(at).as_secs()));
         Now {
@@ -86,6 +105,16 @@ mod tests {
     use authmesh::clock::ManualClock;
 
     use super::*;
+
+    #[test]
+    fn without_a_database_clock_records_follow_the_node() {
+        let clock = TableClock::new(Arc::new(ManualClock::new(Now {
+            boot: Moment::ORIGIN,
+            wall: 10_000,
+        })));
+        clock.follow_node(|| -7200);
+        assert_eq!((clock.now().wall, clock.node_time().wall), (2800, 2800));
+    }
 
     /// A token that is signed in the second after a revocation must not carry the second before.
     #[test]
@@ -110,7 +139,7 @@ mod tests {
         }
 
         let clock = TableClock::new(Arc::new(LaggingClock));
-        assert_eq!((clock.now().wall, clock.uncorrected()), (100, 100));
+        assert_eq!((clock.now().wall, clock.node_time().wall), (100, 100));
     }
 
     #[test]
@@ -128,7 +157,7 @@ mod tests {
                 clock.compare(database, local.cast_signed() - redis.cast_signed());
                 assert_eq!(clock.now().wall, right);
                 manual.advance(Duration::from_secs(600));
-                assert_eq!((clock.now().wall, clock.uncorrected()), (right + 600, local + 600));
+                assert_eq!((clock.now().wall, clock.node_time().wall), (right + 600, local + 600));
             }
         }
     }

@@ -100,12 +100,12 @@ impl ApiKeys {
     }
 
     /// Builds the introspection response. An API key may live for years, but the response expires within a day.
-    /// `iat` and `exp` use the node's own clock, as the verifier does. The row's times and `corrected_now` use the
+    /// `iat` and `exp` use the node's time, as the verifier does. The row's times and `corrected_now` use the
     /// table's clock, which is corrected for this node's clock skew.
     fn to_active_token(&self, row: Row, corrected_now: Unix) -> ActiveToken {
         let row_data = RowData::from_row(&row);
         let remaining = row.expires_at.saturating_sub(corrected_now).min(DAY.as_secs());
-        let issued_at = self.clock.uncorrected();
+        let issued_at = self.clock.node_time().wall;
         let expires_at = issued_at + remaining;
         let mut claims = key_claims(&row, &row_data, &self.audiences);
         claims["iat"] = issued_at.into();

@@ -48,8 +48,8 @@ async fn two_callers_cannot_both_take_the_last_place() {
     let (ended, second) = std::sync::mpsc::channel();
     let (other, bob) = (mesh.clone(), Subject::new(issuer.url(), "bob"));
     let runtime = tokio::runtime::Handle::current();
-    // The first read of the clock gives the revocation its times, the second one applies it.
-    clock.arm(2, move || {
+    // The node reads the clock to check it, to date the revocation, and to apply it.
+    clock.arm(3, move || {
         let (begun, begins) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             begun.send(()).unwrap();

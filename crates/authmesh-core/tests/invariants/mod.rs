@@ -36,4 +36,5 @@ mod revocations_outlive_tokens;
 mod revoked_by_combination;
 mod revoked_is_never_served;
 mod statements_without_a_position;
+mod two_clocks_overrule_one;
 mod waiters_learn_that_a_verdict_ended;

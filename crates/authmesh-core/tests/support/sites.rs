@@ -42,7 +42,11 @@ pub(crate) struct Place {
 impl Place {
     /// Call it within a runtime whose time is paused.
     pub(crate) fn new() -> Self {
-        let clock: Arc<dyn Clock> = Arc::new(TestClock::at(START));
+        Self::at(Arc::new(TestClock::at(START)))
+    }
+
+    /// The same with one clock for the cluster, the issuer and the nodes.
+    pub(crate) fn at(clock: Arc<dyn Clock>) -> Self {
         Self {
             cluster: Cluster::with(Limits::default(), Arc::clone(&clock)),
             hub: Hub::new(),

@@ -220,6 +220,11 @@ impl Registration {
 }
 
 impl<S: Rules> NodeMachine<S> {
+    /// Writes the registration within a second. Redis responds with its time.
+    pub fn register_soon(&mut self) {
+        self.registration.register_soon();
+    }
+
     /// Writes the registration if it is due. `at` schedules the writes. It is the same time as `now.boot`, except in
     /// tests that stop the node's clock.
     pub(super) fn register(&mut self, now: Now, at: Moment) {

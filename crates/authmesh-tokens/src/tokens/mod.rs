@@ -126,6 +126,7 @@ impl Tokens {
                 "this node was built without the table: use Builder::tokens".into(),
             ));
         }
+        table.clock.follow_node(mesh.clock_correction());
         let tokens = Self(Arc::new(Inner {
             table,
             signing,
@@ -181,14 +182,14 @@ impl Tokens {
     }
 
     /// The issue time up to which a revocation covers tokens. It is in the future, so that a concurrent refresh cannot
-    /// escape, but no more than [`MAX_REVOCATION_LEAD_SECS`] ahead of this node's uncorrected clock.
+    /// escape, but no more than [`MAX_REVOCATION_LEAD_SECS`] ahead of the node's time.
     fn revocation_cutoff(&self) -> Unix {
-        (self.now() + REVOCATION_LEAD_SECS).min(self.0.table.clock.uncorrected() + MAX_REVOCATION_LEAD_SECS)
+        (self.now() + REVOCATION_LEAD_SECS).min(self.0.table.clock.node_time().wall + MAX_REVOCATION_LEAD_SECS)
     }
 
     /// Fails if this node's clock is so far behind that a revocation could not cover all tokens issued so far.
     fn check_clock(&self) -> Result<(), Error> {
-        let lag_secs = self.now().saturating_sub(self.0.table.clock.uncorrected());
+        let lag_secs = self.now().saturating_sub(self.0.table.clock.node_time().wall);
         match lag_secs + REVOCATION_LEAD_SECS > MAX_REVOCATION_LEAD_SECS {
             true => Err(Error::unavailable(format!(
                 "the clock of this node is {lag_secs} s behind, so newer tokens would stay valid: correct the clock, or \

@@ -295,6 +295,13 @@ static ALL: [ProblemType; 40] = [
         "This route requires the node to prove that it has every revocation, and the node currently cannot. The token \
          may be valid: keep it, and try again after Retry-After.",
     ),
+    problem_type(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "clocks-disagree",
+        "The node's clock may be wrong",
+        "The token is expired or not valid yet by the node's clock, but not by the clock of the issuer or the cluster. \
+         The token may be valid: keep it, and try again after Retry-After.",
+    ),
     *NO_CREDENTIAL,
     *INVALID_REQUEST,
     *INVALID_TOKEN,

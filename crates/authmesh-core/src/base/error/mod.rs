@@ -130,6 +130,10 @@ pub enum VerifyError {
         /// For how long; `None` if it was never coherent since its start.
         blind_for: Option<Duration>,
     },
+    /// The token is expired or not valid yet by the node's clock, but may be valid by the clock of the issuer or the
+    /// cluster, and no other clock shows which is right.
+    #[error("the node cannot tell whether the token is valid now, because its clock and another clock disagree")]
+    ClocksDisagree,
 }
 
 fn blind_suffix(blind_for: &Option<Duration>) -> String {
@@ -158,7 +162,9 @@ impl VerifyError {
     #[must_use]
     pub const fn fault(&self) -> Fault {
         match self {
-            Self::CouldNotAsk { .. } | Self::Blind { .. } | Self::TooManyProofs { .. } => Fault::Service,
+            Self::CouldNotAsk { .. } | Self::Blind { .. } | Self::TooManyProofs { .. } | Self::ClocksDisagree => {
+                Fault::Service
+            }
             _ => Fault::Token,
         }
     }
@@ -192,6 +198,7 @@ impl VerifyError {
             Self::Inactive => "inactive",
             Self::CouldNotAsk { .. } => "could_not_ask",
             Self::Blind { .. } => "blind",
+            Self::ClocksDisagree => "clocks_disagree",
         }
     }
 
@@ -215,7 +222,7 @@ impl VerifyError {
     pub const fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::CouldNotAsk { retry_after, .. } | Self::TooManyProofs { retry_after } => Some(*retry_after),
-            Self::Blind { .. } => Some(Duration::from_secs(1)),
+            Self::Blind { .. } | Self::ClocksDisagree => Some(Duration::from_secs(1)),
             _ => None,
         }
     }

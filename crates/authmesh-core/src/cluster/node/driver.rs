@@ -163,6 +163,7 @@ impl Driver {
         for name in unawaited_statements {
             machine.handle(node.now(), Input::Unawaited(name), &*node);
         }
+        node.watch_clocks(&mut machine);
         machine.tick(node.now(), &*node);
     }
 

@@ -69,8 +69,10 @@ impl Node {
         if !self.ports.has_log || self.monotonic_now().since(sent_at) > 2 * CALL_TIMEOUT {
             return;
         }
+        self.ports.clock.record_cluster_time(server_time, 0);
+        let now = self.ports.clock.system().exactly();
         // `record` returns the offset only if the clocks have begun to differ, or agree again.
-        match self.ports.shared_clock.record(server_time, sent_at, self.now()) {
+        match self.ports.shared_clock.record(server_time, sent_at, now) {
             Some(offset) if is_large_offset(offset) => tracing::warn!(
                 target: "authmesh::node::members",
                 ahead_seconds = offset,

@@ -8,6 +8,7 @@
 //! An *epoch* identifies a stretch of a channel's log without lost writes. The *follower* reads those logs.
 //! *Invalidation versions* are counters that invalidations increment. An L1 entry is valid while its own are unchanged.
 
+mod clock;
 mod codec;
 mod driver;
 mod feed;
@@ -169,7 +170,7 @@ impl Node {
     pub(crate) fn new(parts: NodeParts) -> Arc<Self> {
         let mut origin = [0; 16];
         parts.ports.entropy.fill(&mut origin);
-        let now = parts.ports.clock.exactly();
+        let now = parts.ports.clock.system().exactly();
         let origin = Origin(origin);
         let lease = parts.follower.lease;
         let config = NodeConfig {
@@ -211,19 +212,20 @@ impl Node {
         })
     }
 
+    /// The time that the node acts on. Its wall clock is corrected if two other clocks overrule the machine's.
     pub(crate) fn now(&self) -> Now {
-        self.ports.clock.exactly()
+        self.ports.clock.correct(self.ports.clock.system().exactly())
     }
 
     /// A cheaper [`Node::now`] for hits. Its wall clock can lag by milliseconds: never use it to reject a token as too
     /// new.
     pub(crate) fn now_coarsely(&self) -> Now {
-        self.ports.clock.now()
+        self.ports.clock.correct(self.ports.clock.system().now())
     }
 
     /// The monotonic (boot-time) clock, which keeps counting while the host is suspended.
     pub(crate) fn monotonic_now(&self) -> Moment {
-        self.ports.clock.boot()
+        self.ports.clock.system().boot()
     }
 
     pub(crate) fn random<const N: usize>(&self) -> [u8; N] {
@@ -349,9 +351,9 @@ impl Node {
         self.ports.has_log && !self.ports.log.is_in_memory()
     }
 
-    /// How many seconds this node's wall clock is ahead of the Redis clock.
+    /// How many seconds this machine's wall clock is ahead of the Redis clock.
     pub(crate) fn clock_ahead(&self) -> Option<i64> {
-        self.ports.shared_clock.offset(self.now())
+        self.ports.shared_clock.offset(self.ports.clock.system().exactly())
     }
 
     /// Calls L2 with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 
+use super::clock::NodeClock;
 use super::shared_clock::SharedClock;
 use crate::ports::{Bus, Clock, Entropy, Gossip, Log, Members, PortError, Store};
 
@@ -18,7 +19,7 @@ pub(crate) struct Ports {
     pub(crate) bus: Arc<dyn Bus>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) members: Arc<dyn Members>,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<NodeClock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     /// Whether the node shares a revocation log and an L2 cache with other nodes, normally in Redis.
     pub(crate) has_log: bool,
@@ -44,7 +45,7 @@ impl Ports {
             bus,
             store,
             members,
-            clock,
+            clock: Arc::new(NodeClock::new(clock)),
             entropy,
             has_log,
             gossip: OnceLock::new(),

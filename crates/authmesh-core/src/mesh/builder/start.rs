@@ -105,7 +105,7 @@ impl Builder {
             codec,
             follower: self.follower,
             mark_cap: self.max_revocations, // A *mark* is a revocation.
-            max_skew: Duration::from_secs(30),
+            max_skew: Duration::from_secs(authmesh_proto::clocks::MAX_SKEW_SECS),
             max_token_lifetime,
             is_alone,
             // These react to the node's events, and handle other nodes' requests for a JWKS, for hot cache entries, and

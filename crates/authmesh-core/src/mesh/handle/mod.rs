@@ -175,6 +175,22 @@ impl AuthMesh {
         node.machine().latest_civil(node.now(), &**node)
     }
 
+    /// The seconds by which this node's clock is ahead of the cluster's or this issuer's, if the node cannot settle
+    /// which is right. A revocation may then have the wrong cutoff time. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn clock_lead(&self, issuer: &str) -> Option<u64> {
+        self.0.revoker.clock_lead(issuer)
+    }
+
+    /// A function that returns the seconds that this node currently adds to the machine's wall clock. It does not keep
+    /// the node alive. For authmesh's own crates.
+    #[doc(hidden)]
+    pub fn clock_correction(&self) -> impl Fn() -> i64 + Send + Sync + use<> {
+        let clock = Arc::clone(&self.node().ports.clock);
+        move || clock.correction()
+    }
+
     /// A page of the revocations in effect. A revocation that exists from the first page to the last appears on exactly
     /// one page.
     #[must_use]

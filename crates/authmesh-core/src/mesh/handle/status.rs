@@ -86,7 +86,8 @@ pub struct Health {
     pub blind_for_seconds: Option<u64>,
     /// Whether the node can take traffic: [`AuthMesh::is_ready`].
     pub ready: bool,
-    /// The current error with Redis or with loading the revocations, and how to fix it. `None` if there is no error.
+    /// The current error with Redis, with loading the revocations or with the clock, and how to fix it. `None` if there
+    /// is no error.
     pub trouble: Option<String>,
     /// Whether the node uses Redis and can reach it.
     pub redis: RedisHealth,
@@ -167,7 +168,7 @@ pub enum Status {
     /// The node is healthy.
     Ok,
     /// An issuer has no trusted signing keys, an issuer's last JWKS fetch failed, a provider's circuit breaker is open,
-    /// or Redis responds but commits to it keep failing.
+    /// Redis responds but commits to it keep failing, or other clocks contradict this machine's clock.
     Degraded,
     /// The node is blind: it cannot prove that it has every revocation.
     Blind,
@@ -226,11 +227,13 @@ impl AuthMesh {
                 failure.error
             )
         });
+        let clock_problem = self.node().ports.clock.problem();
         // `open` refers to a provider's circuit breaker. `all_inactive`: the provider reports every token as inactive.
         let is_degraded = real_issuers.any(|issuer| !issuer.trusted || issuer.failures > 0)
             || upstreams.iter().any(|upstream| upstream.open)
             || rechecks.iter().any(|recheck| recheck.open || recheck.all_inactive)
-            || commit_error.is_some();
+            || commit_error.is_some()
+            || clock_problem.is_some();
         let log_error = self.node().log_error();
         // Even if reading the log works, Redis may reject another command, and so keep the node blind.
         let call_error = self.node().reports.call_error(now).filter(|_| !coherence.is_coherent());
@@ -252,7 +255,11 @@ impl AuthMesh {
                 (None, true) => RedisHealth::Connected,
                 (Some(_), true) => RedisHealth::Unavailable,
             },
-            trouble: self.node().trouble(log_error.or(call_error)).or(commit_error),
+            trouble: self
+                .node()
+                .trouble(log_error.or(call_error))
+                .or(commit_error)
+                .or(clock_problem),
             validations: Validations {
                 total: counts.answers(),
                 successful: counts.accepted(),

@@ -161,7 +161,13 @@ impl Revoker {
             return Err(VerifyError::from(JwsError::AlgorithmNotAllowed(algorithm)).into());
         }
         let typ = jws.header().typ();
-        let check = || token::check(logout_rules, rules, typ, self.node().now().wall, &payload);
+        let node = self.node();
+        let check = || {
+            token::check(logout_rules, rules, typ, node.now().wall, &payload).map_err(|error| match error {
+                LogoutError::Token(error) => node.ports.clock.unless_disputed(error).into(),
+                error => error,
+            })
+        };
         // An issuer that matches a URL pattern is added (*learned*) on first use, but only if the claims are valid.
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
@@ -170,7 +176,7 @@ impl Revoker {
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;
         let logout = check()?;
-        issuer.record_valid_token(self.node());
+        issuer.record_valid_token(node);
         Ok((issuer, logout))
     }
 }

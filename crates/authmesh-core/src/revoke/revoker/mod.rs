@@ -20,6 +20,7 @@ use std::future::IntoFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_proto::clocks::OtherClocks;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::statement::Mark;
 use authmesh_proto::time::{Now, Unix};
@@ -53,9 +54,6 @@ pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, Who
 
 /// How far a revocation's cutoff time (`not_before`) may be in the future: as far as an accepted token's `iat`.
 pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
-
-/// The clocks of Redis and the issuer count as agreeing if they differ by at most this many seconds.
-const MAX_CLOCK_DIFFERENCE: Unix = 60;
 
 /// Makes and lists the revocations of one node.
 #[derive(Debug)]
@@ -93,25 +91,34 @@ impl Revoker {
         &self.verifier.shared.node
     }
 
-    /// The current time for a revocation of an issuer's tokens. If our clock is far behind, the revocation would miss
-    /// the newest tokens, or already have expired on other nodes. So if the clocks of Redis (`shared_clock`) and the
-    /// issuer agree that ours is behind, their time is used.
+    /// The current time for a revocation of an issuer's tokens. A slow clock would miss the newest tokens, and a fast
+    /// one would keep the user from signing in again. The node's time follows most issuers, so it is corrected once
+    /// more for this issuer.
     fn now(&self, issuer: &str) -> Now {
         let shared = &self.verifier.shared;
         let now = shared.node.now();
-        let issuer_date = shared.issuer(issuer).and_then(|issuer| issuer.date(now));
-        let agreed_time = issuer_date
-            .zip(shared.node.ports.shared_clock.earliest(now))
-            .filter(|(issuer, redis)| issuer.abs_diff(*redis) <= MAX_CLOCK_DIFFERENCE)
-            .map(|(issuer, redis)| issuer.max(redis))
-            .filter(|agreed_time| *agreed_time > now.wall.saturating_add(MAX_TIME_AHEAD.as_secs()));
+        let wall = self.other_clocks(issuer, now).correct(now.wall);
         // Some providers of opaque tokens (`upstreams`), such as a database, report the clock that dates their tokens.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
-        let remote_time = agreed_time.max(provider_time);
         Now {
-            wall: remote_time.map_or(now.wall, |remote_time| remote_time.max(now.wall)),
+            wall: wall.max(provider_time.unwrap_or(0)),
             ..now
         }
+    }
+
+    fn other_clocks(&self, issuer: &str, now: Now) -> OtherClocks {
+        let shared = &self.verifier.shared;
+        OtherClocks {
+            cluster: shared.node.ports.clock.cluster_time(now.boot),
+            issuer: shared.issuer(issuer).and_then(|issuer| issuer.date(now)),
+        }
+    }
+
+    /// See [`AuthMesh::clock_lead`](crate::AuthMesh::clock_lead).
+    pub(crate) fn clock_lead(&self, issuer: &str) -> Option<u64> {
+        let now = self.now(issuer);
+        let lead = self.other_clocks(issuer, now).lead(now.wall);
+        lead.or_else(|| self.node().ports.clock.unconfirmed_lead())
     }
 
     /// An upper estimate of an issuer's time, so that a node with a slow clock does not miss the newest tokens. The

@@ -110,6 +110,7 @@ impl RevocationOrder {
         if self.by.iter().chain(&self.why).any(is_too_long) {
             return Err(RevokeError::BadValue("`by` and `why` may have at most 256 bytes each"));
         }
+        revoker.node().confirm_clock().await;
         let mut order = PreparedOrder::default();
         for scope in self.target.resolve_forms(revoker).await? {
             let (receipt, mark) = self.build_mark(revoker, scope).await?;

@@ -7,6 +7,7 @@
 //! `now.boot` is the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::KeySet` is an unparsed
 //! JWKS with its generation, whereas a plain `KeySet` is a parsed one.
 
+mod clock;
 mod pattern;
 mod refresh;
 mod registry;
@@ -23,7 +24,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::keys::{self, End, KeyMachine, KeyPolicy, Need, RefreshRequest, Source};
 use authmesh_proto::marks::TokenScopes;
-use authmesh_proto::time::{Moment, Now, Unix};
+use authmesh_proto::time::{Moment, Unix};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -471,24 +472,6 @@ impl Issuer {
                 () = tokio::time::sleep(sleep.max(Duration::from_millis(5))) => {}
             }
         }
-    }
-
-    pub(crate) fn record_issued_at(&self, iat: Unix) {
-        self.highest_iat.fetch_max(iat, Ordering::AcqRel);
-    }
-
-    /// An upper estimate of the issuer's time: the latest of the wall clock, the highest accepted `iat`, and the last
-    /// `Date` header plus the time since. A revocation covers the tokens issued up to that time, so `Date` is capped
-    /// at `max_time`: a wrong header must not revoke future tokens.
-    pub(crate) fn time(&self, now: Now, max_time: Unix) -> Unix {
-        let by_date = self.date(now).unwrap_or(0).min(max_time);
-        now.wall.max(self.highest_iat.load(Ordering::Acquire)).max(by_date)
-    }
-
-    /// The issuer's time, estimated from its last `Date` header alone.
-    pub(crate) fn date(&self, now: Now) -> Option<Unix> {
-        let (date, received_at) = (*self.last_date.lock())?;
-        Some(date.saturating_add(now.boot.since(received_at).as_secs()))
     }
 }
 

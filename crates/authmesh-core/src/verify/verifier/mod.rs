@@ -154,6 +154,13 @@ impl Verifier {
         self.policy.policy.issuers.get(known_issuer.name(issuer))
     }
 
+    /// The time by which tokens are checked, in seconds since the Unix epoch. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unix_time(&self) -> u64 {
+        self.shared.node.now().wall
+    }
+
     pub(crate) fn accepts_without_issued_at(&self, issuer: &str) -> bool {
         let matched = self.shared.find_issuer(issuer);
         let rules = matched.map(|matched| self.rules_for(issuer, &matched));
@@ -369,7 +376,10 @@ impl Verifier {
             return match &entry.source {
                 // A response is never fresh beyond the token's expiry, so the wall clock has jumped. Verify again.
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
-                _ => Err(VerifyError::expired(now.wall, entry.verdict.expires_at)),
+                _ => {
+                    let error = VerifyError::expired(now.wall, entry.verdict.expires_at);
+                    Err(node.ports.clock.unless_disputed(error))
+                }
             };
         }
         let is_current = node.validity.versions.all_current(&entry.stamps)
@@ -550,7 +560,7 @@ impl Verifier {
                 (true, _) => counters.blind_verified.add(),
             },
             Err(VerifyError::Revoked(_)) => counters.revoked.add(),
-            Err(VerifyError::CouldNotAsk { .. }) => counters.could_not_ask.add(),
+            Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => counters.could_not_ask.add(),
             Err(VerifyError::Blind { .. }) => counters.blind_denied.add(),
             Err(_) => counters.refused.add(),
         }
@@ -693,6 +703,7 @@ impl Verifier {
         let why = may_log().then(|| self.miss_reason(token));
         let (node, start, timer) = (&self.shared.node, Instant::now(), self.shared.node.start_timer());
         let answer = verification.instrument(span.clone()).await;
+        let answer = answer.map_err(|error| node.ports.clock.unless_disputed(error));
         self.shared.latencies.misses.add(start.elapsed());
         let outcome = outcome_label(&answer);
         let level = answer.as_ref().ok().map(|answer| answer.level.as_str());
@@ -814,7 +825,7 @@ fn outcome_label(answer: &Result<Answer, VerifyError>) -> &'static str {
     match answer {
         Ok(answer) => answer.outcome.as_str(),
         Err(VerifyError::Revoked(_)) => "revoked",
-        Err(VerifyError::CouldNotAsk { .. }) => "could_not_ask",
+        Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => "could_not_ask",
         Err(VerifyError::Blind { .. }) => "blind_denied",
         Err(_) => "refused",
     }

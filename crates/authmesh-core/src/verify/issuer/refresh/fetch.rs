@@ -26,7 +26,7 @@ pub(super) struct JwksResponse {
 impl Issuer {
     /// The name for metrics and traces. A `learned` issuer was not configured, but matched a URL template. It uses the
     /// template's name, because forged tokens could otherwise create any number of labels.
-    pub(super) fn label(&self) -> &str {
+    pub(in super::super) fn label(&self) -> &str {
         match &self.learned {
             Some(learned) => &learned.template_name,
             None => &self.url,
@@ -54,7 +54,7 @@ impl Issuer {
     async fn fetch(&self, node: &Node, no_cache: bool, use_etag: bool) -> Result<JwksResponse, UpstreamError> {
         let current = self.current_keys();
         let announced = self.announced_generation(node);
-        let sent_at = node.now();
+        let sent_at = node.ports.clock.system().exactly();
         let keys_to_revalidate = current.as_ref().filter(|_| use_etag);
         let etag = keys_to_revalidate.and_then(|keys| keys.shared.etag.clone());
         let has_etag = etag.is_some();
@@ -67,9 +67,10 @@ impl Issuer {
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })?;
         if let Some(date) = response.date {
-            // The `Date` header shows the issuer's clock.
-            *self.last_date.lock() = Some((date, node.monotonic_now()));
+            self.record_date(node, date);
         }
+        // Corrected only now, because the `Date` header may have just shown that this machine's clock is wrong.
+        let sent_at = node.ports.clock.correct(sent_at);
         let max_age = response.max_age;
         // The form that nodes share through L2. `asked` and `by` say when and by which node the JWKS was fetched.
         let to_shared = |document: Vec<u8>, etag: Option<String>| keys::KeySet {

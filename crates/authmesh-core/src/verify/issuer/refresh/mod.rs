@@ -250,7 +250,11 @@ impl Refresh {
             }
             Action::Publish { changed } => {
                 let stored_set = std::mem::take(&mut self.stored_set);
-                Box::pin(async move { ActionResult::Published(issuer.publish(&node, changed, stored_set).await) })
+                Box::pin(async move {
+                    // Before the JWKS, so that a node that finds the JWKS also finds the issuer's clock.
+                    issuer.share_clock(&node).await;
+                    ActionResult::Published(issuer.publish(&node, changed, stored_set).await)
+                })
             }
             // Replaces the lease with a ticket, which keeps other nodes from fetching again until it expires.
             Action::Settle { failed } => {
@@ -377,6 +381,10 @@ impl Refresh {
             self.node.counters.key_sets_taken.add();
         }
         self.issuer.install(&self.node, parsed, source);
+        if source != Source::Issuer && self.node.ports.has_log {
+            let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
+            self.node.tasks.spawn(async move { issuer.load_clock(&node).await });
+        }
     }
 
     /// Reports the result to [`Issuer`]. `proves_absence`: the JWKS is so fresh that a `kid` it lacks does not exist.

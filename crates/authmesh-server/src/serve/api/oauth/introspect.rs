@@ -6,8 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock as _;
 use authmesh::{Answer, Fault, Refusal, VerifyError};
 use axum::Json;
 use axum::extract::{Request, State};
@@ -50,7 +48,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         result => result,
     };
     let response = match result {
-        Ok(Ok(answer)) => active_response(&answer),
+        Ok(Ok(answer)) => active_response(&answer, client.verifier.unix_time()),
         // The token is invalid. Any other fault means that the node cannot decide.
         Ok(Err(error)) if error.fault() == Fault::Token => {
             client.verifier.log_refusal(&Refusal {
@@ -111,12 +109,12 @@ fn parse_wait(text: Option<&str>) -> Result<Duration, &'static str> {
         .ok_or("`wait` must be an integer number of seconds between 0 and 300")
 }
 
-fn active_response(answer: &Answer) -> Response {
+fn active_response(answer: &Answer, now: u64) -> Response {
     // A token that is bound to a key or certificate needs a proof of possession, which this request does not have.
     if answer.verdict.binding().is_some() {
         return inactive_response();
     }
-    Json(claims::for_response(&answer.verdict, SystemClock.exactly().wall)).into_response()
+    Json(claims::for_response(&answer.verdict, now)).into_response()
 }
 
 /// Has no other fields, so that it reveals nothing about the token (RFC 7662 section 2.2).

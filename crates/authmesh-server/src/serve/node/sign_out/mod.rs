@@ -196,16 +196,18 @@ impl SignOutService {
 
     /// The result before sessions and records are handled. `cluster_time` was read before the revocation was made.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
-        // Only a cutoff that this node has just read from its clock can reveal a slow clock. A receipt is `collapsed`
+        // Only a cutoff that this node has just read from its clock can reveal a wrong clock. A receipt is `collapsed`
         // if a revocation of the whole subject replaces the requested one. It then has that revocation's cutoff.
         let cutoff = receipt.not_before.filter(|_| !request.has_cutoff && !receipt.collapsed);
         let missed_seconds = cutoff.map(|cutoff| cluster_time.saturating_sub(cutoff));
+        let issuer = request.issuer.as_deref().filter(|_| cutoff.is_some());
         SignOutResult {
             receipt,
             at: request.entry_index,
             issuer: request.issuer.clone(),
             forgotten_at_restart: self.mesh.forgets_at_restart(),
             clock_behind_seconds: missed_seconds.filter(|seconds| *seconds > CLOCK_TOLERANCE_SECONDS),
+            clock_ahead_seconds: issuer.and_then(|issuer| self.mesh.clock_lead(issuer)),
             records: RecordsOutcome::default(),
             id_check: request.id_check.clone(),
             provider: None,

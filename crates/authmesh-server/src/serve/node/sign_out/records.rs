@@ -5,8 +5,6 @@
 use std::time::Duration;
 
 use authmesh::API_KEYS_SUFFIX;
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock as _;
 use authmesh_tokens::{Elsewhere, Error, Refusal, Revoked};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -147,7 +145,7 @@ impl SignOutService {
             if matches!(selector, RecordSelector::Jti(_)) && !is_api_key {
                 return None;
             }
-            let now = SystemClock.exactly().wall;
+            let now = self.mesh.verifier().unix_time();
             // This node has no database. `Ends`: another node will revoke the records. `Lacks`: no node can.
             return Some(match Elsewhere::of(&self.mesh, issuer, target, now).await? {
                 Elsewhere::Ends => RecordsState::Pending(None),

@@ -32,6 +32,10 @@ pub(crate) struct SignOutResult {
     /// misses the tokens of this many seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) clock_behind_seconds: Option<u64>,
+    /// Present if this node's clock is this many seconds ahead of the cluster's or the issuer's, and the node cannot
+    /// settle which is right. `not_before` may then be wrong by as much.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) clock_ahead_seconds: Option<u64>,
     #[serde(flatten)]
     pub(super) records: RecordsOutcome,
     #[serde(flatten)]
@@ -76,7 +80,7 @@ pub(crate) struct Effect {
     pub(crate) time: Option<Unix>,
 }
 
-/// `done`: the effect is durable. `info`: a detail. `warning`: the user may still have access. `failed`: the caller
+/// `done`: the effect is durable. `info`: a detail. `warning`: the result may not be what was meant. `failed`: the caller
 /// has to act.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -142,6 +146,7 @@ impl SignOutResult {
             issuer: _,
             forgotten_at_restart,
             clock_behind_seconds,
+            clock_ahead_seconds,
             records,
             id_check,
             provider,
@@ -162,7 +167,8 @@ impl SignOutResult {
             Some(cutoff) => Effect::new("covers", Info, "tokens issued up to").with_time(*cutoff),
             None => Effect::new("covers", Info, "all matching tokens, whenever they were issued"),
         }];
-        effects.extend(clock_behind_seconds.map(describe_clock));
+        effects.extend(clock_behind_seconds.map(describe_slow_clock));
+        effects.extend(clock_ahead_seconds.map(describe_fast_clock));
         effects.extend(describe_id_check(id_check));
         let widened = "to the whole subject, because more than 64 of its tokens were revoked individually";
         effects.extend(is_widened.then(|| Effect::new("widened", Info, widened)));
@@ -177,12 +183,20 @@ impl SignOutResult {
     }
 }
 
-fn describe_clock(seconds: u64) -> Effect {
+fn describe_slow_clock(seconds: u64) -> Effect {
     let text = format!(
         "this node's clock is behind the cluster's, so the tokens of the last {seconds} s are not revoked. Revoke them \
          through another node, and correct the clock that is wrong"
     );
     Effect::new("clock", Failed, text)
+}
+
+fn describe_fast_clock(seconds: u64) -> Effect {
+    let text = format!(
+        "this node's clock is {seconds} s ahead of the cluster's or the issuer's, so the revocation may cover too much \
+         or too little. Check the time up to which it covers tokens, and correct the clock that is wrong"
+    );
+    Effect::new("clock", Warning, text)
 }
 
 fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {

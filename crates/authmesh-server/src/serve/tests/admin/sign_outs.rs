@@ -332,8 +332,12 @@ async fn the_audit_log_does_not_call_a_failure_a_sign_out() {
 }
 
 #[tokio::test]
-async fn a_node_whose_clock_is_far_behind_says_which_tokens_it_missed() {
-    let wall = now() - 600;
+async fn a_node_whose_clock_is_far_off_says_so_in_its_receipts() {
+    assert_receipts_report_clock(now() - 600, "clock_behind_seconds", "failed").await;
+    assert_receipts_report_clock(now() + 600, "clock_ahead_seconds", "warning").await;
+}
+
+async fn assert_receipts_report_clock(wall: u64, field: &str, status: &str) {
     let clock = Arc::new(ManualClock::new(Now {
         boot: Moment::ORIGIN,
         wall,
@@ -349,8 +353,10 @@ async fn a_node_whose_clock_is_far_behind_says_which_tokens_it_missed() {
     for path in [REVOCATIONS, "/v1/revocations/bulk"] {
         let list = json!([{ "subject": "alice" }, { "subject": "bob", "not_before": wall }, { "jti": "j1" }]);
         let (_, response) = send(&admin, "POST", path, list.to_string()).await;
-        let missed = |at: usize| response["receipts"][at]["clock_behind_seconds"].as_u64();
-        assert!(missed(0) >= Some(590), "{response}");
+        let missed = |at: usize| response["receipts"][at][field].as_u64();
+        assert!(missed(0) >= Some(500), "{response}");
+        let effect = &response["receipts"][0]["effects"][1];
+        assert_eq!([&effect["name"], &effect["status"]], ["clock", status]);
         assert_eq!((missed(1), missed(2)), (None, None), "these do not depend on the clock");
     }
 }
