@@ -27,8 +27,6 @@ pub struct Tokens {
     idps: Vec<Arc<IdpDouble>>,
     /// A real provider in addition to the mock ones. Its issuer index is `idps.len()`.
     real_idp: Option<Arc<Idp>>,
-    /// How far `iat` is set in the past.
-    backdate_secs: u64,
     recorder: Recorder,
     state: Mutex<State>,
 }
@@ -71,7 +69,6 @@ impl Tokens {
         Self {
             idps: world.idps.clone(),
             real_idp: world.real_idp.clone(),
-            backdate_secs: world.shape.issued_ago,
             recorder: recorder.clone(),
             state: Mutex::default(),
         }
@@ -134,7 +131,7 @@ impl Tokens {
         let mut claims = json!({
             "sub": subject_name(subject),
             "sid": session_name(subject, session),
-            "iat": now - self.backdate_secs,
+            "iat": now,
             "exp": now + LIFETIME_SECS,
         });
         for (name, value) in extra_claims.as_object().into_iter().flatten() {

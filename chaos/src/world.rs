@@ -64,8 +64,6 @@ pub struct Shape {
     pub real_issuer: bool,
     /// The clock skew that nodes tolerate for `exp` and `nbf`, in seconds.
     pub leeway: u64,
-    /// By how many seconds the `iat` of tokens is backdated, so that a node whose clock is behind accepts them.
-    pub issued_ago: u64,
     /// Additional lines of TOML for the first `[[issuers]]` section of each node's configuration.
     pub issuer: String,
 }
@@ -84,7 +82,6 @@ impl Default for Shape {
             issuers: 2,
             real_issuer: false,
             leeway: 0,
-            issued_ago: 0,
             issuer: String::new(),
         }
     }

@@ -3,17 +3,8 @@
 //! Three nodes embed the SDK. The wall clock of one is 5 min ahead, that of another 5 min behind, and that of the third
 //! jumps between both every second. Revocations are sent to all of them.
 //!
-//! These differences are expected:
-//!
-//! - Each node checks the lifetime of a token by its own clock, with a tolerance of `leeway`. So a token can be expired
-//!   at one node and not yet valid at another.
-//! - A revocation through a node whose clock is ahead also covers tokens issued within the next 5 min. Its receipt
-//!   states the cut-off time.
-//! - A node whose clock is wrong by more than 30 s does not trust the age of a JWKS that another node fetched, and
-//!   fetches the JWKS itself.
-//!
-//! A revocation through a node whose clock is behind still covers all earlier tokens, because the node compares its
-//! clock with that of Redis. No node becomes blind, because leases are measured with the monotonic clock.
+//! The clocks of Redis and the issuer overrule the wrong ones. So every node accepts a token for its real lifetime, and
+//! a revocation covers all earlier tokens. No node becomes blind, because leases are measured with the monotonic clock.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -23,30 +14,30 @@ use tokio::task::JoinSet;
 use super::scenario;
 use crate::drill::{Drill, Scenario};
 use crate::load::Caller;
-use crate::shift::{Shift, TICK};
+use crate::shift::Shift;
 use crate::world::Shape;
 
 const SKEW_SECS: i64 = 300;
 /// The tolerance for a token's `nbf` and `exp`.
 const LEEWAY_SECS: u64 = 2;
+/// How far a corrected clock can lag: by the time that the response with Redis's clock took.
+const MAX_CLOCK_LAG: Duration = Duration::from_millis(500);
 /// How long each round keeps verifying tokens. Their lifetimes begin or end within this time.
 const WATCH_DURATION: Duration = Duration::from_secs(9);
 /// More time than a revocation needs to reach the last node on a busy machine.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    // The cluster's settings. `issued_ago` backdates a token's `iat`, so that a node whose clock is behind accepts it.
     let shape = || Shape {
         embedded: 3,
         leeway: LEEWAY_SECS,
-        issued_ago: 2 * SKEW_SECS.unsigned_abs(),
         ..Shape::default()
     };
     vec![scenario!(
         "28",
         "clocks",
         "clocks are 5 min ahead, 5 min behind, or jump",
-        "only the lifetime of tokens shifts",
+        "the nodes use the time of Redis and the issuer",
         shape,
         clocks
     )]
@@ -71,8 +62,8 @@ async fn clocks(drill: &mut Drill) {
             let shift = shifts[(index + round) % shifts.len()];
             let node_time = drill.load.caller(node).set_clock(shift).await;
             proof.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
-            let tokens = timed_tokens(drill, shift);
-            watchers.spawn(check_lifetimes(drill.load.caller(node).clone(), shift, tokens));
+            let tokens = timed_tokens(drill);
+            watchers.spawn(check_lifetimes(drill.load.caller(node).clone(), tokens));
         }
         counts = watchers.join_all().await.into_iter().fold(counts, ResponseCounts::add);
         let are_all_set = proof.len() == shifts.len();
@@ -138,22 +129,18 @@ impl TimedToken {
     }
 }
 
-/// Tokens whose lifetime begins or ends during the test, by the clock of a node.
-fn timed_tokens(drill: &Drill, shift: Shift) -> Vec<TimedToken> {
+/// Tokens whose lifetime begins or ends during the test.
+fn timed_tokens(drill: &Drill) -> Vec<TimedToken> {
     let now = real_time().as_secs();
-    // `shown` converts real time to the node's time. A jumping clock alternates between two times, so cover both.
-    let node_times = [shift.shown(now), shift.shown(now + 1)];
     // `nbf` and `exp`, in seconds from now.
     let lifetimes = [(2, 5), (4, 7), (0, 3), (5, 600)];
-    let tokens = node_times
-        .into_iter()
-        .flat_map(|now| lifetimes.map(|(from, to)| (now + from, now + to)));
+    let tokens = lifetimes.map(|(from, to)| (now + from, now + to));
     let issue_token = |(nbf, exp)| {
-        let claims = json!({"iat": nbf - 2 * SKEW_SECS.unsigned_abs(), "nbf": nbf, "exp": exp});
+        let claims = json!({"iat": now, "nbf": nbf, "exp": exp});
         let token = drill.world.idps[0].token_with(claims);
         TimedToken { token, nbf, exp }
     };
-    tokens.map(issue_token).collect()
+    tokens.map(issue_token).into()
 }
 
 /// Counts responses near the start or end of a token's lifetime.
@@ -174,17 +161,16 @@ impl ResponseCounts {
     }
 }
 
-/// Verifies tokens at a node repeatedly, and checks each response against the clock of that node.
-async fn check_lifetimes(node: Caller, shift: Shift, tokens: Vec<TimedToken>) -> ResponseCounts {
+/// Verifies tokens at a node repeatedly, and checks each response against the real time.
+async fn check_lifetimes(node: Caller, tokens: Vec<TimedToken>) -> ResponseCounts {
     let (began, mut counts) = (Instant::now(), ResponseCounts::default());
     while began.elapsed() < WATCH_DURATION {
         for token in &tokens {
-            // The node reads a coarse clock, which can lag by one kernel tick.
-            let sent_at = real_time() - TICK;
+            let sent_at = real_time() - MAX_CLOCK_LAG;
             let status = node.status(&token.token).await;
             // The node may have decided at any second between request and response.
             let seconds = sent_at.as_secs()..=real_time().as_secs();
-            let validity: Vec<bool> = seconds.map(|second| token.is_valid_at(shift.shown(second))).collect();
+            let validity: Vec<bool> = seconds.map(|second| token.is_valid_at(second)).collect();
             match status {
                 200 if !validity.contains(&true) => counts.false_accepts += 1,
                 401 if !validity.contains(&false) => counts.false_rejects += 1,

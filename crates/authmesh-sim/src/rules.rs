@@ -108,7 +108,7 @@ pub enum Defect {
     SnapshotsUnshared,
     /// A node ignores the setting `cluster.existing`, which forbids it to serve before it has loaded the revocations.
     ExistingIgnored,
-    /// The cutoff of a revocation is the node's own clock, even if other clocks show that it is behind.
+    /// A node acts on its own clock, even if other clocks show that it is wrong.
     ClockUncorrected,
 }
 

@@ -116,6 +116,8 @@ pub struct RevocationTime {
     pub clock_error: i64,
     /// Whether the node could compare with enough other clocks to correct its own, if that was behind.
     pub is_correctable: bool,
+    /// Whether two other clocks contradicted the node's clock, so that the node had to use their time.
+    pub is_overruled: bool,
 }
 
 #[derive(Debug)]
@@ -553,9 +555,9 @@ impl Checker {
             for time in &record.times {
                 if token.iat <= time.at || !record.kind.compares_time() {
                     return None;
-                } else if token.iat <= time.at.saturating_add_signed(time.clock_error) {
+                } else if !time.is_overruled && token.iat <= time.at.saturating_add_signed(time.clock_error) {
                     excuse = Some(Excuse::ClockAhead);
-                } else if time.clock_error < 0 && token.iat <= time.at + MAX_OVERCORRECTION {
+                } else if (time.clock_error < 0 || time.is_overruled) && token.iat <= time.at + MAX_OVERCORRECTION {
                     excuse = Some(Excuse::ClockBehind);
                 }
             }

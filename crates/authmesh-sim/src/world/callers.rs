@@ -209,7 +209,7 @@ impl World {
     fn verify_blind(&mut self, node: usize, index: usize) {
         let (token, bearer) = &self.tokens[index];
         let host = &self.hosts[node];
-        let now = host.clock.at(self.now);
+        let now = self.local_time(node);
         let instance = host.node.as_ref();
         let Some(result) = instance.and_then(|node| node.verify_blind(now, token, bearer)) else {
             return;
@@ -308,17 +308,14 @@ impl World {
         let now = self.local_time(run.0);
         let host = &self.hosts[run.0];
         let Some(node) = &host.node else { return };
-        // One node fetches the JWKS for all, so only some nodes have seen the issuer's `Date` header. A byte of the
-        // node's random ID (`origin`) decides which.
-        let knows_issuer_time = node.machine.origin().as_bytes()[1].is_multiple_of(2);
-        // The revocation covers tokens issued up to `not_before`. A node whose clock is behind corrects that time.
-        let (corrected_now, not_before) = node.choose_cutoff(now, knows_issuer_time.then(|| self.wall_time()));
-        let expires = node.revocation_expires(corrected_now, not_before);
+        let not_before = node.choose_cutoff(now, self.wall_time());
+        let expires = node.revocation_expires(now, not_before);
         let clock_error = host.clock_error.ahead_secs;
         let time = RevocationTime {
             at: self.wall_time(),
             clock_error,
-            is_correctable: node.can_correct(clock_error.min(0).unsigned_abs(), knows_issuer_time),
+            is_correctable: node.can_correct(clock_error.min(0).unsigned_abs()),
+            is_overruled: node.is_overruled(clock_error.unsigned_abs()),
         };
         // The count of revocations so far cycles through the variants. Some variants revoke by a claim, and cover so
         // many tokens that they would hide a lost revocation. So 30-day scenarios mostly use the plain variant 0.
@@ -326,7 +323,7 @@ impl World {
             true => 0,
             false => self.tally.marks,
         };
-        let mut mark = bearer::revocation(variant, subject, session, target, corrected_now.wall, expires);
+        let mut mark = bearer::revocation(variant, subject, session, target, now.wall, expires);
         mark.not_before = not_before;
         let (kind, scope) = (mark.kind, mark.key.scope);
         self.tally.marks += 1;

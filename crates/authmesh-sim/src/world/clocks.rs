@@ -1,6 +1,6 @@
 //! Wrong wall clocks, and which nodes they may mislead.
 
-use authmesh_proto::time::Unix;
+use authmesh_proto::time::{Now, Unix};
 
 use super::World;
 use crate::node::Node;
@@ -21,6 +21,14 @@ pub(super) struct ClockError {
 }
 
 impl World {
+    /// The time that a host's node acts on.
+    pub(super) fn local_time(&self, node: usize) -> Now {
+        let host = &self.hosts[node];
+        let now = host.clock.at(self.now);
+        let node = host.node.as_ref();
+        node.map_or(now, |node| node.corrected_time(now, self.wall_time()))
+    }
+
     pub(super) fn jump_clock(&mut self, node: usize, seconds: i64) {
         let wall = self.wall_time();
         self.hosts[node].clock.jump(seconds);

@@ -421,17 +421,13 @@ impl World {
         ChannelId::all().map(|id| self.shards[self.shard_of[id.index()]].state(id))
     }
 
-    fn local_time(&self, node: usize) -> Now {
-        self.hosts[node].clock.at(self.now)
-    }
-
     /// Calls `work` with a run's node and its local time, unless the run has ended. Then executes the node's outputs.
     fn drive_node(&mut self, run: RunId, work: impl FnOnce(&mut Node, Now)) {
         let host = &self.hosts[run.0];
         if host.run != run.1 || host.node.is_none() {
             return;
         }
-        let now = host.clock.at(self.now);
+        let now = self.local_time(run.0);
         let must_wait = self.scenario.gossip.is_none() && self.others_recommit(run.0);
         if let Some(node) = &mut self.hosts[run.0].node {
             if must_wait {

@@ -139,6 +139,7 @@ fn wrong_clocks_are_corrected_or_excused() {
     assert!(large.excuses.periods(Excuse::ClockBehind) > 0, "{large:?}");
     assert!(ahead.excuses.periods(Excuse::ClockAhead) > 0, "{ahead:?}");
     assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(-40));
+    assert_noticed(Defect::ClockUncorrected, 0, with_clock_error(7200));
 }
 
 /// Each of these traps catches its race in only some seeds.
