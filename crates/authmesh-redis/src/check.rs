@@ -2,6 +2,8 @@
 
 /// The random ID that a Redis process chooses when it starts, in hexadecimal.
 pub(crate) type RunId = [u8; 40];
+/// The ID of a server's history of writes (`master_replid`), in hexadecimal. It changes in a failover.
+pub(crate) type ReplicationId = [u8; 40];
 
 /// What a server reports about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,6 +14,7 @@ pub(crate) struct ServerFacts {
     pub(crate) accepts_isolated_writes: bool,
     /// `None` if the server reports no ID.
     pub(crate) run_id: Option<RunId>,
+    pub(crate) replication_id: Option<ReplicationId>,
 }
 
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
@@ -34,9 +37,25 @@ pub(crate) fn run_id(info: &str) -> Option<RunId> {
     field(info, "run_id")?.as_bytes().try_into().ok()
 }
 
-/// The ID of the server's history of writes, from the reply to `INFO replication`.
-pub(crate) fn replication_id(info: &str) -> Option<&str> {
-    field(info, "master_replid")
+/// From the reply to `INFO replication`.
+pub(crate) fn replication_id(info: &str) -> Option<ReplicationId> {
+    field(info, "master_replid")?.as_bytes().try_into().ok()
+}
+
+/// How many connections the server has rejected, from the reply to `INFO stats`.
+pub(crate) fn rejected_connections(info: &str) -> Option<u64> {
+    field(info, "rejected_connections")?.parse().ok()
+}
+
+/// The connection's ID, from the reply to `CLIENT INFO`. `None` unless `CLIENT TRACKING` is on, which is the flag `t`.
+pub(crate) fn tracking_client_id(client_info: &str) -> Option<u64> {
+    let field = |name| {
+        client_info
+            .split_whitespace()
+            .find_map(|field| field.strip_prefix(name))
+    };
+    field("flags=").filter(|flags| flags.contains('t'))?;
+    field("id=")?.parse().ok()
 }
 
 /// Whether a database other than `own` has keys, from the reply to `INFO keyspace`, which has lines such as
@@ -107,6 +126,7 @@ pub(crate) fn verify(peer: &str, info: &str, any_eviction_policy: bool) -> Resul
         // Redis reports this field only if `min-replicas-to-write` is set.
         accepts_isolated_writes: !cluster && replicas > 0 && field("min_slaves_good_slaves").is_none(),
         run_id: run_id(info),
+        replication_id: replication_id(info),
     })
 }
 
@@ -132,6 +152,13 @@ pub(crate) fn single_server_error(peer: &str) -> String {
     )
 }
 
+pub(crate) fn several_primaries_error(peer: &str) -> String {
+    format!(
+        "{peer} leads to several primaries that do not share their data, so a revocation would reach only some nodes: \
+         run one Redis primary behind this address, or set redis.url to one of them"
+    )
+}
+
 /// The error message for a cluster node whose reply to `CLUSTER SLOTS` is empty.
 pub(crate) fn no_slots_error(peer: &str) -> String {
     format!(
@@ -143,7 +170,7 @@ pub(crate) fn no_slots_error(peer: &str) -> String {
 #[cfg(test)]
 mod tests {
 
-    use super::{ServerFacts, verify};
+    use super::{ServerFacts, tracking_client_id, verify};
 
     fn info(version: &str, role: &str, policy: &str, cluster: &str) -> String {
         format!(
@@ -159,6 +186,7 @@ mod tests {
                 replicas: 2,
                 accepts_isolated_writes: !cluster,
                 run_id: None,
+                replication_id: None,
             })
         };
         for policy in ["noeviction", "volatile-lru", "volatile-ttl"] {
@@ -174,6 +202,12 @@ mod tests {
             fit(true),
             "a replica of a cluster redirects to the primary"
         );
+    }
+
+    #[test]
+    fn a_client_id_counts_only_while_tracking_is_on() {
+        assert_eq!(tracking_client_id("id=3 name= flags=tU db=0\n"), Some(3));
+        assert_eq!(tracking_client_id("id=3 name=t flags=N db=0\n"), None);
     }
 
     #[test]

@@ -58,6 +58,11 @@ impl Keys {
         self.key(channel, "tracking")
     }
 
+    /// The key that a node writes on one connection and reads on another, to test that both lead to the same data.
+    pub(crate) fn identity_test(&self, nonce: u64) -> String {
+        format!("{}:{{{MEMBERS_TAG}}}:identity:{nonce:016x}", self.root)
+    }
+
     /// The Redis hash (*bucket*) with the revocations (*marks*) that expire in `hour`, counted from the Unix epoch.
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))

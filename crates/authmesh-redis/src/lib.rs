@@ -33,6 +33,7 @@
 //! | `tracking` | string | written and deleted at once, to test `CLIENT TRACKING` |
 //! | `bell` | pub/sub channel | sharded pub/sub: each log entry when it is appended |
 //! | `key:ISSUER:KID`, under the tag `members` | string | a signing key as a JWK for other programs ([`KeyStore`](authmesh::ports::KeyStore)), with a time to live; characters of `KID` other than letters, digits, `.`, `_` and `-` are percent-encoded |
+//! | `identity:NONCE`, under the tag `members` | hash | written and deleted at once, to test that two connections lead to the same data |
 //! | `m`, under the tag `members` | hash | the members: ID and encrypted record |
 //!
 //! Logs, revocations and members have no time to live, so the eviction policies `noeviction` and `volatile-*` never
@@ -52,7 +53,10 @@
 //! Each new connection rereads the password and certificate files. Without Redis Cluster, a failover may point the
 //! configured address to a new primary. So connections are replaced every 30 s, immediately when the server becomes a
 //! replica, and up to twice a second while it rejects writes. `authmesh-heads` is replaced only if the address leads to
-//! another server.
+//! another server. At `maxclients`, the open connections stay in use.
+//!
+//! Before it first uses a Redis process at a configured address, the adapter briefly opens 8 more connections, 4 at a
+//! time. It rejects an address that leads to several unrelated primaries, until 32 connections in a row lead to one.
 //!
 //! # Permissions
 //!
@@ -70,7 +74,7 @@
 //! | --- | --- |
 //! | no connection within 1 s, or refused | `Unavailable`; the next attempt waits 50 ms, doubling up to 1 s |
 //! | no reply within 1 s, or the connection broke | `Unknown`: the request may have been executed |
-//! | no permission, a wrong password, Redis is loading its data, a key belongs to another application, or the first connection reaches a replica | `Refused`, with advice on the fix |
+//! | no permission, a wrong password, Redis is loading its data, a key belongs to another application, the address leads to several primaries, or the first connection reaches a replica | `Refused`, with advice on the fix |
 //! | Redis responds but accepts no commits: it was demoted, lacks replicas, or cannot save | `Unavailable`, also for reads of logs and revocations, which would not prove that the node is current |
 //! | above `maxmemory` | `Full`; commits still work, and so does the reset of a log that has lost writes |
 //! | one primary of a cluster is unavailable | as above for its channels; reading the heads fails as a whole, within the timeout |

@@ -98,7 +98,12 @@ async fn image_runs_as_documented() {
         quoted(&line)
     );
     let reader = Reader::new("image_runs_as_documented").run("provider").run(&image);
-    let printed = reader.run(DOCKER).follow("docs/start/install.md").run(ASK).printed().await;
+    let printed = reader
+        .run(DOCKER)
+        .follow("docs/start/install.md")
+        .run(ASK)
+        .printed()
+        .await;
     assert_eq!(printed, "200\n");
 }
 

@@ -98,38 +98,35 @@ impl RedisServer {
         // Connecting also finds out the number of replicas.
         let mut shared = self.shared_connection().await?;
         let (replicas, is_count_stale) = self.commits().replicas();
+        let dedicated = match replicas {
+            0 => None,
+            _ => self.commit_connection(&shared).await?,
+        };
+        let has_wait = dedicated.is_some();
         let mut pipeline = redis::pipe();
         if is_importing {
             pipeline.cmd("ASKING").ignore();
         }
         pipeline.add_command(command);
-        if replicas > 0 {
+        if has_wait {
             let ms = self.config().replica_wait.as_millis().max(1);
             pipeline.cmd("WAIT").arg(1).arg(u64::try_from(ms).unwrap_or(u64::MAX));
         }
         if is_count_stale {
             pipeline.cmd("INFO").arg("replication");
         }
-        let replies = if replicas == 0 {
-            let replies = self.exchange(&mut shared.connection, &mut pipeline).await;
-            if let Err(failure) = &replies {
-                self.on_failure(&shared, failure);
+        let replies = match dedicated {
+            Some(mut dedicated) => {
+                let replies = self.exchange(&mut dedicated.connection.redis, &mut pipeline).await;
+                replies.inspect(|_| self.commits().put_idle(shared.number, dedicated.connection))
             }
-            replies
-        } else {
-            let mut dedicated = self.commit_connection(&shared).await?;
-            let replies = self.exchange(&mut dedicated.connection, &mut pipeline).await;
-            match &replies {
-                Ok(_) => self.commits().put_idle(shared.number, dedicated.connection),
-                Err(failure) => self.on_failure(&shared, failure),
-            }
-            replies
+            None => self.exchange(&mut shared.connection.redis, &mut pipeline).await,
         };
         // The script's own error, such as `READONLY`, can also show that the connection must be replaced.
-        if let Ok([Err(CallError::Failed(failure)), ..]) = replies.as_deref() {
+        if let Ok([Err(CallError::Failed(failure)), ..]) | Err(failure) = replies.as_deref() {
             self.on_failure(&shared, failure);
         }
-        self.parse_commit_replies(replies, replicas > 0, is_count_stale)
+        self.parse_commit_replies(replies, has_wait, is_count_stale)
     }
 
     fn parse_commit_replies(
@@ -168,7 +165,9 @@ impl RedisServer {
         Ok((script_reply, confirmations))
     }
 
-    async fn commit_connection(&self, shared: &SharedConnection) -> Result<CommitConnection<'_>, PortError> {
+    /// `None` if no connection can be opened while the shared connection works, as at `maxclients`. A commit without a
+    /// replica's confirmation is better than no commit.
+    async fn commit_connection(&self, shared: &SharedConnection) -> Result<Option<CommitConnection<'_>>, PortError> {
         let commits = self.commits();
         let permit = tokio::time::timeout(self.config().response_timeout, commits.permits.acquire()).await;
         let Ok(Ok(permit)) = permit else {
@@ -179,12 +178,20 @@ impl RedisServer {
         };
         let connection = match commits.take_idle(shared.number) {
             Some(connection) => connection,
-            None => self.open_command_connection().await?,
+            None => match self.open_command_connection(shared).await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    let is_shared_open = self
+                        .current_connection()
+                        .is_some_and(|open| open.number == shared.number);
+                    return if is_shared_open { Ok(None) } else { Err(error) };
+                }
+            },
         };
-        Ok(CommitConnection {
+        Ok(Some(CommitConnection {
             connection,
             _permit: permit,
-        })
+        }))
     }
 }
 

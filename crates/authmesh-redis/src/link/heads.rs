@@ -66,7 +66,8 @@ impl Link {
             return Ok(heads);
         };
         let logs: Vec<String> = channels.iter().map(|channel| keys.log(*channel)).collect();
-        let commands: Vec<Cmd> = logs.iter().map(|log| head_command(log)).collect();
+        let reads = logs.iter().map(|log| head_command(log));
+        let commands: Vec<Cmd> = server.select_command().into_iter().chain(reads).collect();
         let is_slot_importing = false;
         let replies = server.probed_send(&keys.log(first), &commands, is_slot_importing).await;
         let (probe, replies) = replies.map_err(|failure| self.handle_failure(failure))?;
@@ -75,7 +76,8 @@ impl Link {
             self.spawn_slot_map_refresh();
             return Err(error);
         }
-        for ((reply, channel), log) in replies.into_iter().zip(channels).zip(logs) {
+        let replies = replies.into_iter().skip(commands.len() - logs.len());
+        for ((reply, channel), log) in replies.zip(channels).zip(logs) {
             let reply = match (reply, &probe) {
                 (Err(CallError::Failed(failure)), _) => return Err(self.handle_failure(failure)),
                 (Ok(reply), ProbeOutcome::Passed { .. }) => reply,

@@ -9,6 +9,7 @@
 mod call;
 mod commits;
 mod heads;
+mod identity;
 pub(crate) mod map;
 mod probe;
 mod search;
@@ -240,7 +241,7 @@ impl Link {
                 }
                 Request::Read(call) => server.read(call, is_importing).await.map(read_reply),
                 Request::ReadKey(key, command) => server
-                    .probed_read(key, command.clone(), is_importing)
+                    .probed_read(key, std::slice::from_ref(command), is_importing)
                     .await
                     .map(read_reply),
             };

@@ -10,7 +10,7 @@ use redis::{Cmd, Value};
 
 use crate::address::Address;
 use crate::answer::unreadable;
-use crate::check;
+use crate::check::{self, ReplicationId};
 use crate::error::CallError;
 
 /// The shebang without `no-writes` declares that the script writes. It has `allow-oom` because commits have that flag.
@@ -21,7 +21,10 @@ pub(super) const COMMAND_COUNT: usize = 2;
 #[derive(Debug)]
 pub(super) enum ProbeOutcome {
     /// The server is a primary that accepts commits.
-    Passed { replicas: u32 },
+    Passed {
+        replicas: u32,
+        replication_id: Option<ReplicationId>,
+    },
     /// Another server serves the slot of the probe. That says nothing about the other slots.
     Moved(Address),
     /// The server does not accept commits.
@@ -83,6 +86,7 @@ pub(super) fn evaluate(
     match role.map(redis::from_redis_value::<String>) {
         Ok(Ok(info)) if check::is_primary(&info) => ProbeOutcome::Passed {
             replicas: check::replicas(&info),
+            replication_id: check::replication_id(&info),
         },
         Ok(Ok(_)) => ProbeOutcome::Refused {
             error: PortError::Unavailable(format!(
@@ -121,7 +125,7 @@ mod tests {
         let one = || Ok(Value::Int(1));
         assert!(matches!(
             probe(false, one(), "master"),
-            ProbeOutcome::Passed { replicas: 2 }
+            ProbeOutcome::Passed { replicas: 2, .. }
         ));
         assert!(matches!(
             probe(true, Err("ASK 115 b:2"), "master"),

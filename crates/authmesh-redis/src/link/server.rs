@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use super::commits::CommitPool;
+use super::identity::{AddressSample, setup_error};
 use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
 use crate::address::Address;
@@ -31,7 +32,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The next connection is opened at 5/6 of the maximum age (`reconnect_after`), so that it is ready in time.
 const RENEW_AFTER_SIXTHS: u32 = 5;
-/// A rejected write renews only a connection that is at least this old. Otherwise every failed write would reconnect.
+/// Only a connection that is at least this old is renewed early. Otherwise every failed write would reconnect.
 const MIN_RENEWAL_AGE: Duration = Duration::from_millis(500);
 
 /// Sends commands to one server. Clones share the connection.
@@ -52,6 +53,7 @@ struct ServerState {
     reconnections: Arc<watch::Sender<u64>>,
     /// Locked while connecting, so that only one attempt runs at a time.
     attempts: tokio::sync::Mutex<ConnectBackoff>,
+    address_sample: Mutex<AddressSample>,
     /// The connections for writes to the revocation log.
     commits: CommitPool,
     /// The client-side cache (`CLIENT TRACKING`) of the last entry in each channel of the revocation log.
@@ -67,13 +69,14 @@ struct ConnectionState {
     current: Option<OpenConnection>,
 }
 
-struct OpenConnection {
+pub(super) struct OpenConnection {
     connection: CommandConnection,
     /// What the server reported about itself when the connection was opened.
-    facts: ServerFacts,
-    opened_at: Instant,
-    /// The server has rejected a write, so the connection is due for renewal regardless of its age.
-    rejects_writes: bool,
+    pub(super) facts: ServerFacts,
+    /// When the address was last seen to lead to this server. The connection's age counts from then.
+    confirmed_at: Instant,
+    /// The connection is due for renewal regardless of its age.
+    renews_early: bool,
 }
 
 #[derive(Clone)]
@@ -121,6 +124,7 @@ pub(crate) struct SharedConnection {
     /// See [`ConnectionState::number`].
     pub(crate) number: u64,
     is_renewal_due: bool,
+    is_expired: bool,
 }
 
 /// The reply to each command of a pipeline. A command whose reply is an error had no effect.
@@ -155,6 +159,7 @@ impl RedisServer {
                 last_failure: None,
                 last_logged: None,
             }),
+            address_sample: Mutex::default(),
             commits: CommitPool::default(),
             tracking: Mutex::default(),
             values_connection: tokio::sync::Mutex::default(),
@@ -171,6 +176,10 @@ impl RedisServer {
 
     pub(crate) fn config(&self) -> &RedisConfig {
         &self.0.config
+    }
+
+    pub(super) fn address_sample(&self) -> &Mutex<AddressSample> {
+        &self.0.address_sample
     }
 
     pub(super) fn commits(&self) -> &CommitPool {
@@ -243,7 +252,13 @@ impl RedisServer {
         };
         let probe = probe::evaluate(self.peer(), shared.facts.is_cluster, script_reply, role_reply);
         match &probe {
-            ProbeOutcome::Passed { replicas } => self.commits().set_replicas(*replicas),
+            ProbeOutcome::Passed {
+                replicas,
+                replication_id,
+            } => {
+                self.check_same_process(&shared, *replication_id).await?;
+                self.commits().set_replicas(*replicas);
+            }
             ProbeOutcome::Refused { demoted: true, .. } => self.discard(&shared),
             ProbeOutcome::Refused { .. } | ProbeOutcome::Moved(_) => {}
         }
@@ -256,21 +271,30 @@ impl RedisServer {
         call: &Call<'_>,
         is_importing: bool,
     ) -> Result<(Value, Option<PortError>), CallError> {
-        match self.probed_read(call.first_key(), call.by_hash(), is_importing).await {
-            Err(CallError::NoScript) => self.probed_read(call.first_key(), call.by_code(), is_importing).await,
+        let key = call.first_key();
+        let selecting = |script: Cmd| -> Vec<Cmd> { self.select_command().into_iter().chain([script]).collect() };
+        match self.probed_read(key, &selecting(call.by_hash()), is_importing).await {
+            Err(CallError::NoScript) => self.probed_read(key, &selecting(call.by_code()), is_importing).await,
             other => other,
         }
     }
 
-    /// Runs a read-only command on `key` after a primary probe. Also returns the probe's error, if it failed.
+    /// The `SELECT` that precedes a read of the logs, unless they are in the default database. A proxy that has
+    /// replaced its own connection to Redis may not have selected the database again.
+    pub(super) fn select_command(&self) -> Option<Cmd> {
+        let database = self.config().database;
+        (database != 0).then(|| redis::cmd("SELECT").arg(database).clone())
+    }
+
+    /// Runs read-only commands on `key` after a primary probe. Returns the last reply, and the probe's error if any.
     pub(super) async fn probed_read(
         &self,
         key: &str,
-        command: Cmd,
+        commands: &[Cmd],
         is_importing: bool,
     ) -> Result<(Value, Option<PortError>), CallError> {
         let (probe, mut replies) = self
-            .probed_send(key, &[command], is_importing)
+            .probed_send(key, commands, is_importing)
             .await
             .map_err(CallError::Failed)?;
         let value = replies
@@ -291,7 +315,7 @@ impl RedisServer {
         is_importing: bool,
     ) -> Result<Replies, Failure> {
         let mut pipeline = pipeline(commands, is_importing);
-        let replies = self.exchange(&mut conn.connection, &mut pipeline).await;
+        let replies = self.exchange(&mut conn.connection.redis, &mut pipeline).await;
         match replies {
             Ok(replies) if replies.len() == commands.len() => {
                 for reply in &replies {
@@ -317,10 +341,10 @@ impl RedisServer {
     /// Sends a pipeline on any connection to this server. Fails only if the replies did not arrive.
     pub(crate) async fn exchange(
         &self,
-        connection: &mut CommandConnection,
+        connection: &mut connect::Connection,
         pipeline: &mut Pipeline,
     ) -> Result<Replies, Failure> {
-        let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(&mut connection.redis).await;
+        let replies: Result<Vec<Value>, _> = pipeline.ignore_errors().query_async(connection).await;
         match replies {
             Ok(replies) => Ok(replies
                 .into_iter()
@@ -338,19 +362,20 @@ impl RedisServer {
         if failure.is_connection_broken {
             self.discard(shared);
         } else if failure.rejects_writes && !shared.facts.is_cluster {
+            // Sentinel demotes a replaced primary only about 10 s after a failover. Until then, the only sign is that
+            // it rejects writes for lack of replicas.
             self.renew_early(shared);
         }
     }
 
-    /// Sentinel demotes a replaced primary only about 10 s after a failover. Until then, the only sign is that it
-    /// rejects writes for lack of replicas. The old connection serves reads until the new one is open.
-    fn renew_early(&self, shared: &SharedConnection) {
+    /// The old connection serves reads until the new one is open.
+    pub(super) fn renew_early(&self, shared: &SharedConnection) {
         let mut state = self.0.state.lock();
         if state.number == shared.number
             && let Some(current) = &mut state.current
-            && current.opened_at.elapsed() >= MIN_RENEWAL_AGE
+            && current.confirmed_at.elapsed() >= MIN_RENEWAL_AGE
         {
-            current.rejects_writes = true;
+            current.renews_early = true;
             drop(state);
             self.spawn_renewal();
         }
@@ -368,7 +393,17 @@ impl RedisServer {
         }
     }
 
-    /// Drops the shared connection, because it broke or leads to a demoted server.
+    /// Does nothing if the shared connection has been replaced.
+    pub(super) fn update_shared(&self, shared: &SharedConnection, update: impl FnOnce(&mut OpenConnection)) {
+        let mut state = self.0.state.lock();
+        if state.number == shared.number
+            && let Some(current) = &mut state.current
+        {
+            update(current);
+        }
+    }
+
+    /// Drops the shared connection, because it broke or may lead to the wrong server.
     pub(super) fn discard(&self, shared: &SharedConnection) {
         let mut state = self.0.state.lock();
         if state.number == shared.number {
@@ -378,9 +413,14 @@ impl RedisServer {
         }
     }
 
-    /// The current connection, unless it is closed, or so old that its address may now lead to another server.
-    /// Connections to a Redis Cluster have no maximum age, because a server there redirects commands after a failover.
-    fn current_connection(&self) -> Option<SharedConnection> {
+    /// The shared connection, unless it is closed, or so old that its address may now lead to another server.
+    pub(super) fn current_connection(&self) -> Option<SharedConnection> {
+        self.open_connection().filter(|open| !open.is_expired)
+    }
+
+    /// The shared connection of any age, unless it is closed. Connections to a Redis Cluster have no maximum age,
+    /// because a server there redirects commands after a failover.
+    fn open_connection(&self) -> Option<SharedConnection> {
         let max_age = self.config().reconnect_after;
         let state = self.0.state.lock();
         let current = state
@@ -389,13 +429,14 @@ impl RedisServer {
             .filter(|current| !current.connection.is_closed())?;
         let age = match current.facts.is_cluster {
             true => Duration::ZERO,
-            false => current.opened_at.elapsed(),
+            false => current.confirmed_at.elapsed(),
         };
-        (age < max_age).then(|| SharedConnection {
+        Some(SharedConnection {
             connection: current.connection.clone(),
             facts: current.facts,
             number: state.number,
-            is_renewal_due: current.rejects_writes || age >= max_age * RENEW_AFTER_SIXTHS / 6,
+            is_renewal_due: current.renews_early || age >= max_age * RENEW_AFTER_SIXTHS / 6,
+            is_expired: age >= max_age,
         })
     }
 
@@ -435,8 +476,8 @@ impl RedisServer {
                 state.current = Some(OpenConnection {
                     connection: connection.clone(),
                     facts,
-                    opened_at: Instant::now(),
-                    rejects_writes: false,
+                    confirmed_at: Instant::now(),
+                    renews_early: false,
                 });
                 let number = state.number;
                 drop(state);
@@ -454,6 +495,7 @@ impl RedisServer {
                     facts,
                     number,
                     is_renewal_due: false,
+                    is_expired: false,
                 })
             }
             Err(error) => {
@@ -461,15 +503,31 @@ impl RedisServer {
                 if attempts.last_failure.is_some() {
                     attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 }
+                let kept = self.keep_or_discard().await;
                 attempts.last_failure = Some((Instant::now(), error.clone()));
-                Err(error)
+                kept.ok_or(error)
             }
         }
     }
 
+    /// Decides on the old connection after a failed renewal. Returns it if the address still leads to its server.
+    async fn keep_or_discard(&self) -> Option<SharedConnection> {
+        let (old, checked_at) = (self.open_connection()?, Instant::now());
+        let has_conflict = *self.address_sample().lock() == AddressSample::SeveralPrimaries;
+        if !has_conflict && self.rejects_connections_to_address(&old.connection.redis).await {
+            self.update_shared(&old, |open| open.confirmed_at = checked_at);
+            return self.current_connection();
+        }
+        // An expired connection only takes up a place that a proxy could give to the new one.
+        if has_conflict || old.is_expired {
+            self.discard(&old);
+        }
+        None
+    }
+
     /// Opens a connection, and checks that the server meets the requirements.
     async fn establish(&self) -> Result<(CommandConnection, ServerFacts), PortError> {
-        let mut connection = self.open_command_connection().await?;
+        let mut connection = self.open_with_invalidations(|_| {}).await?;
         // Check every new connection: the address may now lead to another server, or to a reconfigured one.
         // To test that `EVAL` and `EVALSHA` are allowed, run the primary probe's script on any key of this node.
         let keys = Keys::new(&self.config().prefix, &self.config().cluster);
@@ -480,13 +538,9 @@ impl RedisServer {
             .add_command(probe::script(&key))
             .add_command(probe::by_hash(&key));
         let replies = self
-            .exchange(&mut connection, &mut checks)
+            .exchange(&mut connection.redis, &mut checks)
             .await
-            .map_err(|failure| match failure.error {
-                // `Unknown` would mean that a caller's request may have run, but none was sent yet.
-                PortError::Unknown(text) => PortError::Unavailable(text),
-                error => error,
-            })?;
+            .map_err(setup_error)?;
         let mut replies = replies.into_iter();
         let mut info = match replies.next() {
             Some(Ok(info)) => redis::from_redis_value::<String>(info).map_err(|_| unreadable(self.peer()))?,
@@ -510,16 +564,32 @@ impl RedisServer {
                 return Err(failure.error);
             }
         }
+        if let Some(run_id) = facts.run_id {
+            self.sample_address(&connection.redis, run_id).await?;
+        }
         Ok((connection, facts))
     }
 
-    pub(crate) async fn open_command_connection(&self) -> Result<CommandConnection, PortError> {
-        self.open_watching_connection(|_| {}).await
+    pub(crate) async fn open_command_connection(
+        &self,
+        shared: &SharedConnection,
+    ) -> Result<CommandConnection, PortError> {
+        self.open_watching_connection(shared, |_| {}).await
     }
 
-    /// Opens a connection for commands. `on_invalidation` gets the content of each `CLIENT TRACKING` invalidation,
-    /// before any later reply is returned. It must not block.
+    /// Opens a further connection for commands, to the same data as `shared`. `on_invalidation` gets the content of
+    /// each `CLIENT TRACKING` invalidation, before any later reply is returned. It must not block.
     pub(super) async fn open_watching_connection(
+        &self,
+        shared: &SharedConnection,
+        on_invalidation: impl Fn(&[Value]) + Send + Sync + 'static,
+    ) -> Result<CommandConnection, PortError> {
+        let connection = self.open_with_invalidations(on_invalidation).await?;
+        self.check_new_connection(shared, &connection.redis).await?;
+        Ok(connection)
+    }
+
+    async fn open_with_invalidations(
         &self,
         on_invalidation: impl Fn(&[Value]) + Send + Sync + 'static,
     ) -> Result<CommandConnection, PortError> {
@@ -550,7 +620,17 @@ impl RedisServer {
             receive(push);
             Ok::<(), ()>(())
         });
-        self.open(settings).await
+        let connection = self.open(settings).await?;
+        // No proof rests on pub/sub, so it need not wait for a shared connection.
+        if let Some(shared) = self.current_connection() {
+            self.check_new_connection(&shared, &connection).await?;
+        }
+        Ok(connection)
+    }
+
+    /// Opens a connection without checking where it leads.
+    pub(super) async fn open_unchecked(&self) -> Result<connect::Connection, PortError> {
+        self.open(self.settings()).await
     }
 
     fn settings(&self) -> AsyncConnectionConfig {

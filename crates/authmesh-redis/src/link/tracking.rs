@@ -2,7 +2,9 @@
 //!
 //! This is Redis's client-side caching (`CLIENT TRACKING`). When a key that a connection has read is modified, deleted,
 //! flushed or migrated, Redis sends an invalidation on that connection, ahead of the reply to any later command. So
-//! once a reply has arrived, a head that is still cached was current when Redis ran that command.
+//! once a reply has arrived, a head that is still cached was current when Redis ran that command. A proxy can replace
+//! its own connection to Redis unnoticed, which ends the tracking. So each read also confirms that Redis still tracks
+//! the same client.
 //!
 //! The cache is only an optimization: if it does not return a head, the caller reads that head from Redis.
 //! `docs/design/decisions/0092-heads-are-cached-with-client-tracking.md` gives the reasons for each check.
@@ -19,7 +21,7 @@ use super::heads::head_command;
 use super::probe::{self, ProbeOutcome};
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
 use crate::answer::{self, number};
-use crate::check::{self, RunId};
+use crate::check::{self, ReplicationId, RunId};
 use crate::error::Failure;
 use crate::keys::Keys;
 
@@ -44,8 +46,9 @@ struct Tracker {
     connection: CommandConnection,
     /// Identifies the Redis process. The tracker is used only while the shared connection leads to the same one.
     run_id: RunId,
-    /// The server's `master_replid`, which changes in a failover.
-    replication_id: String,
+    replication_id: ReplicationId,
+    /// The connection's ID in Redis, for which the logs are tracked. A Redis process never uses an ID twice.
+    client_id: u64,
     cache: Arc<Mutex<HeadCache>>,
 }
 
@@ -108,6 +111,11 @@ fn next_value(replies: &mut <Replies as IntoIterator>::IntoIter) -> Option<Value
     replies.next()?.ok()
 }
 
+/// Parses the reply to `CLIENT INFO`. `None` if Redis has rejected the command, or does not track this client.
+fn tracking_client_id(reply: Option<Value>) -> Option<u64> {
+    check::tracking_client_id(&redis::from_redis_value::<String>(reply?).ok()?)
+}
+
 impl RedisServer {
     /// Starts to track the logs in the background, unless they are tracked or the last attempt was recent. `channel` is
     /// any channel of this server. `keys` builds the names of Redis keys.
@@ -130,8 +138,8 @@ impl RedisServer {
 
     /// Opens a connection, and tests that invalidations arrive on it in order. The error says why tracking cannot work.
     async fn open_tracker(&self, keys: &Keys, channel: ChannelId) -> Result<Tracker, String> {
-        let server_info = self.facts().await.map_err(|error| error.to_string())?;
-        let run_id = server_info.run_id.ok_or("the server reports no run_id")?;
+        let shared = self.shared_connection().await.map_err(|error| error.to_string())?;
+        let run_id = shared.facts.run_id.ok_or("the server reports no run_id")?;
         let cache = Arc::new(Mutex::new(HeadCache {
             entries: [CacheEntry::default(); CHANNELS],
             invalidations: 0,
@@ -141,19 +149,22 @@ impl RedisServer {
             let logs: Vec<String> = ChannelId::all().map(|channel| keys.log(channel)).collect();
             move |message: &[Value]| cache.lock().invalidate(&logs, message)
         };
-        let connection = self.open_watching_connection(on_invalidation).await;
+        let connection = self.open_watching_connection(&shared, on_invalidation).await;
         let mut connection = connection.map_err(|error| error.to_string())?;
 
         let mut setup = redis::pipe();
         setup.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME).ignore();
         setup.cmd("CLIENT").arg("TRACKING").arg("ON").arg("OPTIN");
+        setup.cmd("CLIENT").arg("INFO");
         setup.cmd("INFO").arg("server").arg("replication").arg("keyspace");
-        let replies = self.exchange(&mut connection, &mut setup).await;
+        let replies = self.exchange(&mut connection.redis, &mut setup).await;
         let mut replies = replies.map_err(|failure| failure.error.to_string())?.into_iter();
         next_value(&mut replies).ok_or("the server rejects CLIENT TRACKING")?;
+        let client_id =
+            tracking_client_id(next_value(&mut replies)).ok_or("CLIENT INFO does not confirm the tracking")?;
         let info = next_value(&mut replies).and_then(|info| redis::from_redis_value::<String>(info).ok());
         let info = info.filter(|info| check::run_id(info) == Some(run_id));
-        let info = info.ok_or("the address leads to several servers")?;
+        let info = info.ok_or("the address leads to several processes")?;
         let replication_id = check::replication_id(&info).ok_or("the server reports no master_replid")?;
         if check::uses_other_database(&info, self.config().database) {
             return Err("another database has keys, and Redis reports no invalidations for SWAPDB".into());
@@ -164,14 +175,15 @@ impl RedisServer {
         test.cmd("EXISTS").arg(&key);
         test.cmd("EVAL").arg(TOUCH_SCRIPT).arg(1).arg(&key);
         test.cmd("EXISTS").arg(&key);
-        let replies = self.exchange(&mut connection, &mut test).await;
+        let replies = self.exchange(&mut connection.redis, &mut test).await;
         if !replies.is_ok_and(|replies| replies.iter().all(Result::is_ok)) || cache.lock().invalidations == 0 {
             return Err("a test write caused no invalidation".into());
         }
         Ok(Tracker {
             connection,
             run_id,
-            replication_id: replication_id.to_owned(),
+            replication_id,
+            client_id,
             cache,
         })
     }
@@ -196,7 +208,7 @@ impl RedisServer {
         tracker: &Arc<Tracker>,
         pipeline: &mut Pipeline,
     ) -> Result<Replies, Failure> {
-        let replies = self.exchange(&mut tracker.connection.clone(), pipeline).await;
+        let replies = self.exchange(&mut tracker.connection.redis.clone(), pipeline).await;
         replies.inspect_err(|failure| {
             self.stop_tracking(tracker);
             // The shared connection has most likely failed too.
@@ -236,18 +248,32 @@ impl RedisServer {
                 pipeline.add_command(head_command(&keys.log(*channel)));
             }
         }
+        // This command comes last, so that it covers all replies before it.
+        pipeline.cmd("CLIENT").arg("INFO");
         let mut replies = self.send_tracked(&shared, &tracker, &mut pipeline).await?.into_iter();
+        if tracking_client_id(replies.next_back().and_then(Result::ok)) != Some(tracker.client_id) {
+            tracing::debug!(
+                server = self.peer(),
+                "the logs are no longer tracked; reading all heads"
+            );
+            self.stop_tracking(&tracker);
+            // The pub/sub subscriptions have most likely ended too. A renewal replaces them.
+            if !shared.facts.is_cluster {
+                self.renew_early(&shared);
+            }
+            return Ok(Vec::new());
+        }
         let (Some(probe_reply), Some(info)) = (replies.next(), next_value(&mut replies)) else {
             return Ok(Vec::new());
         };
         let text = redis::from_redis_value::<String>(info.clone()).unwrap_or_default();
-        if check::replication_id(&text) != Some(tracker.replication_id.as_str())
+        if check::replication_id(&text) != Some(tracker.replication_id)
             || check::uses_other_database(&text, self.config().database)
         {
             self.stop_tracking(&tracker);
             return Ok(Vec::new());
         }
-        let ProbeOutcome::Passed { replicas } =
+        let ProbeOutcome::Passed { replicas, .. } =
             probe::evaluate(self.peer(), shared.facts.is_cluster, probe_reply, Ok(info))
         else {
             return Ok(Vec::new());

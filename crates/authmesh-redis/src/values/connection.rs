@@ -55,17 +55,17 @@ impl RedisServer {
         // In its own task, so that a caller that gives up does not cancel connecting.
         let server = self.clone();
         let task = tokio::spawn(async move {
-            let number = server.shared_connection().await?.number;
+            let shared = server.shared_connection().await?;
             let mut cached = server.values_connection().lock().await;
-            if let Some(connection) = if_usable(&cached, number) {
+            if let Some(connection) = if_usable(&cached, shared.number) {
                 return Ok(connection);
             }
-            let mut connection = server.open_command_connection().await?;
+            let mut connection = server.open_command_connection(&shared).await?;
             let mut set_name = redis::pipe();
             set_name.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME);
             // If the user lacks the permission, the connection stays unnamed.
-            let _ = server.exchange(&mut connection, &mut set_name).await;
-            *cached = Some((number, connection.clone()));
+            let _ = server.exchange(&mut connection.redis, &mut set_name).await;
+            *cached = Some((shared.number, connection.clone()));
             Ok(connection)
         });
         let shutting_down = |_| Err(PortError::Unavailable("the process is shutting down".into()));

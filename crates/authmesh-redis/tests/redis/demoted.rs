@@ -8,10 +8,11 @@ use authmesh_redis::RedisAdapter;
 use crate::fixture::{
     broken, channel, commits, dropping, eventually, head, mark, marking, notifies_again, subscribe, table,
 };
-use crate::server::{Proxy, Server};
+use crate::proxy::Proxy;
+use crate::server::Server;
 
 /// A primary and a replica that is in sync.
-async fn pair() -> (Server, Server) {
+pub(crate) async fn pair() -> (Server, Server) {
     let quick = ["--repl-diskless-sync-delay", "0"];
     let (primary, replica) = (Server::with(&quick).await, Server::with(&quick).await);
     replica.follow(&primary);

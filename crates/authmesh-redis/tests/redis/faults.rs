@@ -7,7 +7,8 @@ use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::ports::Port;
 
 use crate::fixture::{broken, commits, dropping, eventually, head, notifies_again, soon, subscribe};
-use crate::server::{Proxy, Server};
+use crate::proxy::Proxy;
+use crate::server::Server;
 
 #[tokio::test]
 async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {

@@ -1,14 +1,11 @@
 //! A Redis server, with adapters and connections for the tests.
 
-use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::redis_server::RedisServer;
-use tokio::net::{TcpListener, TcpStream};
 
 /// A running server. It ends with this value.
 #[derive(Debug)]
@@ -65,46 +62,6 @@ impl Server {
         let client = redis::Client::open(self.url()).unwrap();
         let connected = client.get_multiplexed_async_connection().await;
         connected.expect("the server is up")
-    }
-}
-
-/// An address that can switch new connections to another server, as a Kubernetes Service or a proxy does. Open ones
-/// stay.
-pub(crate) struct Proxy {
-    address: SocketAddr,
-    target: Arc<Mutex<SocketAddr>>,
-}
-
-impl Proxy {
-    pub(crate) async fn to(server: &Server) -> Self {
-        Self::slow(server, Duration::ZERO).await
-    }
-
-    /// Delays new connections, but not the traffic on them.
-    pub(crate) async fn slow(server: &Server, delay: Duration) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let target = Arc::new(Mutex::new(server.address()));
-        let present = Arc::clone(&target);
-        tokio::spawn(async move {
-            while let Ok((mut client, _)) = listener.accept().await {
-                let to = *present.lock().unwrap();
-                tokio::spawn(async move {
-                    tokio::time::sleep(delay).await;
-                    let mut server = TcpStream::connect(to).await?;
-                    tokio::io::copy_bidirectional(&mut client, &mut server).await
-                });
-            }
-        });
-        Self { address, target }
-    }
-
-    pub(crate) fn leads_to(&self, server: &Server) {
-        *self.target.lock().unwrap() = server.address();
-    }
-
-    pub(crate) fn config(&self) -> RedisConfig {
-        RedisConfig::new(&format!("redis://{}", self.address)).unwrap()
     }
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use authmesh::ports::{Log, Members};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Incarnation};
 use authmesh_redis::{RedisAdapter, Secret};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::fixture::{channel, commits, dropping, eventually, head, mark, marking, nonce, subscribe, unique};
-use crate::server::{Proxy, Server, listed_permissions};
+use crate::proxy::{Proxy, find};
+use crate::server::{Server, listed_permissions};
 
 /// The log of [`channel`].
 const LOG: &str = "authmesh:1:authmesh:{14}:log";
@@ -40,7 +40,7 @@ async fn count_head_reads(server: &Server, adapter: &RedisAdapter) -> usize {
     count_commands(server, "xrevrange", async { adapter.heads().await.unwrap() }).await
 }
 
-async fn wait_until_cached(server: &Server, adapter: &RedisAdapter) {
+pub(crate) async fn wait_until_cached(server: &Server, adapter: &RedisAdapter) {
     eventually("all heads are cached", async || {
         count_head_reads(server, adapter).await == 0
     })
@@ -59,7 +59,7 @@ async fn cached() -> (Server, Arc<RedisAdapter>, Arc<RedisAdapter>) {
 #[tokio::test]
 async fn the_periodic_calls_take_few_commands() {
     let (server, reader, writer) = cached().await;
-    assert_eq!(count_commands(&server, "", reader.heads()).await, 3);
+    assert_eq!(count_commands(&server, "", reader.heads()).await, 4);
     assert_eq!(count_commands(&server, "", reader.is_registered(vec![1])).await, 3);
 
     let mut digests = std::array::from_fn(|_| Digest::EMPTY);
@@ -193,6 +193,10 @@ async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
         count_calls(&old.cli(&["INFO", "commandstats"]), "hello") >= 2
     })
     .await;
+    // A renewal that reaches the same process opens one connection, and runs one `EVALSHA` on it.
+    let stats = old.cli(&["INFO", "commandstats"]);
+    let (connections, renewals) = (count_calls(&stats, "hello"), count_calls(&stats, "evalsha"));
+    assert!(connections <= renewals + 1, "{stats}");
     assert_eq!(tracking_client(&old), Some(client));
     assert!(old.cli(&["INFO", "stats"]).contains("tracking_total_items:64\r"));
 
@@ -208,7 +212,7 @@ async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
 async fn the_listed_permissions_suffice_and_without_them_all_heads_are_read() {
     let (server, writer) = Server::connected().await;
     create_logs(&writer).await;
-    for denied in ["client|tracking", "client|caching", "set", "keys"] {
+    for denied in ["client|tracking", "client|caching", "client|info", "set", "keys"] {
         let rule = format!("-{denied}");
         let user = ["ACL", "SETUSER", denied, "on", ">s3cret"];
         server.cli(&[&user[..], &listed_permissions(), &[rule.as_str()]].concat());
@@ -233,27 +237,14 @@ async fn the_listed_permissions_suffice_and_without_them_all_heads_are_read() {
 async fn a_proxy_that_drops_invalidations_is_not_trusted() {
     let (server, writer) = Server::connected().await;
     create_logs(&writer).await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, target) = (format!("redis://{}", listener.local_addr().unwrap()), server.address());
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            let (mut requests, mut to_client) = client.into_split();
-            let (mut replies, mut to_server) = tokio::net::TcpStream::connect(target).await.unwrap().into_split();
-            tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
-            tokio::spawn(async move {
-                let mut bytes = Vec::new();
-                while replies.read_buf(&mut bytes).await? > 0 {
-                    // The client ignores a push message of an unknown kind.
-                    while let Some(at) = bytes.windows(10).position(|word| word == b"invalidate") {
-                        bytes[at] = b'x';
-                    }
-                    to_client.write_all(&std::mem::take(&mut bytes)).await?;
-                }
-                std::io::Result::Ok(())
-            });
+    let proxy = Proxy::editing(&server, |_, replies| {
+        // The client ignores a push message of an unknown kind.
+        while let Some(at) = find(replies, "invalidate") {
+            replies[at] = b'x';
         }
-    });
-    let reader = server.adapter(authmesh_redis::RedisConfig::new(&url).unwrap()).await;
+    })
+    .await;
+    let reader = server.adapter(proxy.config()).await;
     server.cli(&["CONFIG", "RESETSTAT"]);
     eventually("the attempt to track has ended", async || {
         reader.heads().await.unwrap();

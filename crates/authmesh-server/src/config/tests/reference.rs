@@ -168,7 +168,10 @@ fn settings_in_the_manual_exist() {
         is_section(name) || is_section(&format!("{name}[]"))
     };
     let mut checked = 0;
-    for page in pages().iter().filter(|page| page.name != "docs/reference/configuration.md") {
+    for page in pages()
+        .iter()
+        .filter(|page| page.name != "docs/reference/configuration.md")
+    {
         for code in page.code() {
             let path = code.split(" = ").next().unwrap_or_default();
             let Some((first, rest)) = path.split_once('.') else {
@@ -224,7 +227,12 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "issuers[].keys.soft_lifetime",
         "10m",
     ),
-    ("docs/rust/migrate.md", "`Rules::leeway` | 30 s |", "issuers[].leeway", "30s"),
+    (
+        "docs/rust/migrate.md",
+        "`Rules::leeway` | 30 s |",
+        "issuers[].leeway",
+        "30s",
+    ),
     (
         "docs/rust/migrate.md",
         "`UpstreamRules` | 5 min |",
