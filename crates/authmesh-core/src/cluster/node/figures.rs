@@ -81,7 +81,7 @@ impl Node {
     /// The statistics of this node, and of all members that publish theirs.
     pub(super) async fn all_figures(&self) -> HashMap<Origin, Figures> {
         let mut by_origin = HashMap::from([(self.origin, self.own_figures())]);
-        for (entry, figures) in self.published_stats().await {
+        for (entry, figures) in self.published_stats().await.unwrap_or_default() {
             if let Ok(origin) = entry.id.as_slice().try_into().map(Origin) {
                 by_origin.entry(origin).or_insert(figures);
             }
@@ -89,17 +89,17 @@ impl Node {
         by_origin
     }
 
-    /// The statistics that members have published. Empty if they cannot be read.
-    pub(super) async fn published_stats(&self) -> Vec<(MemberEntry, Figures)> {
+    /// The statistics that members have published. `None` if they cannot be read.
+    pub(super) async fn published_stats(&self) -> Option<Vec<(MemberEntry, Figures)>> {
         let published = tokio::time::timeout(CALL_TIMEOUT, self.ports.members.figures()).await;
-        let published = published.ok().and_then(Result::ok).unwrap_or_default().into_iter();
+        let published = published.ok()?.ok()?.into_iter();
         let opened = published.filter_map(|entry| {
             let context = Context::new().name(&entry.id);
             let opened = self.codec.sealer().open(Kind::Figures, &context, &entry.sealed);
             let figures = Figures::decode(&opened.ok()?)?;
             Some((entry, figures))
         });
-        opened.collect()
+        Some(opened.collect())
     }
 }
 

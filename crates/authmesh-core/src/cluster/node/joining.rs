@@ -17,8 +17,11 @@ use super::Node;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A writer publishes its statistics every 10 s. After this much silence, it is considered dead.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(25);
-/// The longest time for which a writer makes joining nodes wait.
-const MAX_ANNOUNCEMENT_TIME: Duration = Duration::from_secs(300);
+/// How often a writer repeats its announcement, which may have failed, or been lost if Redis was emptied again.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Ends an announcement if a repair goes on without writing, for example because a log entry cannot be applied. Longer
+/// than the 10 s after which a failed write-back is retried.
+const MAX_WRITE_PAUSE: Duration = Duration::from_secs(30);
 /// The value of `min_lease_end` until the node has found that no other node is writing. It makes every lease invalid.
 const UNDECIDED: u64 = u64::MAX;
 
@@ -31,11 +34,19 @@ pub(crate) struct JoinState {
     caught_up: Notify,
     /// Whether revocations were loaded from the snapshot. The node may then serve before it is coherent.
     has_snapshot: AtomicBool,
-    /// This node is writing its revocations into an empty Redis.
+    awaits_writers: AtomicBool,
+    /// This node is writing revocations that Redis lacks.
     is_writing: AtomicBool,
     /// Locked while the announcement is being published, so that concurrent callers do not write before it is in Redis.
-    announcing: Mutex<()>,
+    announcement: Mutex<Option<Announcement>>,
     began_to_write: Notify,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Announcement {
+    published_at: Moment,
+    /// Includes failed attempts, because Redis then still lacks the revocation.
+    last_write_at: Moment,
 }
 
 impl JoinState {
@@ -62,6 +73,10 @@ impl JoinState {
         (loaded && has_snapshot, 0)
     }
 
+    pub(super) fn awaits_writers(&self) -> bool {
+        self.awaits_writers.load(Ordering::Acquire)
+    }
+
     pub(super) fn is_writing(&self) -> bool {
         self.is_writing.load(Ordering::Acquire)
     }
@@ -84,16 +99,21 @@ async fn wait_for_writers(node: Arc<Node>) {
     let wait = async {
         node.joining.caught_up.notified().await;
         let (mut writer_stats, mut has_waited) = (HashMap::new(), false);
-        while has_other_writers(&node, &mut writer_stats).await {
-            if !has_waited {
-                tracing::info!(
+        loop {
+            match has_other_writers(&node, &mut writer_stats).await {
+                Some(false) => break,
+                Some(true) if !node.joining.awaits_writers.swap(true, Ordering::AcqRel) => tracing::info!(
                     target: "authmesh::node",
                     "waiting for other nodes to finish writing their revocations to Redis"
-                );
+                ),
+                Some(true) => {}
+                // A writer cannot be seen to be silent while Redis does not respond.
+                None => writer_stats.clear(),
             }
             has_waited = true;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        node.joining.awaits_writers.store(false, Ordering::Release);
         // Accept only a lease that begins from now on, because only its read of the logs includes the last writes.
         let min_end = if has_waited {
             node.monotonic_now().plus(node.lease).as_nanos()
@@ -110,10 +130,11 @@ async fn wait_for_writers(node: Arc<Node>) {
     }
 }
 
-/// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed.
-async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec<u8>, Moment)>) -> bool {
+/// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed. Returns
+/// `None` if the statistics cannot be read.
+async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec<u8>, Moment)>) -> Option<bool> {
     let now = node.monotonic_now();
-    let writers = node.published_stats().await.into_iter();
+    let writers = node.published_stats().await?.into_iter();
     let own_id = node.origin.0;
     let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != own_id);
     let mut has_live_writer = false;
@@ -126,36 +147,59 @@ async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec
         }
         has_live_writer |= now.since(*changed_at) < WRITER_TIMEOUT;
     }
-    has_live_writer
+    Some(has_live_writer)
 }
 
 impl Node {
-    /// Tells joining nodes to wait, because Redis is empty and this node is going to write its revocations. Returns
-    /// after the announcement.
+    /// Tells joining nodes to wait, because this node is about to write a revocation that Redis lacks. Call it before
+    /// each such write. If the announcement fails, the write must go ahead anyway.
     pub(super) async fn announce_writing(&self) {
-        let _guard = self.joining.announcing.lock().await;
+        let mut announcement = self.joining.announcement.lock().await;
+        let now = self.monotonic_now();
+        if let Some(announcement) = announcement.as_mut()
+            && now.since(announcement.published_at) < RENEWAL_INTERVAL
+        {
+            announcement.last_write_at = now;
+            return;
+        }
         if !self.joining.is_writing.swap(true, Ordering::AcqRel) {
-            self.publish_stats().await;
             self.joining.began_to_write.notify_one();
         }
+        self.publish_stats().await;
+        // Counts from the end of the attempt, so that attempts that time out leave time for writes.
+        let now = self.monotonic_now();
+        *announcement = Some(Announcement {
+            published_at: now,
+            last_write_at: now,
+        });
+    }
+
+    /// Withdraws the announcement if the writing has ended, and returns whether it has.
+    async fn try_end_announcement(&self) -> bool {
+        let mut announcement = self.joining.announcement.lock().await;
+        let now = self.monotonic_now();
+        let has_recent_write = announcement.is_some_and(|last| now.since(last.last_write_at) < MAX_WRITE_PAUSE);
+        // The follower's repair writes the revocations that Redis lacks.
+        if has_recent_write && self.machine().follower().is_repairing() {
+            return false;
+        }
+        *announcement = None;
+        self.joining.is_writing.store(false, Ordering::Release);
+        self.publish_stats().await;
+        true
     }
 }
 
-/// Withdraws each announcement of [`Node::announce_writing`] when the writing has ended, or has taken too long.
 async fn end_announcements(node: Arc<Node>) {
     let announcements = async {
         loop {
             node.joining.began_to_write.notified().await;
-            let began = node.monotonic_now();
-            while node.monotonic_now().since(began) < MAX_ANNOUNCEMENT_TIME {
+            loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                // The *follower* reads the logs, and its repair writes the revocations that Redis lacks.
-                if !node.machine().follower().is_repairing() {
+                if node.try_end_announcement().await {
                     break;
                 }
             }
-            node.joining.is_writing.store(false, Ordering::Release);
-            node.publish_stats().await;
         }
     };
     tokio::select! {
