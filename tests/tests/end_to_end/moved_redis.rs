@@ -128,8 +128,10 @@ async fn nodes_that_are_replaced_with_another_redis_wait() {
     );
     coherent(&[&a, &b], &carol).await;
     revoke(&a, "alice").await;
-    eventually("the nodes note where the revocations are", async || {
-        std::fs::read_dir(home.path().join("authmesh")).is_ok_and(|notes| notes.count() == 1)
+    eventually("the nodes note the revocation, without the user's ID", async || {
+        let notes = std::fs::read_dir(home.path().join("authmesh")).into_iter().flatten();
+        let mut texts = notes.filter_map(|note| std::fs::read_to_string(note.ok()?.path()).ok());
+        texts.any(|text| text.contains("\"key\"") && !text.contains("alice"))
     })
     .await;
 
@@ -144,7 +146,24 @@ async fn nodes_that_are_replaced_with_another_redis_wait() {
     let b = start("b", &world.redis, "", true).await;
     reports_the_cause(&b).await;
     is_not_ready(&b, &carol, &alice).await;
-    // The operator knows better.
+    // A node on another machine has no note, and starts a new cluster.
+    let newcomer = NodeSettings {
+        node: "newcomer",
+        redis: &[other.url()],
+        key_ring: ring.to_str().unwrap(),
+        ..NodeSettings::default()
+    };
+    let _newcomer = Authmesh::start_with_settings(&world.idp.issuer(), newcomer).await;
+    eventually("the node has read the new cluster's logs", async || {
+        a.command(&["status"]).1.contains("lacks earlier revocations")
+    })
+    .await;
+    is_not_ready(&a, &carol, &alice).await;
+    // The operator knows better, and has to say so only once.
     let new = start("new", &other, "existing = false\n", false).await;
     coherent(&[&new], &carol).await;
+    eventually("the note is removed", async || {
+        std::fs::read_dir(home.path().join("authmesh")).is_ok_and(|notes| notes.count() == 0)
+    })
+    .await;
 }

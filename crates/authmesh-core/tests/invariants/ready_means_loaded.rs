@@ -7,13 +7,20 @@ use std::time::Duration;
 
 use authmesh::memory::Cluster;
 use authmesh::ports::PortError;
+use authmesh::proto::node::RevocationSummary;
 use authmesh::{AuthMesh, Builder, FollowerConfig, KeyRing, Subject, VerifyError};
+use authmesh_testkit::{Call, Op, TestClock};
 use tempfile::TempDir;
 
-use crate::support::{Place, Site, builder, is_revoked, join, pass, until, wired};
+use crate::support::{
+    Place, START, Site, advance_until_coherent, assert_all_revoked, builder, clocked, is_revoked, join, pass, subject,
+    until, user_tokens, wired,
+};
 
 /// Longer than the silence after which a node assumes an outage.
 const OUTAGE_SECONDS: u64 = 25;
+const LACKS_REVOCATIONS: &str = "lacks earlier revocations";
+const STATE_FILE: &str = "the state file";
 
 /// Nodes that keep their snapshots in one folder, and a token of the user whom the tests sign out.
 struct World {
@@ -73,6 +80,20 @@ impl World {
         let mesh = self.builder(name).start().await.unwrap();
         self.sign_out(&mesh).await;
         mesh.shutdown().await;
+    }
+
+    /// Like [`World::stopped_node`]. Returns what a server without a snapshot would have in its state file.
+    async fn summary_of_stopped_node(&self, name: &str) -> RevocationSummary {
+        let mesh = self.builder(name).start().await.unwrap();
+        self.sign_out(&mesh).await;
+        let (summary, is_final) = mesh.revocation_summary();
+        assert!(is_final && summary.samples.len() == 1);
+        mesh.shutdown().await;
+        summary
+    }
+
+    fn waiter(&self, summary: &RevocationSummary) -> Builder {
+        self.builder("waiter").await_revocations(summary.clone(), STATE_FILE)
     }
 
     async fn assert_stays_unready(&self, mesh: &AuthMesh, cause: &str) {
@@ -147,6 +168,7 @@ async fn a_node_of_an_existing_cluster_waits_out_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn an_existing_cluster_without_redis_is_not_founded_again() {
     let world = World::new();
+    world.stopped_node("a").await;
     let existing = |node: Builder| node.existing_cluster(true);
     let single = existing(world.builder("single")).start().await.unwrap();
     world.assert_stays_unready(&single, "cluster.existing = false").await;
@@ -154,7 +176,6 @@ async fn an_existing_cluster_without_redis_is_not_founded_again() {
     world.assert_stays_unready(&sites[0].mesh, "cluster.existing").await;
 
     // One node with a snapshot supplies all others.
-    world.stopped_node("a").await;
     let restored = world.gossiping(&["a"], existing).await;
     for site in sites.iter().chain(&restored) {
         world.assert_rejects_once_ready(&site.mesh).await;
@@ -207,17 +228,20 @@ async fn a_single_node_that_cannot_read_its_snapshot_stays_unready() {
 async fn only_a_redis_with_the_cluster_replaces_an_unreadable_snapshot() {
     let world = World::new();
     world.stopped_node("a").await;
+    world.stopped_node("b").await;
     truncate(&world.snapshot("a"));
-    let cluster = Cluster::new();
-    let wire = wired(&cluster);
+    let cluster = &world.place.cluster;
+    let wire = wired(cluster);
     wire.faults().cut();
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     world.assert_stays_unready(&mesh, "snapshot").await;
     wire.faults().clear();
     world.assert_stays_unready(&mesh, "no data for this cluster").await;
 
-    world.stopped_node("b").await;
-    let _other = join(world.builder("b"), &cluster).await;
+    let _newcomer = join(world.builder("newcomer"), cluster).await;
+    world.assert_stays_unready(&mesh, LACKS_REVOCATIONS).await;
+
+    let _other = join(world.builder("b"), cluster).await;
     world.assert_rejects_once_ready(&mesh).await;
 }
 
@@ -239,4 +263,204 @@ async fn members_replace_an_unreadable_snapshot() {
     for site in &world.gossiping(&["a", "b", "c"], |node| node).await {
         world.assert_rejects_once_ready(&site.mesh).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_releases_no_node_that_waits_at_an_empty_redis() {
+    let world = World::new();
+    let cluster = &world.place.cluster;
+    let summary = world.summary_of_stopped_node("old").await;
+    let without_samples = RevocationSummary {
+        samples: Vec::new(),
+        ..summary.clone()
+    };
+    let mut waiters = vec![
+        join(world.waiter(&summary), cluster).await,
+        join(
+            world.builder("b").await_revocations(without_samples, STATE_FILE),
+            cluster,
+        )
+        .await,
+        join(world.builder("c").existing_cluster(true), cluster).await,
+    ];
+    pass(Duration::from_secs(2)).await;
+    let newcomer = join(world.builder("newcomer"), cluster).await;
+    newcomer
+        .revoke(Subject::new(world.place.issuer.url(), "carol"))
+        .await
+        .unwrap();
+    // Samples also protect a node that starts after the newcomer.
+    waiters.push(join(world.builder("d").await_revocations(summary, STATE_FILE), cluster).await);
+    for waiter in &waiters {
+        world.assert_stays_unready(waiter, LACKS_REVOCATIONS).await;
+    }
+    assert!(!world.snapshot("waiter").exists(), "it would overrule the evidence");
+
+    let _old = join(world.builder("old"), cluster).await;
+    for waiter in &waiters {
+        world.assert_rejects_once_ready(waiter).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn newcomers_release_no_waiting_node_by_gossip() {
+    let world = World::new();
+    let summary = world.summary_of_stopped_node("old").await;
+    let newcomers = world.gossiping(&["x", "y", "z"], |node| node).await;
+    Place::settled(&newcomers).await;
+    let waiter = world.gossiping(&["waiter"], |_| world.waiter(&summary)).await;
+    world.assert_stays_unready(&waiter[0].mesh, LACKS_REVOCATIONS).await;
+    let _old = world.gossiping(&["old"], |node| node).await;
+    world.assert_rejects_once_ready(&waiter[0].mesh).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_the_revocations_does_not_let_a_waiting_node_fill_an_empty_redis() {
+    let world = World::new();
+    let summary = world.summary_of_stopped_node("old").await;
+    let newcomer = world.place.site("newcomer").await;
+    world.place.hub.name_seeds([&*newcomer.gossip]);
+    let empty = wired(&Cluster::new());
+    let waiter = world
+        .place
+        .site_with("waiter", |_, _| world.waiter(&summary).join(empty));
+    let waiter = waiter.await;
+    world
+        .assert_stays_unready(&waiter.mesh, "no data for this cluster")
+        .await;
+}
+
+/// The revocation has been repeated later, and re-encrypted with a key that the waiting node did not have before.
+#[tokio::test(start_paused = true)]
+async fn a_later_revocation_under_another_key_ends_the_wait() {
+    let world = World::new();
+    let mut summary = world.summary_of_stopped_node("old").await;
+    summary.samples[0].expires -= 3600;
+    let ring = |keys: &[[u8; 32]]| KeyRing::new([1; 32], keys.iter().copied()).unwrap();
+    let old = world.builder("old").key_ring(ring(&[[3; 32], [2; 32]]));
+    let _old = join(old, &world.place.cluster).await;
+    let waiter = world.waiter(&summary).key_ring(ring(&[[3; 32]]));
+    let waiter = join(waiter, &world.place.cluster).await;
+    world.assert_rejects_once_ready(&waiter).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_ends_when_the_revocations_have_expired() {
+    let world = World::new();
+    let mut summary = world.summary_of_stopped_node("old").await;
+    summary.until = world.place.issuer.clock().now().wall + 2 * OUTAGE_SECONDS;
+    summary.samples[0].expires = summary.until;
+    let waiter = |name| world.builder(name).await_revocations(summary.clone(), STATE_FILE);
+    let unreachable = wired(&Cluster::new());
+    unreachable.faults().cut();
+    let alone = waiter("alone").start().await.unwrap();
+    let at_empty_redis = join(waiter("empty"), &world.place.cluster).await;
+    let in_outage = waiter("outage").join(unreachable).start().await.unwrap();
+    let gossiping = world.gossiping(&["x", "y", "z"], |node| {
+        node.await_revocations(summary.clone(), STATE_FILE)
+    });
+    let gossiping = gossiping.await;
+    let nodes = [&alone, &at_empty_redis, &in_outage, &gossiping[0].mesh];
+    world.assert_stays_unready(&at_empty_redis, STATE_FILE).await;
+    assert!(nodes.iter().all(|node| !node.is_ready()));
+    for node in nodes {
+        until("the node is ready", || node.is_ready()).await;
+        assert!(!node.health().trouble.unwrap_or_default().contains(STATE_FILE));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_ahead_of_redis_does_not_end_the_wait() {
+    let world = World::new();
+    let summary = world.summary_of_stopped_node("old").await;
+    let waiter = world
+        .waiter(&summary)
+        .clock(Arc::new(TestClock::at(summary.until + 60)));
+    let waiter = join(waiter, &world.place.cluster).await;
+    pass(Duration::from_secs(OUTAGE_SECONDS)).await;
+    assert!(waiter.health().trouble.unwrap().contains(STATE_FILE));
+}
+
+/// No token that was revoked before the node's start is still valid by then.
+#[tokio::test(start_paused = true)]
+async fn a_node_without_samples_accepts_a_younger_cluster_after_the_token_lifetime() {
+    let (clock, cluster, issuer) = clocked();
+    let waiter = join(builder("waiter", &issuer).existing_cluster(true), &cluster).await;
+    clock.advance(Duration::from_secs(5));
+    let _newcomer = join(builder("newcomer", &issuer), &cluster).await;
+    until("the node has read the logs", || {
+        clock.advance(Duration::from_secs(1));
+        waiter
+            .health()
+            .trouble
+            .is_some_and(|cause| cause.contains(LACKS_REVOCATIONS))
+    })
+    .await;
+    clock.advance(Duration::from_secs(25 * 3600));
+    advance_until_coherent(&waiter, &clock, Duration::from_millis(100)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_becomes_a_sample_only_after_its_commit() {
+    let world = World::new();
+    let wire = wired(&world.place.cluster);
+    let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
+    let failing = wire.faults().on(Op::Commit).fail();
+    world.sign_out(&mesh).await;
+    let (pending, is_final) = mesh.revocation_summary();
+    assert!(pending.until > START && pending.samples.is_empty() && !is_final);
+    failing.lift();
+    until("the summary is final", || mesh.revocation_summary().1).await;
+    assert_eq!(mesh.revocation_summary().0.samples.len(), 1);
+}
+
+/// The writer finds logs, because a newcomer has created them. Its commits then fail for longer than five minutes.
+#[tokio::test(start_paused = true)]
+async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
+    let world = World::new();
+    let issuer = &world.place.issuer;
+    let tokens = user_tokens(issuer, 3);
+    let old = world.builder("old").start().await.unwrap();
+    for n in 0..tokens.len() {
+        old.revoke(Subject::new(issuer.url(), format!("user-{n}")))
+            .await
+            .unwrap();
+    }
+    old.shutdown().await;
+    let cluster = &world.place.cluster;
+    join(world.builder("newcomer"), cluster).await.shutdown().await;
+
+    let wire = wired(cluster);
+    let failing = wire.faults().on(Op::Commit).fail();
+    let _writer = world.builder("old").join(wire).start().await.unwrap();
+    let joiner = join(world.builder("joiner"), cluster).await;
+    pass(Duration::from_secs(300)).await;
+    // A failed read does not show that the writer has finished.
+    cluster.set_up(false);
+    pass(Duration::from_secs(1)).await;
+    cluster.set_up(true);
+    pass(Duration::from_secs(2)).await;
+    world
+        .assert_stays_unready(&joiner, "writing its revocations back")
+        .await;
+
+    failing.lift();
+    until("the joiner is coherent", || joiner.health().coherent).await;
+    assert_all_revoked(&joiner, &tokens).await;
+}
+
+/// The writer's repair never ends, because it cannot read a table in which it has nothing to write.
+#[tokio::test(start_paused = true)]
+async fn a_joiner_does_not_wait_for_a_node_that_has_stopped_writing() {
+    let world = World::new();
+    world.stopped_node("old").await;
+    let wire = wired(&world.place.cluster);
+    let unused = subject(&world.place.issuer, "bob").slot().channel;
+    let loads_unused = move |call: &Call| matches!(call, Call::Load { channel, .. } if *channel == unused);
+    wire.faults().when(loads_unused).fail();
+    let _writer = world.builder("old").join(wire).start().await.unwrap();
+    let joiner = join(world.builder("joiner"), &world.place.cluster).await;
+    assert!(!joiner.is_ready());
+    pass(Duration::from_secs(OUTAGE_SECONDS)).await;
+    world.assert_rejects_once_ready(&joiner).await;
 }

@@ -154,6 +154,16 @@ pub struct Page {
     pub next: Option<MarkKey>,
 }
 
+/// Identifies a revocation, so that a node can check later whether a table has it. The key is a keyed hash, which stays
+/// the same when the encryption keys rotate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sample {
+    /// What is revoked.
+    pub key: MarkKey,
+    /// When the revocation expires.
+    pub expires: Unix,
+}
+
 /// The revocation that matches a token: why the token is no longer valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voided {
@@ -512,6 +522,23 @@ impl Revocations {
     pub fn ages(&self, channel: ChannelId) -> impl Iterator<Item = (Unix, ScopeKind, MarkKey)> + '_ {
         let marks = self.table.in_channel(channel);
         marks.map(|(key, element)| (element.made_at(), element.kind, key))
+    }
+
+    /// The token revocation of a channel that expires last. Among equals, the newest one.
+    #[must_use]
+    pub fn longest_lived(&self, channel: ChannelId) -> Option<Sample> {
+        let marks = self.table.in_channel(channel);
+        let marks = marks.filter(|(_, element)| element.kind.is_about_tokens());
+        let (key, element) = marks.max_by_key(|(_, element)| (element.expires(), element.made_at()))?;
+        let expires = element.expires();
+        Some(Sample { key, expires })
+    }
+
+    /// Whether the table has this revocation, or one with the same key that expires later.
+    #[must_use]
+    pub fn has_sample(&self, sample: &Sample) -> bool {
+        let index = self.table.find(&sample.key);
+        index.is_some_and(|index| self.table.value(index).expires >= sample.expires)
     }
 
     /// All revocations of a channel, in storage order.

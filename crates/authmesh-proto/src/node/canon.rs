@@ -57,7 +57,7 @@ impl<S: Rules> NodeMachine<S> {
             outage: _,
             standing,
             has_snapshot: _,
-            awaits_cluster: _,
+            wait: _,
             forwarded_dirty_channels: _,
             forwarded_proof_time: _,
             confirmed_time: _,

@@ -25,7 +25,7 @@ const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// exists, a release without guarantees wrote that log.
 const FIRST_GUARANTEE_WITHIN_SECS: u64 = 600;
 /// Redis Stream IDs below this Unix time are not wall-clock times, but counters that begin at 0.
-const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
+pub(super) const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
 /// The most seconds that a fast Redis clock may add to a lifetime of up to 7 days. Members reject over 8 days in total.
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
 
@@ -210,7 +210,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Wall-clock time by the clock of Redis, or by those of the members if that is unknown.
-    fn other_wall_time(&self, now: Now, shared: &impl SharedState) -> Option<Unix> {
+    pub(super) fn other_wall_time(&self, now: Now, shared: &impl SharedState) -> Option<Unix> {
         let members_clock = || self.gossip.as_ref()?.members_clock(now.boot);
         shared.other_clock(now).or_else(members_clock)
     }
@@ -315,7 +315,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Whether this node has the cluster's revocations, which include the guarantees.
     fn has_loaded(&self) -> bool {
         let by_log = self.log_covers_all() && self.follower.loaded();
-        by_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
+        !self.wait.is_pending() && (by_log || self.gossip.as_ref().is_some_and(Gossip::loaded))
     }
 
     /// Whether the cluster has token revocations or an idle log. If it has no guarantee, an older release wrote them.

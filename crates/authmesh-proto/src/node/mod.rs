@@ -57,7 +57,7 @@ use crate::ident::{ChannelId, Epoch, Origin, Position, StatementName};
 use crate::marks::bucket_of;
 use crate::outage::Outage;
 use crate::queue::take_first;
-use crate::statement::{Body, Statement};
+use crate::statement::{Body, Mark, Statement};
 use crate::time::{Moment, Now};
 
 use calls::{CallPurpose, Calls};
@@ -70,6 +70,8 @@ pub use rules::{AllOn, Rule, Rules};
 #[doc(hidden)]
 pub use shared::StatementSource as Source;
 pub use shared::{Invalidation, SharedState, Standing, StatementSource};
+pub use startup::RevocationSummary;
+use startup::Wait;
 pub use statements::Rejected;
 use statements::{PendingNotices, Statements};
 use tables::Tables;
@@ -151,8 +153,7 @@ pub struct NodeMachine<S = AllOn> {
     /// The readiness and lease that were last published to request threads.
     standing: Standing,
     has_snapshot: bool,
-    /// Whether the node must get the revocations from Redis or a member, and may not bootstrap without them.
-    awaits_cluster: bool,
+    wait: Wait,
     /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
     forwarded_dirty_channels: Vec<ChannelId>,
     forwarded_proof_time: Option<Moment>,
@@ -195,7 +196,7 @@ impl<S: Rules> NodeMachine<S> {
             outage: Outage::new(now),
             standing: Standing::default(),
             has_snapshot: false,
-            awaits_cluster: false,
+            wait: Wait::default(),
             forwarded_dirty_channels: Vec::new(),
             forwarded_proof_time: None,
             confirmed_time: ConfirmedTime::default(),
@@ -222,7 +223,7 @@ impl<S: Rules> NodeMachine<S> {
             ..config
         };
         self.gossip = Some(Gossip::new(config, me, self.started));
-        self.await_cluster(self.awaits_cluster);
+        self.forward_wait();
         if self.has_snapshot {
             self.restored();
         }
@@ -413,6 +414,7 @@ impl<S: Rules> NodeMachine<S> {
         self.settle_after_lease(now);
         self.resolve_deferred_invalidations(now, shared);
         self.read_members(now);
+        self.update_wait(now, shared);
         self.renew_guarantee(now, shared);
         self.drain_work(now, shared);
         self.send_notices(shared.elapsed(now));
@@ -505,6 +507,7 @@ impl<S: Rules> NodeMachine<S> {
             _ => {}
         }
         if should_apply && !is_expired {
+            self.note_received(mark_of(statement), shared);
             // `applies` only notifies observers. `shared::apply` makes the change.
             shared.applies(statement, StatementSource::Log);
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
@@ -602,9 +605,6 @@ impl<S: Rules> NodeMachine<S> {
             None => gossip.tick(now),
         }
         self.drain_gossip(now, shared);
-        if self.gossip.as_ref().is_some_and(Gossip::loaded) {
-            self.follower.await_logs(false);
-        }
     }
 
     fn drain_gossip(&mut self, now: Now, shared: &impl SharedState) {
@@ -626,6 +626,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.read_members_clocks(now, shared);
                     // If no second clock confirms the time, this schedules a later check for expired revocations.
                     self.note_unchecked_marks();
+                    self.note_received(&marks, shared);
                     let expiry_cutoff = self.past_before(now);
                     marks.retain(|mark| mark.expires >= expiry_cutoff);
                     // A *bucket* is a part of a channel's table. Gossip must learn which buckets have changed.
@@ -678,6 +679,7 @@ impl<S: Rules> NodeMachine<S> {
             self.unpositioned.add(entry_or_tag);
         }
         if !self.is_expired(now, &statement) {
+            self.note_received(mark_of(&statement), shared);
             shared.applies(&statement, StatementSource::Gossip);
             let _ = shared::apply(now, &statement.body, None, false, shared);
         }
@@ -707,7 +709,8 @@ impl<S: Rules> NodeMachine<S> {
         self.standing.forgotten = self.is_forgotten();
         self.standing.loaded |= self.has_revocations();
         self.standing.coherent_until = match &self.gossip {
-            None if !self.config.shares_log && self.awaits_cluster => Moment::ORIGIN,
+            _ if self.wait.is_pending() => Moment::ORIGIN,
+            None if !self.config.shares_log && self.wait.is_set() => Moment::ORIGIN,
             None if !self.config.shares_log => Moment::NEVER,
             // The lease is not renewed until the deferred invalidations are decided.
             _ if self.deferred.is_some() && !self.standing.forgotten => old_lease_end,
@@ -717,6 +720,13 @@ impl<S: Rules> NodeMachine<S> {
             Some(gossip) => gossip.renewed(old_lease_end, now.boot, log_lease_end),
         };
         shared.publish(self.standing);
+    }
+}
+
+const fn mark_of(statement: &Statement) -> Option<&Mark> {
+    match &statement.body {
+        Body::Mark(mark) => Some(mark),
+        Body::Drop(_) => None,
     }
 }
 

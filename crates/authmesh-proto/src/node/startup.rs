@@ -1,31 +1,107 @@
 //! Decides whether a node that has just started has the revocations of its cluster, or may serve without them.
 //!
-//! The *follower* reads the revocation logs: from Redis if `shares_log` is set, and otherwise from the node's own
-//! memory. `standing` says whether the node has `loaded` the revocations, or is `cut_off` by an outage and so may serve
-//! without them. A *member* is another node. To *bootstrap* is to start a new cluster by gossip, without Redis.
+//! Logs in Redis and coherent members show only that some cluster exists. A node without any history may have started
+//! that cluster a moment ago. A node that is known to lack revocations therefore also checks what it has received:
+//!
+//! | the node knows | it needs |
+//! | --- | --- |
+//! | samples of the revocations | every sample that has not expired |
+//! | only that revocations exist | a revocation, lifetime guarantee or log entry from before its own start |
 
-use super::{NodeMachine, Rules};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::expiry::MIN_PLAUSIBLE_TIME;
+use super::{NodeMachine, Rules, SharedState};
+use crate::announced::LONGEST_HOURS;
 use crate::gossip::Gossip;
-use crate::time::Now;
+use crate::lifetimes;
+use crate::marks::{Revocations, Sample};
+use crate::statement::Mark;
+use crate::time::{Now, Unix};
+
+/// What a node remembers of its cluster's revocations for its next start, if it keeps no snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RevocationSummary {
+    /// When the last revocation expires. 0 if there is none.
+    pub until: Unix,
+    /// Some of the revocations. May be empty although revocations exist.
+    pub samples: Vec<Sample>,
+}
+
+impl RevocationSummary {
+    /// `samples` must include the revocation that expires last.
+    #[must_use]
+    pub fn new(samples: Vec<Sample>) -> Self {
+        let until = samples.iter().map(|sample| sample.expires).max().unwrap_or(0);
+        Self { until, samples }
+    }
+}
+
+/// What a starting node waits for.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Wait {
+    /// Set by [`NodeMachine::await_cluster`]. Unlike the summary, it does not expire.
+    needs_cluster: bool,
+    summary: Option<RevocationSummary>,
+    /// When the oldest revocation or lifetime guarantee that this node has received was made.
+    oldest_received: Option<Unix>,
+    is_satisfied: bool,
+}
+
+impl Wait {
+    /// Whether the node must get the revocations from Redis or a member, and may not bootstrap without them.
+    pub(super) const fn is_set(&self) -> bool {
+        self.needs_cluster || self.summary.is_some()
+    }
+
+    /// Whether nothing that the node has received so far shows that it has reached the cluster that it waits for.
+    pub(super) const fn is_pending(&self) -> bool {
+        self.is_set() && !self.is_satisfied
+    }
+}
 
 impl<S: Rules> NodeMachine<S> {
     /// Sets whether this node is known to lack revocations. If so, it creates no log in Redis, bootstraps no cluster
     /// and serves no request until the log or a coherent member supplies them. Call it before the first `tick`.
     pub const fn await_cluster(&mut self, should_wait: bool) {
-        self.awaits_cluster = should_wait;
-        if should_wait {
-            self.expect_revocations();
-        }
+        self.wait.needs_cluster = should_wait;
+        self.forward_wait();
+    }
+
+    /// Like [`NodeMachine::await_cluster`], for a node that knows which revocations it lacks. This wait also ends when
+    /// they have expired.
+    pub fn await_revocations(&mut self, summary: RevocationSummary) {
+        self.wait.summary = Some(summary);
+        self.forward_wait();
+    }
+
+    /// Tells the follower and gossip whether they may start a new cluster.
+    pub(super) const fn forward_wait(&mut self) {
+        let should_wait = self.wait.is_set();
         self.follower.await_logs(should_wait && self.config.shares_log);
         if let Some(gossip) = &mut self.gossip {
             gossip.await_cluster(should_wait && !self.config.shares_log);
         }
     }
 
-    /// Whether the node is still waiting because of [`NodeMachine::await_cluster`].
+    /// Whether the node is still waiting because of [`NodeMachine::await_cluster`] or
+    /// [`NodeMachine::await_revocations`].
     #[must_use]
     pub const fn awaits_cluster(&self) -> bool {
-        self.awaits_cluster && !self.standing.loaded
+        self.wait.is_set() && !self.standing.loaded
+    }
+
+    /// Whether the node is still waiting because of [`NodeMachine::await_revocations`].
+    #[must_use]
+    pub const fn awaits_revocations(&self) -> bool {
+        self.wait.summary.is_some() && !self.standing.loaded
+    }
+
+    /// Whether the node has loaded a cluster's revocations, but those that it waits for are not among them.
+    #[must_use]
+    pub fn has_incomplete_cluster(&self) -> bool {
+        self.wait.is_pending() && self.has_read_cluster()
     }
 
     /// Records evidence that revocations exist. The node then does not start to serve without them during an outage.
@@ -42,10 +118,88 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Whether the node has the revocations of its cluster. A log in this node's own memory counts only if the node is
-    /// alone, and is not known to lack revocations (`awaits_cluster`).
+    /// Call before applying revocations from Redis or a member. Those that the node already has do not count: they may
+    /// be its own, or come from the readable part of its snapshot.
+    pub(super) fn note_received<'a>(&mut self, marks: impl IntoIterator<Item = &'a Mark>, shared: &impl SharedState) {
+        if !self.wait.is_pending() {
+            return;
+        }
+        // Tag invalidations and JWKS announcements do not count either, since a waiting node makes those too.
+        let is_history =
+            |mark: &&Mark| mark.kind.is_about_tokens() || lifetimes::is_guarantee(mark.kind, &mark.key.condition);
+        for mark in marks.into_iter().filter(is_history) {
+            let is_oldest = self.wait.oldest_received.is_none_or(|at| mark.note.at < at);
+            if is_oldest && !shared.read(|table| table.covers(mark)) {
+                self.wait.oldest_received = Some(mark.note.at);
+            }
+        }
+    }
+
+    /// Ends the wait if the revocations have arrived or expired.
+    pub(super) fn update_wait(&mut self, now: Now, shared: &impl SharedState) {
+        if !self.awaits_cluster() {
+            return;
+        }
+        let other_time = self.other_wall_time(now, shared);
+        // The first registration reads the clock of Redis, which keeps a fast clock from ending the wait.
+        let expired_by = match other_time {
+            Some(other_time) => other_time.min(now.wall),
+            None if self.config.shares_log && !self.registration.has_tried => 0,
+            None => now.wall,
+        };
+        if self
+            .wait
+            .summary
+            .take_if(|summary| summary.until <= expired_by)
+            .is_some()
+            && !self.wait.is_set()
+        {
+            return self.forward_wait();
+        }
+        let samples = self.wait.summary.as_ref().map_or(&[][..], |summary| &summary.samples);
+        let has_samples = |table: &Revocations| {
+            let mut unexpired = samples.iter().filter(|sample| sample.expires > expired_by);
+            unexpired.all(|sample| table.has_sample(sample))
+        };
+        let is_satisfied = match samples {
+            [] => self.has_older_cluster(now, now.wall.max(other_time.unwrap_or(0))),
+            _ => shared.read(has_samples),
+        };
+        self.wait.is_satisfied |= is_satisfied;
+        if self.wait.is_satisfied && self.gossip.as_ref().is_some_and(Gossip::loaded) {
+            // A member has supplied the revocations, so this node may write them into an empty Redis.
+            self.follower.await_logs(false);
+        }
+    }
+
+    /// Whether the cluster that this node has reached existed before the node started, or that no longer matters.
+    fn has_older_cluster(&self, now: Now, latest_time: Unix) -> bool {
+        let uptime = now.boot.since(self.started);
+        let started_at = latest_time.saturating_sub(uptime.as_secs());
+        // The logs still show the age of a cluster that was stopped until its guarantees had expired.
+        let heads = self.follower.ids().filter_map(|id| self.follower.watermark(id));
+        let log_times = heads.map(|head| head.position.id.millis / 1000);
+        let log_times = log_times.filter(|at| self.config.shares_log && *at >= MIN_PLAUSIBLE_TIME);
+        let hours = self
+            .config
+            .max_token_lifetime
+            .map_or(LONGEST_HOURS, lifetimes::to_hours);
+        let have_earlier_tokens_expired = uptime > Duration::from_secs(lifetimes::expires(0, hours));
+        // What is left of a damaged snapshot may be all that the cluster has, and then nothing old is received.
+        self.has_snapshot
+            || have_earlier_tokens_expired
+            || log_times.chain(self.wait.oldest_received).any(|at| at <= started_at)
+    }
+
+    /// Whether the node has the revocations of its cluster.
     pub(super) fn has_revocations(&self) -> bool {
-        let is_log_authoritative = self.config.shares_log || self.gossip.is_none() && !self.awaits_cluster;
+        !self.wait.is_pending() && self.has_read_cluster()
+    }
+
+    /// Whether the node has everything that Redis or a coherent member has. A log in this node's own memory counts only
+    /// if the node is alone, and is not known to lack revocations.
+    fn has_read_cluster(&self) -> bool {
+        let is_log_authoritative = self.config.shares_log || self.gossip.is_none() && !self.wait.is_set();
         // `loaded` needs a log in every channel. With a snapshot, it is enough to have tried each (`has_read_all`).
         let has_read_log = self.follower.loaded() || self.has_snapshot && self.follower.has_read_all();
         is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
@@ -62,7 +216,8 @@ impl<S: Rules> NodeMachine<S> {
             let member_responded = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
             let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
             // `asked` records the result, and returns whether there has been no response for long enough.
-            self.standing.cut_off = self.outage.asked(now.boot, has_response);
+            // Silence counts only once the node no longer knows of revocations that it lacks.
+            self.standing.cut_off = self.outage.asked(now.boot, has_response || self.wait.is_set());
         }
     }
 }

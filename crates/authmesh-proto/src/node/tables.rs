@@ -213,6 +213,7 @@ impl<S: Rules> NodeMachine<S> {
             }
         }
         let redis_marks = table.marks.iter().map(|(mark, _)| mark);
+        self.note_received(redis_marks.clone(), shared);
         // The marks that this node has and Redis lacks, except those that have certainly expired.
         let expired_by = self.expired_by(now);
         let missing =

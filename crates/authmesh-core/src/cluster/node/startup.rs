@@ -3,7 +3,8 @@
 
 use std::sync::OnceLock;
 
-use authmesh_proto::node::{SharedState as _, Standing};
+use authmesh_proto::ident::ChannelId;
+use authmesh_proto::node::{RevocationSummary, SharedState as _, Standing};
 
 use super::Node;
 
@@ -29,7 +30,11 @@ impl SnapshotState {
 
 /// The reason, if any, why a starting node is *held*: it does not serve until it has the revocations.
 #[derive(Debug, Default)]
-pub(super) struct Startup(OnceLock<StartupHold>);
+pub(super) struct Startup {
+    hold: OnceLock<StartupHold>,
+    /// Where the node's [`RevocationSummary`] comes from, and how to start without those revocations.
+    summary_cause: OnceLock<String>,
+}
 
 #[derive(Debug)]
 struct StartupHold {
@@ -42,7 +47,7 @@ struct StartupHold {
 
 impl Startup {
     pub(super) fn has_foreign_snapshot(&self) -> bool {
-        self.0.get().is_some_and(|hold| hold.is_permanent)
+        self.hold.get().is_some_and(|hold| hold.is_permanent)
     }
 }
 
@@ -61,12 +66,35 @@ impl Node {
             (SnapshotState::Complete { is_empty }, Some(cause)) => (cause, !is_empty),
             (SnapshotState::Absent, Some(cause)) => (cause, false),
         };
-        let _ = self.startup.0.set(StartupHold { cause, is_permanent });
+        let _ = self.startup.hold.set(StartupHold { cause, is_permanent });
         let mut machine = self.machine();
         machine.expect_revocations();
         machine.await_cluster(!may_bootstrap);
         // Publishes "neither loaded nor coherent". Otherwise a node without a cluster would count as coherent at once.
         self.publish(Standing::default());
+    }
+
+    /// Makes the node wait until it has these revocations, or they have expired. Call this before the event loop runs.
+    pub(crate) fn await_revocations(&self, summary: RevocationSummary, cause: String) {
+        let _ = self.startup.summary_cause.set(cause);
+        let mut machine = self.machine();
+        machine.await_revocations(summary);
+        self.publish(Standing::default());
+    }
+
+    /// Returns the summary for the next start, and whether it is final. It has no sample of a revocation that is not
+    /// committed yet: a crash could lose that revocation, and the next start would wait for it at an intact Redis.
+    pub(crate) fn revocation_summary(&self) -> (RevocationSummary, bool) {
+        // Locks once per channel, so that the scan cannot delay new revocations for long.
+        let samples = ChannelId::all().filter_map(|channel| self.revocations().longest_lived(channel));
+        let mut summary = RevocationSummary::new(samples.collect());
+        let count = summary.samples.len();
+        let uncommitted = &self.statements.uncommitted;
+        summary
+            .samples
+            .retain(|sample| uncommitted.for_key(sample.key).is_empty());
+        let is_final = summary.samples.len() == count;
+        (summary, is_final)
     }
 
     /// Whether this node still lacks revocations that are known to exist. Its own revocations do not count.
@@ -76,19 +104,30 @@ impl Node {
 
     /// Why this node cannot load or follow the revocations, and what to do. `log_error` is the current Redis error.
     pub(crate) fn trouble(&self, log_error: Option<String>) -> Option<String> {
-        let empty_redis_error = || {
-            let is_empty = self.machine().follower().lacks_logs();
-            is_empty.then(|| EMPTY_REDIS_MESSAGE.to_owned())
+        let missing_data = || {
+            let machine = self.machine();
+            let causes = [
+                (machine.follower().lacks_logs(), EMPTY_REDIS_MESSAGE),
+                (machine.has_incomplete_cluster(), INCOMPLETE_CLUSTER_MESSAGE),
+                (self.joining.awaits_writers(), WRITE_BACK_MESSAGE),
+            ];
+            let mut causes = causes.into_iter();
+            causes.find_map(|(applies, message)| applies.then(|| message.to_owned()))
         };
-        let decryption_error = || self.decryption_error();
-        let log_error = log_error.or_else(decryption_error).or_else(empty_redis_error);
-        let hold = self.startup.0.get().filter(|_| !self.has_revocations());
-        match (log_error, hold) {
-            (Some(log_error), Some(hold)) => Some(format!("{log_error}; {}", hold.cause)),
-            (log_error, hold) => log_error.or_else(|| hold.map(|hold| hold.cause.clone())),
+        let log_error = log_error.or_else(|| self.decryption_error()).or_else(missing_data);
+        let summary_cause = self.startup.summary_cause.get();
+        let summary_cause = summary_cause.filter(|_| self.machine().awaits_revocations());
+        let hold = self.startup.hold.get().filter(|_| !self.has_revocations());
+        match (log_error, summary_cause.or(hold.map(|hold| &hold.cause))) {
+            (Some(log_error), Some(cause)) => Some(format!("{log_error}; {cause}")),
+            (log_error, cause) => log_error.or_else(|| cause.cloned()),
         }
     }
 }
 
+const INCOMPLETE_CLUSTER_MESSAGE: &str = "the cluster that this node has reached lacks earlier revocations: it has lost them, or a node without them \
+     has started it";
+const WRITE_BACK_MESSAGE: &str = "another node is still writing its revocations back to Redis. If this lasts, check that node's log for \
+     failing commits";
 const EMPTY_REDIS_MESSAGE: &str = "Redis has no data for this cluster: check that `redis.url`, `redis.prefix` and `cluster.name` match those of the \
      other nodes. If Redis was emptied, running nodes write their revocations back";

@@ -373,7 +373,7 @@ impl PendingCommits {
         self.removed.notify_waiters();
     }
 
-    fn for_key(&self, key: MarkKey) -> Vec<StatementName> {
+    pub(super) fn for_key(&self, key: MarkKey) -> Vec<StatementName> {
         let Some(channel) = ChannelId::new(0) else {
             return Vec::new();
         };

@@ -11,6 +11,7 @@ use authmesh_proto::crypto::KeyRing;
 use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::gossip::GossipConfig;
 use authmesh_proto::keys::KeyPolicy;
+use authmesh_proto::node::RevocationSummary;
 
 use crate::base::error::BuildError;
 use crate::base::{keyring, limits};
@@ -40,6 +41,7 @@ pub struct Builder {
     claim_revocations: bool,
     /// Set if the node must not start without the cluster's revocations. The message says why, and how to override it.
     revocation_evidence: Option<String>,
+    awaited_revocations: Option<(RevocationSummary, String)>,
     former_ring_file: Option<PathBuf>,
     ring: Option<KeyRing>,
     /// `None` for a node without Redis.
@@ -100,6 +102,7 @@ impl Builder {
             unique_names: false,
             claim_revocations: true,
             revocation_evidence: None,
+            awaited_revocations: None,
             former_ring_file: None,
             ring: None,
             adapters: None,
@@ -175,8 +178,9 @@ impl Builder {
     /// start a new cluster, in which revoked tokens would be accepted.
     ///
     /// Redis or another node can supply the revocations. The node's own [`snapshot`](Self::snapshot) can fill an empty
-    /// Redis only if the snapshot contains at least one revocation. Default: `false`, which the first start of a
-    /// cluster needs.
+    /// Redis only if the snapshot contains at least one revocation. A cluster that another node starts while this node
+    /// is waiting does not count, because it has none of the revocations. Default: `false`, which every node needs at
+    /// the first start of a cluster.
     pub fn existing_cluster(mut self, exists: bool) -> Self {
         let cause = "cluster.existing is set, so this node waits for the revocations from Redis or another node. To start \
                      without them, set cluster.existing = false";
@@ -189,6 +193,14 @@ impl Builder {
     #[doc(hidden)]
     pub fn expect_revocations(mut self, cause: impl Into<String>) -> Self {
         self.revocation_evidence = Some(cause.into());
+        self
+    }
+
+    /// Makes the node wait until it has the revocations of an earlier [`AuthMesh::revocation_summary`], or they have
+    /// expired. `cause` is as for [`Builder::expect_revocations`].
+    #[doc(hidden)]
+    pub fn await_revocations(mut self, summary: RevocationSummary, cause: impl Into<String>) -> Self {
+        self.awaited_revocations = Some((summary, cause.into()));
         self
     }
 

@@ -198,6 +198,9 @@ impl Builder {
         }
         // `revocation_evidence` is a reason to believe that the cluster has revocations, which the node must wait for.
         node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
+        if let Some((summary, cause)) = self.awaited_revocations {
+            node.await_revocations(summary, cause);
+        }
         let gossip = match self.gossip {
             Some(port) => Some(open_gossip(&node, port, self.gossip_config).await?),
             None => None,

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind};
+use authmesh_proto::node::RevocationSummary;
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -246,6 +247,14 @@ impl AuthMesh {
     #[must_use]
     pub fn revocations_revision(&self) -> u64 {
         self.node().revocations().revision()
+    }
+
+    /// What the next start needs to recognize the current revocations, and whether that is final. If not, a commit is
+    /// pending, after which the summary changes although the revision does not. Scans all revocations.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn revocation_summary(&self) -> (RevocationSummary, bool) {
+        self.node().revocation_summary()
     }
 
     /// A stream of revocations for a service that verifies tokens itself. Returns `None` if the revocations are not

@@ -6,7 +6,7 @@ use authmesh::{Builder, KeyRing, keyring};
 use authmesh_tokens::{Table, WithTokens as _};
 
 use super::issuer::IssuerClients;
-use super::redis_note::{self, RedisNote};
+use super::redis_note::RedisNote;
 use super::sign_out::{Providers, SignOutService};
 use super::{mesh, token_table};
 use crate::config::Config;
@@ -52,8 +52,10 @@ impl<'a> NodeBuilder<'a> {
         let redis_note = RedisNote::new(config, cluster_ring.as_ref());
         let mut builder = mesh::builder(config, &issuers, address, cluster_ring.as_ref(), metrics)?;
         // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.
-        if let Some(cause) = snapshot_error.or_else(|| redis_note::wait_reason(config, redis_note.as_ref()?)) {
+        if let Some(cause) = snapshot_error {
             builder = builder.expect_revocations(cause);
+        } else if let Some((summary, cause)) = redis_note.as_ref().and_then(|note| note.awaited_revocations(config)) {
+            builder = builder.await_revocations(summary, cause);
         }
         let mut table = None;
         if let Some(settings) = &config.tokens {

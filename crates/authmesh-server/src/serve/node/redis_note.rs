@@ -1,16 +1,19 @@
 //! Detects that a node is starting without the revocations that it had in Redis.
 //!
 //! If Redis is empty or unreachable, a cluster that has moved or lost its data looks like a new cluster. While there
-//! are revocations, a node therefore keeps a note on disk that lists the Redis servers that hold them. A node with a
-//! snapshot needs no note, because the snapshot contains the revocations. In names, *marks* are stored revocations.
+//! are revocations, a node therefore keeps a note on disk with some of them, and with the Redis servers that hold them.
+//! A node with a snapshot needs no note, because the snapshot contains the revocations.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use authmesh::proto::marks::Sample;
+use authmesh::proto::node::RevocationSummary;
+use authmesh::proto::statement::MarkKey;
 use authmesh::proto::time::Unix;
 use authmesh::{AuthMesh, KeyRing};
 use serde::{Deserialize, Serialize};
@@ -20,35 +23,21 @@ use crate::config::Config;
 
 /// Short, because a node may be replaced right after a revocation.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const BLIND_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// For conditions that last as long as a Redis outage.
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// No revocation lives longer, so older notes are useless.
 const MAX_NOTE_AGE: Duration = Duration::from_secs(9 * 24 * 3600);
-/// Enough for the maximum number of servers that can be configured.
+/// Enough for the maximum number of servers that can be configured, and a sample of each channel.
 const MAX_NOTE_BYTES: u64 = 64 * 1024;
-
-/// If a note shows that the cluster has revocations, returns the message that explains why the node waits for them.
-pub(super) fn wait_reason(config: &Config, note: &RedisNote) -> Option<String> {
-    let has_snapshot = config.marks.snapshot.as_ref().is_some_and(|path| path.exists());
-    // With `cluster.existing`, the operator has stated whether the cluster has revocations to wait for.
-    if has_snapshot || config.cluster.existing.is_some() {
-        return None;
-    }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let servers = note.servers_with_revocations(now.as_secs())?;
-    Some(format!(
-        "{} records that this cluster has revocations in Redis at {servers}, so this node waits until it has loaded \
-         them: see \"Moving to another Redis\" in docs/operations.md. To start without these revocations, set \
-         cluster.existing = false",
-        note.path.display()
-    ))
-}
 
 /// The path of a cluster's note, and the content that this node would write.
 #[derive(Debug, Clone)]
 pub(crate) struct RedisNote {
     path: PathBuf,
     content: NoteContent,
+    /// The operator has chosen to start without earlier revocations (`cluster.existing = false`).
+    is_overruled: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +49,34 @@ struct NoteContent {
     servers: Vec<String>,
     /// When the last revocation expires.
     until: Unix,
+    /// Absent in the notes of older versions, which also ignore it.
+    #[serde(default)]
+    samples: Vec<StoredSample>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredSample {
+    /// The revocation's field in Redis, in hex. It is a keyed hash, and reveals no user's ID.
+    key: String,
+    expires: Unix,
+}
+
+impl StoredSample {
+    fn new(sample: &Sample) -> Self {
+        Self {
+            key: hex::encode(sample.key.field()),
+            expires: sample.expires,
+        }
+    }
+
+    fn parse(&self) -> Option<Sample> {
+        let mut field = [0; 33];
+        hex::decode_to_slice(&self.key, &mut field).ok()?;
+        Some(Sample {
+            key: MarkKey::from_field(&field)?,
+            expires: self.expires,
+        })
+    }
 }
 
 impl RedisNote {
@@ -81,14 +98,35 @@ impl RedisNote {
                 .map(|url| host_and_port(url))
                 .collect(),
             until: 0,
+            samples: Vec::new(),
         };
-        Some(Self { path, content })
+        Some(Self {
+            path,
+            content,
+            is_overruled: config.cluster.existing == Some(false),
+        })
     }
 
-    /// Returns the servers in the note, unless all their revocations have expired.
-    fn servers_with_revocations(&self, now: Unix) -> Option<String> {
-        let note = self.read().filter(|note| note.until > now)?;
-        Some(note.servers.join(", "))
+    /// The revocations that a starting node must wait for, and the message that explains the wait. The node decides
+    /// whether they have expired, because it can compare its clock with that of Redis.
+    pub(super) fn awaited_revocations(&self, config: &Config) -> Option<(RevocationSummary, String)> {
+        let has_snapshot = config.marks.snapshot.as_ref().is_some_and(|path| path.exists());
+        if has_snapshot || self.is_overruled {
+            return None;
+        }
+        let note = self.read()?;
+        let summary = RevocationSummary {
+            until: note.until,
+            samples: note.samples.iter().filter_map(StoredSample::parse).collect(),
+        };
+        let cause = format!(
+            "{} records that this cluster has revocations in Redis at {}, so this node waits until it has loaded them \
+             or they have expired: see \"Moving to another Redis\" in docs/operations.md. To start without these \
+             revocations, set cluster.existing = false",
+            self.path.display(),
+            note.servers.join(", ")
+        );
+        Some((summary, cause))
     }
 
     /// Ignores a note that belongs to another cluster. A node without Redis has no prefix to compare.
@@ -104,7 +142,7 @@ impl RedisNote {
 
     /// Rewrites the note whenever the revocations change, until `stop` is cancelled.
     pub(super) async fn keep_updated(self, mesh: AuthMesh, stop: CancellationToken) {
-        let mut written_revision = None;
+        let (mut attempted_revision, mut written_revision) = (None, None);
         let mut delay = POLL_INTERVAL;
         while stop.run_until_cancelled(tokio::time::sleep(delay)).await.is_some() {
             delay = POLL_INTERVAL;
@@ -115,14 +153,19 @@ impl RedisNote {
             }
             // A blind node does not know which revocations this Redis holds.
             if !mesh.health().coherent {
-                delay = BLIND_POLL_INTERVAL;
+                delay = OUTAGE_POLL_INTERVAL;
                 continue;
             }
-            // All revocations of a cluster have the same lifetime, so the newest ones expire last.
-            let last_expiry = mesh.newest_marks(100).iter().map(|mark| mark.expires).max();
-            let note = self.clone();
-            match tokio::task::spawn_blocking(move || note.write(last_expiry)).await {
-                Ok(Ok(())) => written_revision = Some(revision),
+            let (note, mesh) = (self.clone(), mesh.clone());
+            let write = move || {
+                let (summary, is_final) = mesh.revocation_summary();
+                note.write(&summary).map(|()| is_final)
+            };
+            let is_retry = attempted_revision.replace(revision) == Some(revision);
+            match tokio::task::spawn_blocking(write).await {
+                Ok(Ok(true)) => written_revision = Some(revision),
+                Ok(Ok(false)) if is_retry => delay = OUTAGE_POLL_INTERVAL,
+                Ok(Ok(false)) => {}
                 Ok(Err(error)) => {
                     tracing::debug!(
                         target: "authmesh::serve::former_redis",
@@ -136,21 +179,22 @@ impl RedisNote {
         }
     }
 
-    /// `last_expiry` is `None` if there are no revocations.
-    fn write(&self, last_expiry: Option<Unix>) -> io::Result<()> {
-        let Some(last_expiry) = last_expiry else {
-            // Keep a note about other servers, which may still hold revocations.
+    fn write(&self, summary: &RevocationSummary) -> io::Result<()> {
+        if summary.until == 0 {
+            // Keep a note about other servers, which may still hold revocations, unless the operator has given those
+            // up. The next start would wait for them again.
             return match self.read() {
-                Some(note) if note.servers == self.content.servers => fs::remove_file(&self.path),
+                Some(note) if self.is_overruled || note.servers == self.content.servers => fs::remove_file(&self.path),
                 _ => Ok(()),
             };
-        };
+        }
         if let Some(folder) = self.path.parent() {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
             remove_old_notes(folder)?;
         }
         let note = NoteContent {
-            until: last_expiry,
+            until: summary.until,
+            samples: summary.samples.iter().map(StoredSample::new).collect(),
             ..self.content.clone()
         };
         // Other nodes on this machine may write the same file.
@@ -191,35 +235,52 @@ fn host_and_port(url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
+    use authmesh::proto::ident::{CHANNELS, ScopeId};
+    use authmesh::proto::statement::Condition;
+
     use super::*;
     use crate::config::tests::clustered_config_with as config;
 
-    const NOW: Unix = 1_800_000_000;
+    const UNTIL: Unix = 1_800_000_000;
 
-    fn former(folder: &Path, ring: u8, more: &[(&str, &str)]) -> Option<RedisNote> {
+    fn former(folder: &Path, ring: u8, more: &[(&str, &str)]) -> RedisNote {
         let ring = KeyRing::new([ring; 32], [[99; 32]]).unwrap();
-        RedisNote::in_folder(&config(more), Some(&ring), folder)
+        RedisNote::in_folder(&config(more), Some(&ring), folder).unwrap()
     }
 
     /// The note of a node with the first key ring and these Redis servers.
     fn note(folder: &Path, url: &str) -> RedisNote {
-        former(folder, 1, &[("REDIS_URL", url)]).unwrap()
+        former(folder, 1, &[("REDIS_URL", url)])
+    }
+
+    /// The largest summary: a sample of each channel.
+    fn summary() -> RevocationSummary {
+        let sample = |n: usize| Sample {
+            key: MarkKey {
+                scope: ScopeId([n as u8; 16]),
+                condition: Condition::Except(ScopeId([7; 16])),
+            },
+            expires: UNTIL,
+        };
+        RevocationSummary {
+            until: UNTIL,
+            samples: (0..CHANNELS).map(sample).collect(),
+        }
+    }
+
+    fn awaited(note: &RedisNote) -> Option<RevocationSummary> {
+        note.awaited_revocations(&config(&[])).map(|(summary, _)| summary)
     }
 
     #[test]
-    fn the_next_node_is_told_where_the_revocations_are() {
+    fn the_next_node_is_told_which_revocations_exist_and_where() {
         let folder = tempfile::tempdir().unwrap();
-        let at = |url: &str, more: &[(&str, &str)]| {
-            let url = [("REDIS_URL", url)];
-            former(folder.path(), 1, &[&url, more].concat())
-                .unwrap()
-                .servers_with_revocations(NOW)
-        };
         let first = note(folder.path(), "redis://Old.example.com,redis://two.example.com:7000");
-        assert_eq!(at("redis://new.example.com", &[]), None, "there is no note");
-        first.write(Some(NOW + 10)).unwrap();
+        assert_eq!(awaited(&first), None, "there is no note");
+        first.write(&summary()).unwrap();
 
-        let former_servers = Some("old.example.com:6379, two.example.com:7000".to_owned());
         for moved in [
             "redis://new.example.com",
             "redis://old.example.com:6380",
@@ -227,28 +288,35 @@ mod tests {
             "rediss://old.example.com:6379/0",
             "",
         ] {
-            assert_eq!(at(moved, &[]), former_servers, "{moved}");
+            let (read, cause) = note(folder.path(), moved).awaited_revocations(&config(&[])).unwrap();
+            assert_eq!(read, summary(), "{moved}");
+            assert!(cause.contains("old.example.com:6379, two.example.com:7000"), "{cause}");
         }
+        let url = ("REDIS_URL", "redis://new.example.com");
         for other in [("CLUSTER_NAME", "other"), ("REDIS_PREFIX", "other")] {
-            assert_eq!(
-                at("redis://new.example.com", &[other]),
-                None,
-                "{other:?} is another cluster"
-            );
+            let node = former(folder.path(), 1, &[url, other]);
+            assert_eq!(awaited(&node), None, "{other:?} is another cluster");
         }
-        assert_eq!(
-            former(folder.path(), 2, &[("REDIS_URL", "redis://new.example.com")])
-                .unwrap()
-                .servers_with_revocations(NOW),
-            None,
-            "another key ring is another cluster"
-        );
-        let later = note(folder.path(), "redis://new.example.com");
-        assert_eq!(
-            later.servers_with_revocations(NOW + 10),
-            None,
-            "every revocation has ended"
-        );
+        let node = former(folder.path(), 2, &[url]);
+        assert_eq!(awaited(&node), None, "another key ring is another cluster");
+    }
+
+    #[test]
+    fn the_previous_version_and_this_one_read_each_others_notes() {
+        #[derive(Serialize, Deserialize)]
+        struct PreviousContent {
+            cluster: String,
+            prefix: String,
+            servers: Vec<String>,
+            until: Unix,
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let node = note(folder.path(), "redis://old.example.com");
+        node.write(&summary()).unwrap();
+        let previous: PreviousContent = serde_json::from_slice(&fs::read(&node.path).unwrap()).unwrap();
+        fs::write(&node.path, serde_json::to_vec(&previous).unwrap()).unwrap();
+        let read = awaited(&node).unwrap();
+        assert_eq!((read.until, read.samples.len()), (UNTIL, 0));
     }
 
     #[test]
@@ -256,15 +324,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let old = note(folder.path(), "redis://old.example.com");
         let new = note(folder.path(), "redis://new.example.com");
-        old.write(Some(NOW + 10)).unwrap();
-        new.write(None).unwrap();
-        assert!(
-            new.servers_with_revocations(NOW).is_some(),
-            "the new server has no revocations to speak of"
-        );
-        old.write(None).unwrap();
-        assert_eq!(new.servers_with_revocations(NOW), None);
-        old.write(None).unwrap();
+        let no_revocations = RevocationSummary::default();
+        old.write(&summary()).unwrap();
+        new.write(&no_revocations).unwrap();
+        assert!(awaited(&new).is_some(), "the old server may still have them");
+        old.write(&no_revocations).unwrap();
+        assert_eq!(awaited(&new), None);
+        old.write(&no_revocations).unwrap();
     }
 
     #[test]
@@ -272,12 +338,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let node = note(folder.path(), "redis://new.example.com");
         fs::write(&node.path, "{\"cluster\":").unwrap();
-        assert_eq!(node.servers_with_revocations(NOW), None);
+        assert_eq!(awaited(&node), None);
         let forgotten = folder.path().join("redis-0123456789abcdef.json");
         fs::write(&forgotten, "{}").unwrap();
         let long_ago = SystemTime::now() - MAX_NOTE_AGE - Duration::from_secs(1);
         File::open(&forgotten).unwrap().set_modified(long_ago).unwrap();
-        node.write(Some(NOW + 10)).unwrap();
+        node.write(&summary()).unwrap();
         assert!(!forgotten.exists() && node.path.exists());
     }
 
@@ -285,13 +351,23 @@ mod tests {
     fn a_snapshot_or_the_operator_overrules_a_note() {
         let folder = tempfile::tempdir().unwrap();
         let node = note(folder.path(), "redis://old.example.com");
-        node.write(Some(Unix::MAX)).unwrap();
+        node.write(&summary()).unwrap();
         let marks = folder.path().join("marks");
-        let on_disk = [("MARKS_SNAPSHOT", marks.to_str().unwrap())];
-        assert!(wait_reason(&config(&on_disk), &node).is_some(), "the snapshot is new");
+        let on_disk = config(&[("MARKS_SNAPSHOT", marks.to_str().unwrap())]);
+        assert!(node.awaited_revocations(&on_disk).is_some(), "the snapshot is new");
         fs::write(&marks, "").unwrap();
-        assert_eq!(wait_reason(&config(&on_disk), &node), None);
-        assert_eq!(wait_reason(&config(&[("CLUSTER_EXISTING", "false")]), &node), None);
+        assert_eq!(node.awaited_revocations(&on_disk), None);
+
+        let moved = |existing| {
+            let settings = [("REDIS_URL", "redis://new.example.com"), ("CLUSTER_EXISTING", existing)];
+            former(folder.path(), 1, &settings)
+        };
+        assert_eq!(
+            (awaited(&moved("true")), awaited(&moved("false"))),
+            (Some(summary()), None)
+        );
+        moved("false").write(&RevocationSummary::default()).unwrap();
+        assert_eq!(awaited(&moved("true")), None, "the revocations were given up");
     }
 
     #[test]
