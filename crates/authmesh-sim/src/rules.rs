@@ -108,6 +108,10 @@ pub enum Defect {
     SnapshotsUnshared,
     /// A node ignores the setting `cluster.existing`, which forbids it to serve before it has loaded the revocations.
     ExistingIgnored,
+    /// A node that waits for the revocations is satisfied with any cluster, even one that a new node has just started.
+    NewcomerTrusted,
+    /// A node announces that it writes revocations back only if it finds no log, and not if another node has made one.
+    WriteBackUnannounced,
     /// The cutoff of a revocation is the node's own clock, even if other clocks show that it is behind.
     ClockUncorrected,
 }
@@ -185,6 +189,9 @@ impl Defect {
     /// Defects in starting with a snapshot or with `cluster.existing`, which only 30-day runs simulate.
     pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
 
+    /// Defects that let a node without history release a node that waits for the revocations.
+    pub const FOR_NEWCOMERS: [Self; 2] = [Self::NewcomerTrusted, Self::WriteBackUnannounced];
+
     pub fn all() -> impl Iterator<Item = Self> {
         let log = Self::FOR_LOG.into_iter().chain(Self::FOR_DEMOTION);
         log.chain(Self::FOR_CLAIMS)
@@ -194,6 +201,7 @@ impl Defect {
             .chain(Self::FOR_OUTAGES)
             .chain(Self::FOR_AGE)
             .chain(Self::FOR_STARTS)
+            .chain(Self::FOR_NEWCOMERS)
     }
 
     /// Parses the name of a defect, or one of its aliases.

@@ -31,6 +31,12 @@ impl Node {
         if let Some(answer) = self.local_response(&call) {
             return self.machine.handle(now, Input::Answer(id, Some(answer)), &self.shared);
         }
+        if let Call::Commit { statement, .. } = &call
+            && matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens())
+            && !self.rules.has_defect(Defect::WriteBackUnannounced)
+        {
+            self.is_recommitting |= statement.name.counter == StatementName::RESTATED;
+        }
         let mut rng = self.shared.rng.borrow_mut();
         let op = match call {
             Call::Heads => Op::Heads,

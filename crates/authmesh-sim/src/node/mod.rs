@@ -221,7 +221,7 @@ pub struct Node {
     highest_iat: Unix,
     /// Whether the node checked its clock against those of the members, because it had not read Redis's clock yet.
     has_used_members_clocks: bool,
-    /// Whether this node is recommitting its revocations to an empty Redis.
+    /// Whether this node is recommitting revocations that Redis lacks.
     is_recommitting: bool,
     /// While other nodes refill an empty Redis, a new node without gossip ignores coherence leases that end earlier.
     min_lease_end: Moment,
@@ -439,6 +439,9 @@ impl Node {
         self.outputs.append(&mut self.shared.outputs.borrow_mut());
         if self.rules.has_defect(Defect::RemovedNotAwaited) {
             self.confirm_unawaited();
+        }
+        if self.rules.has_defect(Defect::NewcomerTrusted) && self.machine.has_incomplete_cluster() {
+            self.machine.await_cluster(false);
         }
         self.is_recommitting = self.is_recommitting && self.machine.follower().is_repairing();
         self.coherent_until = Some(self.lease())

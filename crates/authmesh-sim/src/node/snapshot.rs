@@ -4,6 +4,7 @@
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ChannelId;
+use authmesh_proto::node::RevocationSummary;
 use authmesh_proto::statement::Mark;
 use authmesh_proto::time::Now;
 
@@ -32,6 +33,21 @@ impl Node {
             // Without a snapshot, the node must get the revocations from Redis or a member.
             self.machine.await_cluster(!self.has_snapshot);
         }
+    }
+
+    /// Makes the node wait for the revocations in its state file. Call it before the first tick.
+    pub fn read_state_file(&mut self, summary: RevocationSummary) {
+        match self.rules.has_defect(Defect::NewcomerTrusted) {
+            true => self.machine.await_cluster(true),
+            false => self.machine.await_revocations(summary),
+        }
+    }
+
+    /// What a server without a snapshot writes to its state file, once its revocations are committed.
+    #[must_use]
+    pub fn state_file(&self) -> RevocationSummary {
+        let samples = ChannelId::all().filter_map(|channel| self.revocations().longest_lived(channel));
+        RevocationSummary::new(samples.collect())
     }
 
     /// Whether the node started with revocations from its disk.

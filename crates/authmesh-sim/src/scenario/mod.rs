@@ -14,7 +14,7 @@ mod replaced;
 mod traps;
 
 pub use mesh::{Direction, GossipScenario, Transports};
-pub use month::{ClusterEvent, Month, RedisRecovery, Rotation, Window};
+pub use month::{ClusterEvent, Evidence, Month, RedisRecovery, Rotation, Window};
 pub use traps::Trap;
 
 use crate::bearer::LIFETIME_HOURS;

@@ -48,6 +48,14 @@ pub enum Rotation {
     Stolen,
 }
 
+/// How a node without a snapshot knows that its cluster has revocations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Evidence {
+    StateFile,
+    /// The setting `cluster.existing`.
+    Existing,
+}
+
 /// Something that happens to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterEvent {
@@ -64,6 +72,9 @@ pub enum ClusterEvent {
         /// Whether revocations pause until a new node has joined, so that it can get them only from the snapshots.
         is_quiet: bool,
     },
+    /// All nodes crash, and Redis is emptied. One node restarts without a snapshot, and then a new node starts without
+    /// any evidence. The other nodes return later with their snapshots.
+    Newcomer(Evidence),
     /// A machine with this many nodes dies, and replacements start elsewhere.
     MachineLost(usize),
     /// Redis is unavailable for this many seconds.
@@ -121,6 +132,7 @@ impl Scenario {
         let mut scenario = Self::month_cluster(seed, transports, &mut rng);
         let mut plan = MonthPlanner::new(transports, scenario.log_cap, &mut rng);
         (0..DAYS).for_each(|day| plan.plan_day(day, &mut rng));
+        plan.plan_newcomer(&mut rng);
         scenario.month = Some(plan.month);
         scenario
     }
@@ -247,6 +259,15 @@ impl MonthPlanner {
                 let fault = self.random_fault(rng);
                 self.add_window(day, hour, fault, rng);
             }
+        }
+    }
+
+    /// Avoids the days with a wrong clock, which can make a new cluster look older than the node that waits.
+    fn plan_newcomer(&mut self, rng: &mut Rng) {
+        let day = if self.clock_fault_day < 24 { 27 } else { 21 };
+        let evidence = *pick(rng, &[Evidence::StateFile, Evidence::Existing]);
+        if self.has_log {
+            self.add_window(day, 15, vec![ClusterEvent::Newcomer(evidence)], rng);
         }
     }
 

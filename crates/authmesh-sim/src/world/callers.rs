@@ -57,7 +57,7 @@ impl World {
             false => self.rng.index(self.hosts.len()),
         };
         let host = &self.hosts[node];
-        if host.node.is_none() || host.suspended_until > self.now || host.is_leaving {
+        if host.node.is_none() || host.suspended_until > self.now || host.is_leaving || !host.takes_requests {
             return;
         }
         let run = (node, host.run);

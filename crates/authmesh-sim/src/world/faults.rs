@@ -309,6 +309,9 @@ impl World {
         let origin = instance.machine.origin();
         let host = &mut self.hosts[node];
         instance.start(now, &host.snapshot, host.is_existing);
+        if let Some(summary) = host.state_file.take() {
+            instance.read_state_file(summary);
+        }
         self.tally.snapshots_loaded += u64::from(instance.has_snapshot());
         host.last_origin = Some(origin);
         host.joined = None;

@@ -24,6 +24,7 @@ use std::rc::Rc;
 
 use authmesh_proto::follower::Event as FollowerEvent;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Nonce, Origin, ScopeId};
+use authmesh_proto::node::RevocationSummary;
 use authmesh_proto::statement::Mark;
 use authmesh_proto::time::{Now, Unix};
 
@@ -150,6 +151,10 @@ struct Host {
     clock_error: clocks::ClockError,
     /// The revocations on its disk. Only scenarios that last a month simulate disks.
     snapshot: Vec<Mark>,
+    /// The state file that its next run reads.
+    state_file: Option<RevocationSummary>,
+    /// Whether the workload sends requests to its node.
+    takes_requests: bool,
     node: Option<Node>,
     /// Increases at each start and each stop, so that events for an ended run are dropped.
     run: u32,
@@ -271,6 +276,8 @@ impl World {
                 coherent_since: None,
                 clock_error: clocks::ClockError::default(),
                 snapshot: Vec::new(),
+                state_file: None,
+                takes_requests: true,
                 replacements: 0,
                 service: 0,
                 will_restart: false,

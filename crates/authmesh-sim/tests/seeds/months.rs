@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::rules::{Defect, Rules};
-use authmesh_sim::scenario::{ClusterEvent, RedisRecovery, Rotation, Scenario, Window};
+use authmesh_sim::scenario::{ClusterEvent, Evidence, RedisRecovery, Rotation, Scenario, Window};
 use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
 
-use super::{assert_seeds_hold, in_parallel, is_unsafe};
+use super::{assert_holds, assert_seeds_hold, in_parallel, is_unsafe};
 
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 40;
@@ -97,6 +97,37 @@ fn emptying_redis_repairs_a_backup_that_no_node_can_decrypt() {
         ..scenario.clone()
     });
     assert!(tally.excuses.periods(Excuse::UnreadableBackup) > 0, "{tally:?}");
+}
+
+/// An hour of a seed's cluster, in which users are signed out, and then a newcomer.
+fn with_newcomer(seed: u64, evidence: Evidence) -> Scenario {
+    let mut scenario = Scenario::month(seed);
+    let month = scenario.month.as_mut().unwrap();
+    month.is_older = false;
+    let steps = [ClusterEvent::Partition(60), ClusterEvent::Newcomer(evidence)];
+    let windows = (1..).zip(steps).map(|(number, event)| Window {
+        at: number * 1800,
+        events: vec![event],
+    });
+    month.windows = windows.collect();
+    scenario
+}
+
+/// Seed 7 has only Redis, and seed 3 has Redis and gossip.
+#[test]
+fn a_newcomer_does_not_release_a_waiting_node() {
+    for evidence in [Evidence::StateFile, Evidence::Existing] {
+        for seed in [7, 3] {
+            let scenario = with_newcomer(seed, evidence);
+            assert_holds(&simulate(&scenario, Rules::default()));
+            let defect = Some(Defect::NewcomerTrusted);
+            let outcome = simulate(&scenario, Rules { defect });
+            assert!(is_unsafe(&outcome), "{seed}, {evidence:?}: {:?}", outcome.violation);
+        }
+    }
+    let defect = Some(Defect::WriteBackUnannounced);
+    let outcome = simulate(&with_newcomer(7, Evidence::Existing), Rules { defect });
+    assert!(is_unsafe(&outcome), "{:?}", outcome.violation);
 }
 
 /// In the first excerpt, a node joins after all nodes have restarted without Redis. In the second one, nodes start

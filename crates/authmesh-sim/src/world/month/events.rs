@@ -18,7 +18,7 @@ use crate::checker::Excuse;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::node::Node;
 use crate::redis::{Element, SealingKey, State};
-use crate::scenario::{ClusterEvent, Direction, Fault, RedisRecovery, Rotation};
+use crate::scenario::{ClusterEvent, Direction, Evidence, Fault, LinkFault, RedisRecovery, Rotation};
 use crate::trace::Topic;
 
 /// How often nodes check whether their key ring has changed.
@@ -51,6 +51,7 @@ impl World {
                     self.scenario.faults_end = self.now;
                 }
             }
+            ClusterEvent::Newcomer(evidence) => self.start_newcomer(evidence),
             ClusterEvent::MachineLost(nodes) => self.lose_machine(nodes),
             ClusterEvent::Outage(seconds, recovery) => {
                 self.stop_redis(seconds * SECOND, recovery);
@@ -157,6 +158,48 @@ impl World {
             self.after(downtime, Event::StartNode(node));
             self.extend_window(downtime);
         }
+    }
+
+    fn start_newcomer(&mut self, evidence: Evidence) {
+        let running = self.running();
+        let Some((&waiter, others)) = running.split_first() else {
+            return;
+        };
+        let state_file = self.hosts[waiter].node.as_ref().map(Node::state_file);
+        for &node in &running {
+            self.write_snapshot(node);
+            self.stop_node(node);
+            self.hosts[node].will_restart = true;
+        }
+        self.inject(Fault::RedisRestart { backup: false });
+
+        let is_existing = std::mem::replace(&mut self.month.is_existing, evidence == Evidence::Existing);
+        self.hosts[waiter].snapshot.clear();
+        self.hosts[waiter].state_file = state_file.filter(|_| evidence == Evidence::StateFile);
+        self.start_node(waiter);
+        self.run_for(4 * SECOND);
+        self.month.is_existing = false;
+        let newcomer = self.add_node(self.hosts[waiter].service);
+        self.month.is_existing = is_existing;
+        let Some(newcomer) = newcomer else { return };
+        // Nothing tells the newcomer that revocations exist, so it would accept revoked tokens.
+        self.hosts[newcomer].takes_requests = false;
+        self.run_for(10 * SECOND);
+
+        // A node with gossip does not wait for the end of a write-back, so it may be ready a little too early.
+        self.hosts[waiter].takes_requests = self.scenario.gossip.is_none();
+        for &node in others {
+            self.start_node(node);
+            // Prolongs the write-back.
+            (0..self.shards.len())
+                .for_each(|shard| self.inject(Fault::Link(node, shard, LinkFault::Slow, 10 * SECOND)));
+        }
+        self.run_for(10 * SECOND);
+        // A write-back that has timed out is repeated 10 s later.
+        self.extend_window(15 * SECOND);
+        running.iter().for_each(|node| self.await_ready(*node));
+        self.remove_node(newcomer);
+        self.hosts.iter_mut().for_each(|host| host.takes_requests = true);
     }
 
     fn lose_machine(&mut self, nodes: usize) {
