@@ -11,7 +11,8 @@
 //! | [`features`], [`layers`] | check that the tests reuse the build of `cargo run`; check that modules import only from lower layers |
 //! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
 //! | [`soak`] | checks that take hours or need an idle machine |
-//! | [`previous`] | builds the server of the last release, and compares its API with the current one |
+//! | [`previous`] | checks out the last release, and builds its server |
+//! | [`api`] | compares the API of each public crate with that of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
 //! | [`providers`], [`python`] | scenarios with real identity providers; running and linting suites in Python |
 //! | [`dist`] | makes the packages of a release |
@@ -23,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 mod addresses;
+mod api;
 mod artifacts;
 mod bench;
 mod chaos;
@@ -91,6 +93,12 @@ enum Command {
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
     Lint,
+    /// Check that every public crate still has the API of the last release.
+    ///
+    /// The first run compiles cargo-semver-checks into the target directory.
+    ///
+    /// Exit codes: 0 nothing is missing or incompatible, 1 something is.
+    Api,
     /// Run everything that takes hours or needs an idle machine: searches, long simulations, several nodes under load,
     /// the chaos suite.
     ///
@@ -177,6 +185,7 @@ fn main() -> ExitCode {
         Command::Peers(selection) => peers::run(&workspace, &selection),
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint => lint::run(&workspace),
+        Command::Api => api::run(&workspace),
         Command::Soak => soak::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),
         Command::Chaos(options) => chaos::run(&workspace, &options),

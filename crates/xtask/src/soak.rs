@@ -7,7 +7,7 @@ use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, bench, chaos, dist, kubernetes, previous, providers, test};
+use crate::{Error, Exit, Result, api, bench, chaos, dist, kubernetes, previous, providers, test};
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
 
@@ -33,7 +33,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         cargo(&["check", "--package", "authmesh-old-programs"])
     });
     steps.run("api", "the public API has everything of the last release", || {
-        previous::check_api(workspace, &tools).into()
+        to_outcome(api::run(workspace))
     });
     let sdk = ["--package=authmesh-core", "--lib", "--test=sdk"];
     steps.run("features", "the SDK works without OpenTelemetry", || {
@@ -118,18 +118,6 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
 }
 
-const EXCLUDE_UNPUBLISHED: [&str; 9] = [
-    "--exclude=authmesh-chaos",
-    "--exclude=authmesh-costs",
-    "--exclude=authmesh-dist",
-    "--exclude=authmesh-examples",
-    "--exclude=authmesh-old-programs",
-    "--exclude=authmesh-sim",
-    "--exclude=authmesh-test-features",
-    "--exclude=authmesh-tests",
-    "--exclude=xtask",
-];
-
 /// Packages each published crate and builds it from that package, as a user outside the workspace would.
 fn build_packages(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // Cargo caches unpacked packages by version and source directory. Each run needs a new directory, or else it would
@@ -140,7 +128,7 @@ fn build_packages(workspace: &Workspace, tools: &Tools) -> Result<()> {
             .cargo(workspace)
             .env("CARGO_PROFILE_DEV_DEBUG", "false")
             .args(["package", "--workspace", "--allow-dirty"])
-            .args(EXCLUDE_UNPUBLISHED)
+            .args(workspace.unpublished_packages().map(|name| format!("--exclude={name}")))
             .arg("--target-dir")
             .arg(&target),
     );

@@ -18,7 +18,15 @@ pub(crate) struct Workspace {
 #[derive(Debug, Deserialize)]
 struct Package {
     name: String,
+    /// The registries that the package may be published to. `None`: any.
+    publish: Option<Vec<String>>,
     targets: Vec<Target>,
+}
+
+impl Package {
+    fn is_published(&self) -> bool {
+        self.publish.as_ref().is_none_or(|registries| !registries.is_empty())
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -39,14 +47,16 @@ pub(crate) struct Bench {
 impl Workspace {
     /// Runs `cargo metadata`. Fails if cargo does, for example because of an invalid manifest.
     pub(crate) fn find() -> Result<Self> {
-        let mut command = shell::cargo();
-        command.args(["metadata", "--no-deps", "--format-version", "1"]);
         // Set by `cargo run`. Selects the checkout that this program was built from, whatever the current directory is.
-        if let Some(manifest) = std::env::var_os("CARGO_MANIFEST_DIR") {
-            command
-                .arg("--manifest-path")
-                .arg(Path::new(&manifest).join("Cargo.toml"));
-        }
+        let folder = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| ".".into());
+        Self::containing(Path::new(&folder))
+    }
+
+    pub(crate) fn containing(folder: &Path) -> Result<Self> {
+        let mut command = shell::cargo();
+        command
+            .current_dir(folder)
+            .args(["metadata", "--no-deps", "--format-version", "1"]);
         let CommandOutput { ok, stdout, stderr } = shell::capture(&mut command)?;
         if !ok {
             return Err(Error(format!("`cargo metadata` failed:\n{stderr}")));
@@ -70,6 +80,26 @@ impl Workspace {
     /// Directory for tools that only this checkout uses.
     pub(crate) fn tools(&self) -> PathBuf {
         self.target_directory.join("tools")
+    }
+
+    /// The names of the published packages that have a library.
+    pub(crate) fn public_crates(&self) -> Vec<&str> {
+        let is_library = |target: &Target| {
+            target
+                .kind
+                .iter()
+                .any(|kind| kind.ends_with("lib") || kind == "proc-macro")
+        };
+        let public = self
+            .packages
+            .iter()
+            .filter(|package| package.is_published() && package.targets.iter().any(is_library));
+        public.map(|package| package.name.as_str()).collect()
+    }
+
+    pub(crate) fn unpublished_packages(&self) -> impl Iterator<Item = &str> {
+        let unpublished = self.packages.iter().filter(|package| !package.is_published());
+        unpublished.map(|package| package.name.as_str())
     }
 
     pub(crate) fn benches(&self) -> Vec<Bench> {
@@ -100,6 +130,7 @@ mod tests {
         "packages": [
             {"name": "b", "version": "0.1.0", "targets": [
                 {"name": "b", "kind": ["lib"]}, {"name": "verify", "kind": ["bench"]}, {"name": "digest", "kind": ["bench"]}]},
+            {"name": "c", "version": "0.1.0", "publish": [], "targets": [{"name": "c", "kind": ["lib"]}]},
             {"name": "a", "version": "0.1.0", "targets": [
                 {"name": "a", "kind": ["bin"]}, {"name": "wire", "kind": ["bench"], "required-features": ["sql"]}, {"name": "t", "kind": ["test"]}]}
         ]}"#;
@@ -114,6 +145,13 @@ mod tests {
             .collect();
         assert_eq!(found, ["a/wire", "b/digest", "b/verify"]);
         assert_eq!(workspace.benches()[0].features, ["sql"]);
+    }
+
+    #[test]
+    fn every_published_library_is_public() {
+        let workspace = Workspace::parse(METADATA).unwrap();
+        assert_eq!(workspace.public_crates(), ["b"]);
+        assert!(workspace.unpublished_packages().eq(["c"]));
     }
 
     #[test]

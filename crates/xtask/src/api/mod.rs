@@ -1,0 +1,123 @@
+//! `cargo xtask api`: checks that programs that compile with the last release also compile with the working tree.
+//!
+//! cargo-semver-checks compares the items that each crate defines. It does not follow a re-export into another crate,
+//! so [`paths`] checks those.
+
+mod paths;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::shell::{self, run as run_command};
+use crate::steps::Steps;
+use crate::tools::{Tools, make_dir};
+use crate::workspace::Workspace;
+use crate::{Error, Exit, Result, previous};
+
+/// Its version must support the rustdoc output of current compilers.
+const SEMVER_TOOL: &str = "cargo-semver-checks";
+const SEMVER_TOOL_VERSION: &str = "0.51.0";
+
+pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
+    let tools = Tools::installed()?;
+    let tool = install_tool(workspace, &tools)?;
+    let old_folder = document_last_release(workspace, &tools)?;
+    let new_folder = document(workspace, &build_folder(workspace))?;
+    let (old, new) = (paths::Docs::read(&old_folder)?, paths::Docs::read(&new_folder)?);
+    let mut steps = Steps::default();
+    steps.run("paths", "every public path exists, including re-exports", || {
+        match old.paths_missing_from(&new).as_slice() {
+            [] => Ok(()),
+            missing => Err(Error(format!("these paths are gone: {}", missing.join(", ")))),
+        }
+        .into()
+    });
+    steps.run("items", "the items of each crate are compatible", || {
+        let is_incompatible = |name: &&str| {
+            let file = format!("{name}.json");
+            let mut compare = tools.program(workspace, &tool);
+            compare.args(["semver-checks", "--release-type", "minor"]);
+            compare.arg("--baseline-rustdoc").arg(old_folder.join(&file));
+            compare.arg("--current-rustdoc").arg(new_folder.join(&file));
+            run_command(&mut compare).is_err()
+        };
+        match old.crate_names().filter(is_incompatible).collect::<Vec<_>>().as_slice() {
+            [] => Ok(()),
+            crates => Err(Error(format!("see above for {}", crates.join(", ")))),
+        }
+        .into()
+    });
+    println!("\n{}", steps.summary("api"));
+    Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
+}
+
+/// The target directory for both versions, so that their dependencies are compiled once.
+fn build_folder(workspace: &Workspace) -> PathBuf {
+    workspace.target().join("previous/target")
+}
+
+/// Returns the folder with the rustdoc JSON of the last release. Reuses that of an earlier run with the same compiler.
+fn document_last_release(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
+    let release = previous::last_release(workspace, tools)?;
+    let version = shell::capture(shell::cargo().arg("--version"))?.stdout;
+    let version = version.split_whitespace().nth(1).unwrap_or_default();
+    let folder = workspace.target().join(format!("previous/api-{release}-{version}"));
+    if folder.is_dir() {
+        return Ok(folder);
+    }
+    let target = build_folder(workspace);
+    make_dir(&target)?;
+    let sources = previous::check_out(workspace, tools, &release)?;
+    let old_workspace = Workspace::containing(&sources)?;
+    let docs = document(&old_workspace, &target)?;
+    // Cargo tells the two checkouts apart only by the times of their files, and would take these builds for current.
+    let mut clean = cargo_for_public_crates("clean", &old_workspace, &target);
+    run_command(&mut clean)?;
+    fs::rename(docs, &folder).map_err(|error| Error(format!("could not keep {}: {error}", folder.display())))?;
+    // A failure is harmless: the removal only saves disk space.
+    let _ = fs::remove_dir_all(&sources);
+    Ok(folder)
+}
+
+/// Writes the rustdoc JSON of all public crates, and returns its folder. cargo-semver-checks could do that itself, but
+/// would compile the dependencies again for each crate.
+fn document(workspace: &Workspace, target: &Path) -> Result<PathBuf> {
+    let folder = target.join("doc");
+    // It may have the file of a crate that no longer exists.
+    let _ = fs::remove_dir_all(&folder);
+    let mut doc = cargo_for_public_crates("doc", workspace, target);
+    doc.args(["--no-deps", "--lib", "--all-features"])
+        // The format is unstable. The tool and the compiler must know the same version of it.
+        .env("RUSTC_BOOTSTRAP", "1")
+        .env(
+            "RUSTDOCFLAGS",
+            "-Z unstable-options --document-private-items --document-hidden-items --output-format=json --cap-lints=allow",
+        );
+    run_command(&mut doc)?;
+    Ok(folder)
+}
+
+fn cargo_for_public_crates(subcommand: &str, workspace: &Workspace, target: &Path) -> std::process::Command {
+    let mut cargo = shell::cargo();
+    cargo.current_dir(workspace.root()).env("CARGO_TARGET_DIR", target);
+    cargo.args([subcommand, "--locked"]);
+    cargo.args(workspace.public_crates().iter().map(|name| format!("--package={name}")));
+    cargo
+}
+
+fn install_tool(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
+    let root = workspace.tools().join(format!("{SEMVER_TOOL}-{SEMVER_TOOL_VERSION}"));
+    let tool = root.join("bin").join(SEMVER_TOOL);
+    if !tool.is_file() {
+        let install = [
+            "install",
+            "--quiet",
+            "--locked",
+            "--version",
+            SEMVER_TOOL_VERSION,
+            SEMVER_TOOL,
+        ];
+        run_command(tools.cargo(workspace).args(install).arg("--root").arg(&root))?;
+    }
+    Ok(tool)
+}
