@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::provider::{NOW, OPENID, Provider, Request, answer, assert_error, basic, clock, json, local, status};
 use crate::signer::{self, changed};
 use authmesh::clock::ManualClock;
+use authmesh::jose::pair::KeyPair;
 use authmesh::jose::{Algorithm, AlgorithmSet};
 use authmesh::memory::FixedKeys;
 use authmesh::ports::{TokenSource, TokenState, UpstreamError, UpstreamFault};
@@ -192,6 +193,20 @@ async fn key_fetches_are_limited_and_keys_trusted_for_a_day() {
     world.keys.set(signer::PUBLIC);
     world.clock.advance(Duration::from_secs(10));
     world.ask(jws(later + 3_611)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_key_that_is_replaced_under_its_kid_is_fetched() {
+    for algorithm in [Algorithm::ES256, Algorithm::EdDSA] {
+        let world = World::new().await;
+        let former = KeyPair::generate(algorithm).unwrap().jwk("p256");
+        world.keys.set(json!({"keys": [former]}).to_string());
+        let jws = response(json!({}), json!({}));
+        world.ask(jws.as_str()).await.unwrap_err();
+        world.keys.set(signer::PUBLIC);
+        world.clock.advance(Duration::from_secs(10));
+        world.ask(jws).await.unwrap();
+    }
 }
 
 #[tokio::test]

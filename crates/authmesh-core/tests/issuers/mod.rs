@@ -6,5 +6,6 @@ mod named_claims;
 mod new_nodes;
 mod provider;
 mod published_keys;
+mod replaced_keys;
 mod templates;
 mod warming;

@@ -33,8 +33,8 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// is the issuer, `aud` names this service, and `iat` is at most 60 s from this node's clock. Encrypted responses are
 /// not supported.
 ///
-/// The JWKS is fetched on first use, again after 1 h, and when a response names an unknown key, at most every 10 s.
-/// If fetching fails, the old set remains valid for up to 24 h.
+/// The JWKS is fetched on first use, again after 1 h, and when none of its keys verifies a response, at most every
+/// 10 s. If fetching fails, the old set remains valid for up to 24 h.
 #[derive(Clone)]
 pub struct SignedAnswers {
     pub(super) issuer: String,
@@ -115,7 +115,11 @@ impl SignedAnswers {
         // `now.boot` is the monotonic clock.
         let mut keys = self.keys.get(now.boot, None).await?;
         let mut verified = verify_jws(text, &keys, self.algorithms);
-        if matches!(verified, Err(JwsError::UnknownKey)) {
+        // An issuer may replace a key and keep its `kid`, even with another algorithm.
+        if matches!(
+            verified,
+            Err(JwsError::UnknownKey | JwsError::BadSignature | JwsError::KeyMismatch)
+        ) {
             keys = self.keys.get(now.boot, Some(&keys)).await?;
             verified = verify_jws(text, &keys, self.algorithms);
         }

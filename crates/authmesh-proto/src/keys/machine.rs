@@ -3,7 +3,8 @@
 //! A *refresh* gets a JWKS, either from another node or by a *fetch* from the issuer (the identity provider). The
 //! *minimum interval* is the shortest allowed time between two fetches. A *generation* is the cluster-wide version of a
 //! JWKS, which the node that fetched it announces to all nodes. The *budget* is a token bucket that limits the
-//! refreshes for unknown key IDs (*kids*) and for announcements. [`Moment::ORIGIN`] is the monotonic clock's zero.
+//! refreshes for unknown key IDs (*kids*), failed signatures and announcements. [`Moment::ORIGIN`] is the monotonic
+//! clock's zero.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -11,7 +12,7 @@ use core::time::Duration;
 
 use super::budget::{Budget, Spender};
 use super::policy::fraction;
-use super::{KeyPolicy, MAX_KID_BYTES};
+use super::{KeyPolicy, MAX_KID_BYTES, REPLACED_KID};
 use crate::time::{Moment, nanos};
 
 /// Why a newer JWKS is needed.
@@ -23,7 +24,7 @@ pub enum Why {
     Due,
     /// The current JWKS came from another node and is old, so the issuer must confirm that it is still current.
     Confirm,
-    /// A token names a kid that the current JWKS does not have.
+    /// A token needs a key that the current JWKS does not have: see [`KeyMachine::wanted_kid`].
     UnknownKid,
     /// The cluster has announced this generation.
     Newer(u64),
@@ -134,8 +135,11 @@ pub struct KeyMachine {
     min_interval_ends_at: Moment,
     /// This node's budget. Unknown kids cannot use the part that is reserved for announcements (`Spender::Cluster`).
     budget: Budget,
-    /// Until when a second budget, which all nodes share, is spent.
-    cluster_budget_refills_at: Moment,
+    /// Until when this node's budget, or a second one that all nodes share, is known to be spent.
+    budget_refills_at: Moment,
+    wanted_kid: Option<Box<str>>,
+    /// When a signature last failed, unless the JWKS was fetched after that.
+    signature_failed_at: Option<Moment>,
     /// The negative cache: kids that a fresh JWKS did not have, each with the expiry of its entry.
     absent_kids: BTreeMap<Box<str>, Moment>,
 }
@@ -161,7 +165,9 @@ impl KeyMachine {
             catch_up_at: now,
             min_interval_ends_at: now,
             budget: Budget::new(policy.unknown_kid_burst, policy.reserve, policy.unknown_kid_period, now),
-            cluster_budget_refills_at: now,
+            budget_refills_at: now,
+            wanted_kid: None,
+            signature_failed_at: None,
             absent_kids: BTreeMap::new(),
         }
     }
@@ -202,6 +208,12 @@ impl KeyMachine {
         self.in_progress
     }
 
+    /// The kid that the last refresh for [`Why::UnknownKid`] was started for. It may be [`REPLACED_KID`].
+    #[must_use]
+    pub fn wanted_kid(&self) -> Option<&str> {
+        self.wanted_kid.as_deref()
+    }
+
     /// Consecutive failed refreshes, including those that were skipped because another node's fetch had failed.
     #[must_use]
     pub const fn failures(&self) -> u32 {
@@ -236,6 +248,7 @@ impl KeyMachine {
         if self.announced_generation > self.generation {
             due = due.min(self.catch_up_at);
         }
+        let due = due.min(self.replaced_key_check_at());
         let due = due.max(self.retry_at).max(self.min_interval_ends_at);
         self.planned.map_or(due, |(at, _)| due.min(at))
     }
@@ -263,8 +276,41 @@ impl KeyMachine {
         if now >= self.refresh_at && !self.is_on_demand() {
             return Some(self.begin(Why::Due));
         }
-        let must_confirm = self.confirm_at.is_some_and(|at| now >= at);
-        must_confirm.then(|| self.begin(Why::Confirm))
+        if self.confirm_at.is_some_and(|at| now >= at) {
+            return Some(self.begin(Why::Confirm));
+        }
+        if now < self.replaced_key_check_at() {
+            return None;
+        }
+        if let Err(wait) = self.budget.draw(now, Spender::Request) {
+            self.budget_refills_at = now.plus(wait);
+            return None;
+        }
+        self.wanted_kid = Some(REPLACED_KID.into());
+        Some(self.begin(Why::UnknownKid))
+    }
+
+    /// Call when the current JWKS does not verify a signature. The token may be forged, or the issuer may have replaced
+    /// the key and kept its kid, so [`KeyMachine::tick`] starts a refresh. Returns the number of the next refresh.
+    pub const fn signature_failed(&mut self, now: Moment) -> u64 {
+        self.signature_failed_at = Some(now);
+        self.refresh_count + 1
+    }
+
+    /// Whether the JWKS is so recent that a failed signature causes no refresh before it has aged.
+    #[must_use]
+    pub fn is_recent(&self, now: Moment) -> bool {
+        self.fetched_at
+            .is_some_and(|at| now < at.plus(self.policy.unknown_kid_period))
+    }
+
+    /// When a failed signature causes a refresh. The JWKS must be as old as the budget needs to regain one fetch, so
+    /// that forged signatures, and tokens of a key that was replaced, leave the burst to unknown kids.
+    fn replaced_key_check_at(&self) -> Moment {
+        match self.signature_failed_at.and(self.fetched_at) {
+            Some(at) => at.plus(self.policy.unknown_kid_period).max(self.budget_refills_at),
+            None => Moment::NEVER,
+        }
     }
 
     /// Whether a due refresh waits for [`KeyMachine::used`]. `tick` always starts the first refresh, however.
@@ -302,15 +348,17 @@ impl KeyMachine {
             return wait_for_running(refresh);
         }
         if self.planned.is_some() {
+            self.wanted_kid = Some(kid.into());
             return self.wait_for_planned();
         }
-        let blocked_until = self.retry_at.max(self.cluster_budget_refills_at);
+        let blocked_until = self.retry_at.max(self.budget_refills_at);
         if now < blocked_until {
             return not_now(blocked_until.since(now));
         }
         if let Err(wait) = self.budget.draw(now, Spender::Request) {
             return not_now(wait);
         }
+        self.wanted_kid = Some(kid.into());
         self.begin_or_plan(now, now, Why::UnknownKid)
     }
 
@@ -393,6 +441,8 @@ impl KeyMachine {
                         let _ = self.budget.draw(now, Spender::Request);
                     }
                 }
+                // Otherwise one forged token would cause retries for as long as the issuer is down.
+                self.signature_failed_at = None;
                 self.failed_at = Some(now);
                 let wait = self.policy.backoff(self.consecutive_failures, jitter);
                 self.consecutive_failures = self.consecutive_failures.saturating_add(1);
@@ -405,7 +455,7 @@ impl KeyMachine {
                 let min_wait = self.policy.backoff_floor / 8;
                 let until = now.plus(retry_after.max(min_wait).min(self.policy.backoff_ceiling));
                 if by_budget {
-                    self.cluster_budget_refills_at = until;
+                    self.budget_refills_at = until;
                 } else {
                     // Failures of other nodes count too. Otherwise each node would begin its own backoff.
                     self.consecutive_failures = self.consecutive_failures.saturating_add(1);
@@ -422,7 +472,7 @@ impl KeyMachine {
     /// Records that a kid does not exist, by adding it to the negative cache. Despite its name, this is not a query.
     /// Call it if the kid is missing from a JWKS that was fetched after the request for the kid arrived.
     pub fn is_absent(&mut self, now: Moment, kid: &str) {
-        if kid.len() > MAX_KID_BYTES {
+        if kid.len() > MAX_KID_BYTES || kid == REPLACED_KID {
             return;
         }
         if self.absent_kids.len() >= self.policy.absent_cap {
@@ -447,6 +497,9 @@ impl KeyMachine {
         self.consecutive_failures = 0;
         self.retry_at = now;
         self.fetched_at = Some(Moment::from_nanos(now.as_nanos().saturating_sub(nanos(age))));
+        if self.signature_failed_at <= self.fetched_at {
+            self.signature_failed_at = None;
+        }
         self.trusted_until = now.plus(self.policy.max_trust_age.saturating_sub(age));
         self.generation = generation;
         self.announced_generation = self.announced_generation.max(generation);

@@ -12,6 +12,8 @@
 //! - A JWKS is refreshed before its normal lifetime ends, so a verification never waits while the JWKS is usable.
 //! - An unknown `kid` causes a refresh, within a rate limit. If the limit is reached, the verification immediately
 //!   gets "unavailable", and never "unknown key".
+//! - A failed signature causes a background refresh, within the same rate limit, because the issuer may have replaced
+//!   a key and kept its `kid`. The verification fails immediately.
 //! - A `kid` that is missing from a fresh JWKS is negatively cached for a short time.
 //! - A JWKS is trusted up to a hard maximum age, even if the issuer is down or nodes restart.
 //! - A JWKS has a version, its *generation*. The newest one is announced to all nodes, so an older JWKS cannot return.
@@ -34,3 +36,8 @@ pub use set::{KeyAnswer, KeyQuestion, KeySet, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES
 
 /// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.
 pub const MAX_KID_BYTES: usize = 256;
+
+/// The `kid` that a refresh wants after a failed signature. No `kid` identifies a replaced key, so any JWKS that was
+/// fetched later than the current one satisfies the refresh. In a [`KeyQuestion`], it makes the member charge its fetch
+/// to the rate limit for unknown `kid`s, even if that member is of an earlier release.
+pub const REPLACED_KID: &str = "\0";

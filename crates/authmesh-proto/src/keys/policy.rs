@@ -27,7 +27,8 @@ pub struct KeyPolicy {
     /// The burst size of a node's rate limit on fetches that unknown kids cause. Failed attempts count too.
     /// The cluster as a whole has a separate limit. Default: 10.
     pub unknown_kid_burst: u32,
-    /// How often that rate limit allows one more fetch. Default: 10 s.
+    /// How often that rate limit allows one more fetch. Also the age that a JWKS must have before a failed signature
+    /// causes a fetch, which counts towards the same limit. Default: 10 s.
     pub unknown_kid_period: Duration,
     /// How much of `unknown_kid_burst` is reserved for fetching a newer JWKS that another node has announced. Forged
     /// tokens cannot use up this part. Scheduled refreshes are exempt from the rate limit. Default: 2.

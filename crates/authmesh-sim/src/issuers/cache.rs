@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use authmesh_proto::ident::{Nonce, Origin};
 use authmesh_proto::keys::{
-    Action, FetchEnd, Input, KeyMachine, KeyPolicy, KeyRefresh, KeySet, RefreshConfig, RefreshRequest, SharedSet,
-    Source, Ticket, TicketState, Why,
+    Action, FetchEnd, Input, KeyMachine, KeyPolicy, KeyRefresh, KeySet, REPLACED_KID, RefreshConfig, RefreshRequest,
+    SharedSet, Source, Ticket, TicketState, Why,
 };
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use super::callers::{Caller, MemberRequest, MemberResponse};
-use super::issuer::{FetchResult, Kid};
+use super::issuer::{FetchResult, Key, Kid};
 use super::limits::MAX_SKEW;
 use super::rules::KeyControl;
 use super::store::{KeyOp, Reply};
@@ -45,20 +45,30 @@ pub(super) struct ActionId {
 
 #[derive(Debug, Clone)]
 pub(super) struct CachedJwks {
-    /// The JWKS. Its `document` is just a list of key IDs, two bytes each.
+    /// The JWKS. Its `document` is just a list of keys: two bytes of key ID, and two of index.
     pub(super) set: KeySet,
     /// When the request to the issuer was sent, by the simulation's exact clock. Only the checker reads it.
     pub(super) sent: Nanos,
 }
 
 impl CachedJwks {
-    pub(super) fn kids(&self) -> BTreeSet<Kid> {
-        let chunks = self.set.document.chunks_exact(2);
-        chunks.map(|bytes| Kid::from_be_bytes([bytes[0], bytes[1]])).collect()
+    fn iter(&self) -> impl Iterator<Item = Key> {
+        self.set.document.chunks_exact(4).map(|bytes| Key {
+            kid: Kid::from_be_bytes([bytes[0], bytes[1]]),
+            index: u16::from_be_bytes([bytes[2], bytes[3]]),
+        })
     }
 
-    pub(super) fn has(&self, kid: Kid) -> bool {
-        self.set.document.chunks_exact(2).any(|id| id == kid.to_be_bytes())
+    pub(super) fn keys(&self) -> BTreeSet<Key> {
+        self.iter().collect()
+    }
+
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.iter().any(|other| other == key)
+    }
+
+    pub(super) fn has_kid(&self, kid: &str) -> bool {
+        kid.parse().is_ok_and(|kid: Kid| self.iter().any(|key| key.kid == kid))
     }
 }
 
@@ -108,8 +118,8 @@ pub(super) struct JwksCache {
     pub(super) jwks: Option<CachedJwks>,
     /// The newest announced generation, and when the announcement expires.
     pub(super) announced: (u64, Unix),
-    /// The unknown key ID for which the last refresh was started.
-    pub(super) wanted: Option<Kid>,
+    /// The published key whose signatures this node last rejected, and since when. Only the checker reads it.
+    pub(super) rejected_key: Option<(Key, Nanos)>,
     /// The callers that wait for a refresh.
     pub(super) callers: Vec<Caller>,
     refreshes: BTreeMap<u64, ActiveRefresh>,
@@ -123,7 +133,7 @@ impl JwksCache {
             machine: KeyMachine::new(policy, now),
             jwks: None,
             announced: (0, 0),
-            wanted: None,
+            rejected_key: None,
             callers: Vec::new(),
             refreshes: BTreeMap::new(),
             timer: None,
@@ -165,13 +175,14 @@ impl KeyWorld {
             return None;
         }
         let is_newer = |own: &CachedJwks| jwks.set.asked > own.set.asked || jwks.set.generation > own.set.generation;
+        let newer = cache.jwks.as_ref().is_none_or(is_newer);
+        let has_wanted_key = |kid| jwks.has_kid(kid) || (kid == REPLACED_KID && newer);
         Some(SharedSet {
             generation: jwks.set.generation,
             age,
             max_age: jwks.set.max_age(),
-            newer: cache.jwks.as_ref().is_none_or(is_newer),
-            // Whether the JWKS has the key ID that the refresh was started for.
-            holds: cache.wanted.is_some_and(|kid| jwks.has(kid)),
+            newer,
+            holds: cache.machine.wanted_kid().is_some_and(has_wanted_key),
             proof: is_proof,
         })
     }
@@ -293,17 +304,18 @@ impl KeyWorld {
     fn switch_jwks(&mut self, id: CacheId, jwks: CachedJwks) {
         let now = self.local_time(id.node).boot;
         let cache = self.cache_mut(id);
-        let (old_kids, new_kids) = (
-            cache.jwks.as_ref().map(CachedJwks::kids).unwrap_or_default(),
-            jwks.kids(),
+        let (old_keys, new_keys) = (
+            cache.jwks.as_ref().map(CachedJwks::keys).unwrap_or_default(),
+            jwks.keys(),
         );
-        for kid in old_kids.difference(&new_kids) {
+        let old_kids = old_keys.iter().map(|key| key.kid.to_string());
+        for kid in old_kids.filter(|kid| !jwks.has_kid(kid)) {
             // Despite its name, `is_absent` adds the key ID to the negative cache.
-            cache.machine.is_absent(now, &kid.to_string());
+            cache.machine.is_absent(now, &kid);
         }
         cache.jwks = Some(jwks);
-        if old_kids != new_kids {
-            self.note(id, || format!("node {} has the keys {new_kids:?}", id.node));
+        if old_keys != new_keys {
+            self.note(id, || format!("node {} has the keys {new_keys:?}", id.node));
         }
     }
 
@@ -392,8 +404,8 @@ impl KeyWorld {
     fn on_fetch(&mut self, id: CacheId, active: &mut ActiveRefresh, result: FetchResult) -> FetchEnd {
         let jitter = self.rng.next() as u32;
         let cache = self.cache(id);
-        let kids = match result {
-            FetchResult::Keys(kids) => kids,
+        let keys = match result {
+            FetchResult::Keys(keys) => keys,
             FetchResult::Failed { transient, retry_after } => {
                 let pause = cache.machine.policy().backoff(0, jitter);
                 return FetchEnd::Failed {
@@ -404,15 +416,15 @@ impl KeyWorld {
             }
         };
         let (own_generation, announced) = (cache.generation(), self.announced_generation(id));
-        let old_kids = cache.jwks.as_ref().map(CachedJwks::kids);
-        let has_removed_keys = old_kids.as_ref().is_some_and(|old_kids| !old_kids.is_subset(&kids));
+        let old_keys = cache.jwks.as_ref().map(CachedJwks::keys);
+        let has_removed_keys = old_keys.as_ref().is_some_and(|old_keys| !old_keys.is_subset(&keys));
         let newest = own_generation.max(announced);
-        let peer_with_same_keys = active.peer_jwks.as_ref().filter(|peer| peer.kids() == kids);
+        let peer_with_same_keys = active.peer_jwks.as_ref().filter(|peer| peer.keys() == keys);
         // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
         // unless the keys are unchanged and their generation is current.
         let (generation, changed) = match peer_with_same_keys {
             Some(peer) if peer.set.generation >= newest => (peer.set.generation, false),
-            _ if old_kids.as_ref() != Some(&kids) || own_generation < announced || own_generation == 0 => {
+            _ if old_keys.as_ref() != Some(&keys) || own_generation < announced || own_generation == 0 => {
                 (newest.max(active.l2_generation) + 1, true)
             }
             _ => (own_generation, false),
@@ -425,7 +437,11 @@ impl KeyWorld {
             max_age: max_age.map(|age| age.as_secs() as u32),
             etag: None,
             by: Origin([id.node as u8; 16]),
-            document: kids.iter().flat_map(|kid| kid.to_be_bytes()).collect(),
+            document: keys
+                .iter()
+                .flat_map(|key| [key.kid, key.index])
+                .flat_map(u16::to_be_bytes)
+                .collect(),
         };
         active.from_issuer = Some(CachedJwks { set, sent: sent_at });
         FetchEnd::Brought {
@@ -451,7 +467,11 @@ impl KeyWorld {
                 Why::Newer(generation) => generation,
                 _ => 0,
             },
-            kid: cache.wanted.filter(|_| reason == Why::UnknownKid),
+            kid: cache
+                .machine
+                .wanted_kid()
+                .filter(|_| reason == Why::UnknownKid)
+                .map(Into::into),
             force_fetch: matches!(reason, Why::Asked | Why::Operator),
         }
     }

@@ -5,12 +5,13 @@
 
 use core::time::Duration;
 
-use authmesh_proto::keys::{End, Need, RefreshRequest};
+use authmesh_proto::keys::{End, Need, REPLACED_KID, RefreshRequest};
 use authmesh_proto::time::{Moment, Unix};
 
 use super::cache::{ActionId, ActionResult, CacheId, CachedJwks};
-use super::issuer::Kid;
+use super::issuer::Key;
 use super::limits::MAX_CALLER_WAIT;
+use super::rules::KeyControl;
 use super::{KeyEvent, KeyWorld};
 use crate::clock::Nanos;
 
@@ -18,22 +19,23 @@ use crate::clock::Nanos;
 const MAX_ROUNDS: u8 = 2;
 
 /// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct MemberRequest {
-    /// The JWKS's fetch time (`asked`) must be after this time. Ignored if `kid` or `generation` is set.
+    /// The JWKS's fetch time (`asked`) must be after this time. Ignored if a real `kid` or `generation` is set.
     pub(super) newer_than: Unix,
     /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
     pub(super) generation: u64,
-    pub(super) kid: Option<Kid>,
+    pub(super) kid: Option<String>,
     /// Whether the JWKS must be fetched after this request arrives.
     pub(super) force_fetch: bool,
 }
 
 impl MemberRequest {
     fn is_satisfied_by(&self, jwks: &CachedJwks) -> bool {
-        let is_specific = self.kid.is_some() || self.generation > 0;
+        let kid = self.kid.as_deref().filter(|kid| *kid != REPLACED_KID);
+        let is_specific = kid.is_some() || self.generation > 0;
         jwks.set.generation >= self.generation
-            && self.kid.is_none_or(|kid| jwks.has(kid))
+            && kid.is_none_or(|kid| jwks.has_kid(kid))
             && (is_specific || jwks.set.asked > self.newer_than)
     }
 }
@@ -48,10 +50,10 @@ pub(super) enum MemberResponse {
     Nothing,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) enum Goal {
     /// To verify a token that is signed with this key.
-    Verify(Kid),
+    Verify(Key),
     /// To fetch the newest JWKS for an operator (`authmesh warm`).
     Warm,
     /// To respond to another member. The ID identifies that member's pending request.
@@ -64,11 +66,13 @@ pub(super) enum KeyOutcome {
     Accepted,
     /// There is no such key: 401.
     UnknownKey,
+    /// The JWKS has another key with the token's key ID: 401.
+    BadSignature,
     /// The issuer is unavailable: 503.
     Unavailable,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Caller {
     pub(super) goal: Goal,
     /// When the caller arrived.
@@ -104,7 +108,7 @@ impl KeyWorld {
     fn is_goal_met(&self, id: CacheId, goal: &Goal) -> bool {
         let jwks = self.cache(id).trusted(self.local_time(id.node).boot);
         jwks.is_some_and(|jwks| match goal {
-            Goal::Verify(kid) => jwks.has(*kid),
+            Goal::Verify(key) => jwks.has_kid(&key.kid.to_string()),
             Goal::Warm => false,
             Goal::Member(_, request) => !request.force_fetch && request.is_satisfied_by(jwks),
         })
@@ -125,21 +129,15 @@ impl KeyWorld {
             };
             return self.respond(id, &caller, outcome, false);
         }
-        let kid = match caller.goal {
-            Goal::Verify(kid) => Some(kid),
+        let kid = match &caller.goal {
+            Goal::Verify(key) => Some(key.kid.to_string()),
             Goal::Warm => None,
-            Goal::Member(_, request) => request.kid,
+            Goal::Member(_, request) => request.kid.clone(),
         };
         // The state machine's `want_*` methods say what the caller has to do: start a refresh, wait, or give up.
-        let need = match (kid, caller.goal) {
+        let need = match (kid, &caller.goal) {
             (_, Goal::Verify(_) | Goal::Member(..)) if caller.is_cold => cache.machine.want_set(now),
-            (Some(kid), _) => {
-                let need = cache.machine.want_kid(now, &kid.to_string());
-                if matches!(need, Need::Fetch(_) | Need::Wait { proves: true, .. }) {
-                    cache.wanted = Some(kid);
-                }
-                need
-            }
+            (Some(kid), _) => cache.machine.want_kid(now, &kid),
             (None, Goal::Member(_, MemberRequest { force_fetch: false, .. })) => cache.machine.want_refresh(now),
             (None, _) => cache.machine.want_refresh_now(now),
         };
@@ -210,9 +208,9 @@ impl KeyWorld {
         }
         if proof && !caller.is_cold {
             let now = self.local_time(id.node).boot;
-            if let Goal::Verify(kid) = caller.goal {
+            if let Goal::Verify(key) = caller.goal {
                 // Despite its name, `is_absent` adds the key ID to the negative cache.
-                self.cache_mut(id).machine.is_absent(now, &kid.to_string());
+                self.cache_mut(id).machine.is_absent(now, &key.kid.to_string());
             }
             return self.respond(id, &caller, KeyOutcome::UnknownKey, true);
         }
@@ -220,10 +218,37 @@ impl KeyWorld {
         self.serve(id, caller);
     }
 
+    /// Verifies a token whose key ID is in the node's JWKS.
+    fn verify_signature(&mut self, id: CacheId, key: Key) -> KeyOutcome {
+        let (now, defect) = (self.local_time(id.node).boot, self.rules.defect);
+        let cache = self.cache_mut(id);
+        if cache.trusted(now).is_some_and(|jwks| jwks.has(key)) {
+            return KeyOutcome::Accepted;
+        }
+        match defect {
+            Some(KeyControl::BadSignaturesIgnored) => {}
+            Some(KeyControl::BadSignaturesUnlimited) => {
+                if let Need::Fetch(refresh) = cache.machine.want_refresh(now) {
+                    self.begin_refresh(id, refresh, true);
+                }
+            }
+            _ => {
+                cache.machine.signature_failed(now);
+            }
+        }
+        KeyOutcome::BadSignature
+    }
+
     /// `proof` says whether the outcome is based on a proof.
     fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
-        match caller.goal {
-            Goal::Verify(kid) => self.check_outcome(id, caller, kid, outcome),
+        match &caller.goal {
+            Goal::Verify(key) => {
+                let outcome = match outcome {
+                    KeyOutcome::Accepted => self.verify_signature(id, *key),
+                    _ => outcome,
+                };
+                self.check_outcome(id, caller, *key, outcome);
+            }
             Goal::Warm => self.on_warm(id, outcome == KeyOutcome::Accepted),
             Goal::Member(action_id, request) => {
                 let now = self.local_time(id.node).boot;
@@ -242,7 +267,7 @@ impl KeyWorld {
                     (None, _) => MemberResponse::Nothing,
                 };
                 let wait = self.draw_latency();
-                self.after(wait, KeyEvent::Finished(action_id, ActionResult::Members(response)));
+                self.after(wait, KeyEvent::Finished(*action_id, ActionResult::Members(response)));
             }
         }
     }

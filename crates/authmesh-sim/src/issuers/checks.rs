@@ -9,11 +9,11 @@ use authmesh_proto::keys::Why;
 
 use super::cache::{CacheId, CachedJwks};
 use super::callers::{Caller, KeyOutcome};
-use super::issuer::Kid;
+use super::issuer::{Key, Kid};
 use super::limits::{
     ABSENT_KID_TTL, MAX_CALLER_WAIT, MAX_FETCHERS_WITHOUT_REDIS, MAX_HOURLY_RETRIES, MAX_REFRESH_TIME, MAX_TRUST_AGE,
-    MAX_UNKNOWN_KID_FETCHES, POLICY, RECOVERED_WITHIN, UNKNOWN_KID_WINDOW, WARMED_WITHIN, max_hourly_requests, nanos,
-    withdrawn_within,
+    MAX_UNKNOWN_KID_FETCHES, POLICY, RECOVERED_WITHIN, REPLACED_WITHIN, UNKNOWN_KID_WINDOW, WARMED_WITHIN,
+    max_hourly_requests, nanos, withdrawn_within,
 };
 use super::{KeyEvent, KeyWorld};
 use crate::checker::{EXCUSES_ARE_BOUNDED, Excuse, ExcuseCounts, Period, Violation};
@@ -28,6 +28,8 @@ pub struct IssuerTally {
     pub accepted: u64,
     /// Tokens rejected because their key is unknown.
     pub rejected: u64,
+    /// Tokens rejected because the JWKS has another key with their key ID.
+    pub bad_signatures: u64,
     /// Tokens that could not be verified because the issuer was unavailable.
     pub unavailable: u64,
     /// Tokens accepted while the issuer had been failing for an hour or longer.
@@ -47,6 +49,7 @@ impl IssuerTally {
     pub fn add(&mut self, other: &Self) {
         self.accepted += other.accepted;
         self.rejected += other.rejected;
+        self.bad_signatures += other.bad_signatures;
         self.unavailable += other.unavailable;
         self.in_outages += other.in_outages;
         self.requests += other.requests;
@@ -204,15 +207,16 @@ impl KeyWorld {
         }
     }
 
-    pub(super) fn check_outcome(&mut self, id: CacheId, caller: &Caller, kid: Kid, outcome: KeyOutcome) {
+    pub(super) fn check_outcome(&mut self, id: CacheId, caller: &Caller, token_key: Key, outcome: KeyOutcome) {
         let tally = &mut self.checker.tally;
         *match outcome {
             KeyOutcome::Accepted => &mut tally.accepted,
             KeyOutcome::UnknownKey => &mut tally.rejected,
+            KeyOutcome::BadSignature => &mut tally.bad_signatures,
             KeyOutcome::Unavailable => &mut tally.unavailable,
         } += 1;
-        // A `kid` is an index into all keys that the issuer has ever had. Any other `kid` is forged.
-        let Some(key) = self.issuers[id.issuer].keys.get(usize::from(kid)).copied() else {
+        let Key { kid, index } = token_key;
+        let Some(key) = self.issuers[id.issuer].keys.get(usize::from(index)).copied() else {
             if outcome == KeyOutcome::Accepted {
                 self.fail("no invented key is accepted", id, "accepted one");
             }
@@ -225,6 +229,7 @@ impl KeyWorld {
             }
             (KeyOutcome::Accepted, _) => self.check_trust(id),
             (KeyOutcome::UnknownKey, None) => self.check_unknown(id, caller.since, kid, key.published),
+            (KeyOutcome::BadSignature, None) => self.check_replaced(id, token_key),
             (KeyOutcome::Unavailable, None) => self.check_unavailable(id, caller.since, kid, key.published),
             (_, Some(_)) => {}
         }
@@ -290,6 +295,28 @@ impl KeyWorld {
         };
         let message = format!("refused key {kid}, published at {}", Seconds(published));
         self.excuse_or_fail(excuse, "a published key is never unknown", id, &message);
+    }
+
+    /// Checks that a node was allowed to reject the signature of a published key.
+    fn check_replaced(&mut self, id: CacheId, key: Key) {
+        let now = self.now;
+        let rejected_key = &mut self.cache_mut(id).rejected_key;
+        rejected_key.take_if(|(rejected, _)| *rejected != key);
+        let (_, since) = *rejected_key.get_or_insert((key, now));
+        if now <= since + REPLACED_WITHIN {
+            return;
+        }
+        // After an excused delay, this rejection must cause another refresh.
+        *rejected_key = Some((key, now));
+        let excuse = if since <= self.checker.recovered_at(id.issuer) {
+            Some(Excuse::IssuerOutage)
+        } else if since <= self.checker.history[id.issuer].stale_at {
+            Some(Excuse::LaggingIssuer)
+        } else {
+            (self.checker.age_error(now) > 0).then_some(Excuse::KeysWithWrongClock)
+        };
+        let message = format!("has rejected the signatures of {key:?} since {}", Seconds(since));
+        self.excuse_or_fail(excuse, "a key that was replaced under its ID is found", id, &message);
     }
 
     /// Checks that a node was allowed to return 503 for a valid token.
@@ -402,7 +429,7 @@ impl KeyWorld {
         for issuer in 0..self.issuers.len() {
             let changed_at = self.checker.history[issuer].changed_at;
             let is_settled = self.now > changed_at + withdrawn_within(self.issuers[issuer].max_age);
-            let issuer_kids = self.issuers[issuer].published();
+            let issuer_keys = self.issuers[issuer].published();
             for node in (0..self.nodes.len())
                 .filter(|node| self.nodes[*node].is_up)
                 .collect::<Vec<_>>()
@@ -410,14 +437,14 @@ impl KeyWorld {
                 let id = CacheId { node, issuer };
                 let cache = self.cache(id);
                 let longest_wait = cache.callers.iter().map(|caller| self.now - caller.since).max();
-                let kids = cache.trusted(self.local_time(node).boot).map(CachedJwks::kids);
+                let keys = cache.trusted(self.local_time(node).boot).map(CachedJwks::keys);
                 if longest_wait.is_some_and(|longest_wait| longest_wait > MAX_REFRESH_TIME) {
                     self.fail("every refresh ends", id, "a caller still waits for one");
                 }
                 if is_settled && self.now > self.nodes[node].started + RECOVERED_WITHIN {
                     self.checker.tally.audits += 1;
-                    if kids.as_ref() != Some(&issuer_kids) {
-                        let message = format!("has {kids:?}, and the issuer {issuer_kids:?}");
+                    if keys.as_ref() != Some(&issuer_keys) {
+                        let message = format!("has {keys:?}, and the issuer {issuer_keys:?}");
                         let excuse = self.excuse_for_late_refresh(issuer, changed_at, self.now);
                         self.excuse_or_fail(
                             excuse,

@@ -3,9 +3,9 @@
 
 use super::cache::{CacheId, JwksCache};
 use super::callers::Goal;
-use super::issuer::Kid;
+use super::issuer::{Key, Kid};
 use super::limits::POLICY;
-use super::plan::PlanEvent;
+use super::plan::{Forgery, PlanEvent};
 use super::{BUSY_PERIOD, KeyEvent, KeyWorld};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::trace::Topic;
@@ -37,6 +37,10 @@ impl KeyWorld {
                 self.issuers[issuer].withdraw_others(now);
                 self.checker.on_key_change(issuer, now);
             }
+            PlanEvent::Replace(issuer) => {
+                self.issuers[issuer].replace(now);
+                self.checker.on_key_change(issuer, now);
+            }
             // An operator runs `authmesh warm`, which fetches the JWKS at once.
             PlanEvent::Warm(issuer) => {
                 if let Some(node) = self.pick_node() {
@@ -51,9 +55,12 @@ impl KeyWorld {
             }
             // The issuer serves one stale JWKS, without the newest key.
             PlanEvent::Lag(issuer) => self.issuers[issuer].lag(now),
-            PlanEvent::Flood(issuer) => {
-                self.checker.on_flood(issuer, now + FLOOD_DURATION);
-                self.send_forged_token(issuer, now + FLOOD_DURATION);
+            PlanEvent::Flood(issuer, forgery) => {
+                // Forged signatures excuse nothing: they must leave enough of the rate limit for a real new key.
+                if forgery == Forgery::KeyId {
+                    self.checker.on_flood(issuer, now + FLOOD_DURATION);
+                }
+                self.send_forged_token(issuer, forgery, now + FLOOD_DURATION);
             }
             PlanEvent::Restart(node, seconds) => self.stop_node(node, seconds),
             PlanEvent::Deployment => {
@@ -161,24 +168,31 @@ impl KeyWorld {
         let Some(node) = self.pick_node() else { return };
         let issuer = self.rng.index(self.issuers.len());
         let provider = &self.issuers[issuer];
-        let random_kid = self.rng.index(provider.keys.len()) as Kid;
-        let kid = match self.rng.below(20) {
-            0..=14 => provider.signing,
-            15..=18 => random_kid.max(provider.signing.saturating_sub(2)).min(provider.signing),
-            _ => random_kid,
+        let (random, signing) = (self.rng.index(provider.keys.len()), usize::from(provider.signing.index));
+        let index = match self.rng.below(20) {
+            0..=14 => signing,
+            15..=18 => random.clamp(signing.saturating_sub(2), signing),
+            _ => random,
         };
-        self.call(CacheId { node, issuer }, Goal::Verify(kid));
+        // After a replacement, tokens with older key IDs would cause fetches that find the new key by chance.
+        let first_with_kid = usize::from(provider.signing.kid);
+        let oldest = if first_with_kid < signing { first_with_kid } else { 0 };
+        let key = provider.keys[index.max(oldest)].key;
+        self.call(CacheId { node, issuer }, Goal::Verify(key));
     }
 
-    pub(super) fn send_forged_token(&mut self, issuer: usize, until: Nanos) {
+    pub(super) fn send_forged_token(&mut self, issuer: usize, forgery: Forgery, until: Nanos) {
         if self.now >= until {
             return;
         }
         let wait = self.rng.between(10 * MS, 200 * MS);
-        self.after(wait, KeyEvent::ForgedToken(issuer, until));
-        let kid = FIRST_FORGED_KID + self.rng.below(50_000) as Kid;
+        self.after(wait, KeyEvent::ForgedToken(issuer, forgery, until));
+        let kid = match forgery {
+            Forgery::KeyId => FIRST_FORGED_KID + self.rng.below(50_000) as Kid,
+            Forgery::Signature => self.issuers[issuer].signing.kid,
+        };
         if let Some(node) = self.pick_node() {
-            self.call(CacheId { node, issuer }, Goal::Verify(kid));
+            self.call(CacheId { node, issuer }, Goal::Verify(Key::forged(kid)));
         }
     }
 }

@@ -13,6 +13,21 @@ const MAX_LAG: Nanos = 600 * SECOND;
 /// A key ID.
 pub(super) type Kid = u16;
 
+/// A key in a JWKS, or the key that signed a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) kid: Kid,
+    /// Stands for the key material: the key's position in [`Issuer::keys`].
+    pub(super) index: u16,
+}
+
+impl Key {
+    /// An attacker's key, with any key ID.
+    pub(super) const fn forged(kid: Kid) -> Self {
+        Self { kid, index: u16::MAX }
+    }
+}
+
 /// How an issuer responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Behavior {
@@ -45,7 +60,7 @@ impl Behavior {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FetchResult {
-    Keys(BTreeSet<Kid>),
+    Keys(BTreeSet<Key>),
     Failed {
         /// Whether no complete response arrived. Only then does a node retry within the same refresh.
         transient: bool,
@@ -55,7 +70,7 @@ pub(super) enum FetchResult {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SigningKey {
-    pub(super) kid: Kid,
+    pub(super) key: Key,
     pub(super) published: Nanos,
     pub(super) withdrawn: Option<Nanos>,
 }
@@ -65,54 +80,68 @@ pub(super) struct Issuer {
     /// All keys, including withdrawn ones.
     pub(super) keys: Vec<SigningKey>,
     /// The key that signs new tokens.
-    pub(super) signing: Kid,
+    pub(super) signing: Key,
     /// The `max-age` of its JWKS responses.
     pub(super) max_age: Option<Duration>,
     /// How the issuer responds, and until when.
     behavior: (Behavior, Nanos),
     /// A stale JWKS for the next response, and until when it may be served.
-    stale: Option<(BTreeSet<Kid>, Nanos)>,
+    stale: Option<(BTreeSet<Key>, Nanos)>,
 }
 
 impl Issuer {
     pub(super) fn new(max_age: Option<Duration>) -> Self {
         let first_key = SigningKey {
-            kid: 0,
+            key: Key { kid: 0, index: 0 },
             published: 0,
             withdrawn: None,
         };
         Self {
             keys: vec![first_key],
-            signing: 0,
+            signing: first_key.key,
             max_age,
             behavior: (Behavior::Healthy, 0),
             stale: None,
         }
     }
 
-    pub(super) fn published(&self) -> BTreeSet<Kid> {
+    pub(super) fn published(&self) -> BTreeSet<Key> {
         let live_keys = self.keys.iter().filter(|key| key.withdrawn.is_none());
-        live_keys.map(|key| key.kid).collect()
+        live_keys.map(|key| key.key).collect()
     }
 
-    /// Publishes a new key. It does not sign yet.
-    pub(super) fn publish(&mut self, now: Nanos) -> Kid {
-        let kid = self.keys.len() as Kid;
+    /// Publishes a new key with a new key ID. It does not sign yet.
+    pub(super) fn publish(&mut self, now: Nanos) {
+        self.publish_as(self.keys.len() as Kid, now);
+    }
+
+    fn publish_as(&mut self, kid: Kid, now: Nanos) {
+        let index = self.keys.len() as u16;
         self.keys.push(SigningKey {
-            kid,
+            key: Key { kid, index },
             published: now,
             withdrawn: None,
         });
-        kid
+    }
+
+    /// Replaces all keys by one that has the key ID of the signing key.
+    pub(super) fn replace(&mut self, now: Nanos) {
+        self.publish_as(self.signing.kid, now);
+        self.sign_with_newest();
+        self.withdraw_others(now);
+    }
+
+    fn newest(&self) -> Key {
+        self.keys[self.keys.len() - 1].key
     }
 
     pub(super) fn sign_with_newest(&mut self) {
-        self.signing = self.keys.len() as Kid - 1;
+        self.signing = self.newest();
     }
 
     pub(super) fn withdraw_others(&mut self, now: Nanos) {
         let signing = self.signing;
-        for key in self.keys.iter_mut().filter(|key| key.kid != signing) {
+        for key in self.keys.iter_mut().filter(|key| key.key != signing) {
             key.withdrawn.get_or_insert(now);
         }
     }
@@ -123,14 +152,14 @@ impl Issuer {
 
     /// Makes the next response within `MAX_LAG` come from a server that lacks the last key change.
     pub(super) fn lag(&mut self, now: Nanos) {
-        let newest = self.keys.len() as Kid - 1;
-        let was_published = |key: &&SigningKey| key.kid != newest && key.withdrawn.is_none_or(|at| now < at + MAX_LAG);
-        let stale_kids: BTreeSet<Kid> = self.keys.iter().filter(was_published).map(|key| key.kid).collect();
-        self.stale = (!stale_kids.is_empty()).then_some((stale_kids, now + MAX_LAG));
+        let newest = self.newest();
+        let was_published = |key: &&SigningKey| key.key != newest && key.withdrawn.is_none_or(|at| now < at + MAX_LAG);
+        let stale_keys: BTreeSet<Key> = self.keys.iter().filter(was_published).map(|key| key.key).collect();
+        self.stale = (!stale_keys.is_empty()).then_some((stale_keys, now + MAX_LAG));
     }
 
     /// The stale JWKS that the next response will have, if any.
-    pub(super) fn stale_jwks(&self, now: Nanos) -> Option<&BTreeSet<Kid>> {
+    pub(super) fn stale_jwks(&self, now: Nanos) -> Option<&BTreeSet<Key>> {
         let stale = self.stale.as_ref().filter(|(_, until)| now < *until)?;
         (self.behavior(now) == Behavior::Healthy).then_some(&stale.0)
     }
@@ -149,10 +178,10 @@ impl Issuer {
         let latency = rng.between(20 * MS, 120 * MS);
         match self.behavior(now) {
             Behavior::Healthy => {
-                let stale_kids = self.stale_jwks(now).cloned();
+                let stale_keys = self.stale_jwks(now).cloned();
                 self.stale = None;
-                let kids = stale_kids.unwrap_or_else(|| self.published());
-                (latency, FetchResult::Keys(kids))
+                let keys = stale_keys.unwrap_or_else(|| self.published());
+                (latency, FetchResult::Keys(keys))
             }
             // A test may inject the bug that nodes accept an empty JWKS. Correct nodes treat it as a failed fetch.
             Behavior::Empty if rules.has_defect(KeyControl::EmptySetsCount) => {

@@ -32,6 +32,10 @@ pub(super) const WARMED_WITHIN: Nanos = 2 * SECOND;
 /// How long a node remembers that a key ID is missing from the JWKS. Source: [`KeyPolicy::absent_lifetime`].
 pub(super) const ABSENT_KID_TTL: Nanos = nanos(POLICY.absent_lifetime);
 
+/// How long a node may reject a key that replaced another under the same key ID, from the first rejection: until the
+/// JWKS is old enough, plus one refresh. Source: [`KeyPolicy::unknown_kid_period`].
+pub(super) const REPLACED_WITHIN: Nanos = nanos(POLICY.unknown_kid_period) + MAX_CALLER_WAIT;
+
 /// How long a withdrawn key may be accepted while the issuer is available, given the `max_age` of its JWKS. Source:
 /// "within 10 min by default" in docs/providers/overview.md, and [`KeyPolicy::lifetime_ceiling`].
 pub(super) fn withdrawn_within(max_age: Option<Duration>) -> Nanos {

@@ -46,7 +46,7 @@ use callers::{Goal, MemberRequest};
 use checks::KeyChecker;
 use issuer::{FetchResult, Issuer};
 use limits::POLICY;
-use plan::{DAYS, KeyPlan, PlanEvent};
+use plan::{DAYS, Forgery, KeyPlan, PlanEvent};
 use rules::KeyRules;
 use store::{KeyOp, L2State};
 
@@ -75,8 +75,8 @@ enum KeyEvent {
     Start(usize),
     /// The next user's token arrives at a random node.
     User,
-    /// A token with a forged key ID arrives for this issuer. That repeats until the given time.
-    ForgedToken(usize, Nanos),
+    /// A forged token arrives for this issuer. That repeats until the given time.
+    ForgedToken(usize, Forgery, Nanos),
     /// A timer fires. Holds the number of the node's run and the scheduled time.
     Timer(CacheId, u64, Nanos),
     /// A request reaches Redis.
@@ -214,7 +214,7 @@ impl KeyWorld {
             KeyEvent::Planned(event) => self.play_event(event),
             KeyEvent::Start(node) => self.start(node),
             KeyEvent::User => self.send_token(),
-            KeyEvent::ForgedToken(issuer, until) => self.send_forged_token(issuer, until),
+            KeyEvent::ForgedToken(issuer, forgery, until) => self.send_forged_token(issuer, forgery, until),
             KeyEvent::Timer(id, run, at) if self.is_running(id.node, run) => self.on_timer(id, at),
             KeyEvent::Redis(action_id, op) => self.execute_in_redis(action_id, op),
             KeyEvent::Request(action_id) if self.is_running(action_id.id.node, action_id.run) => self.fetch(action_id),

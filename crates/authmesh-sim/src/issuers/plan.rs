@@ -8,6 +8,15 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 pub(super) const DAYS: u64 = 30;
 
+/// What an attacker's tokens have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Forgery {
+    /// A random key ID.
+    KeyId,
+    /// The ID of the issuer's signing key, and a wrong signature.
+    Signature,
+}
+
 /// A planned event. Issuers and nodes are indexes, and durations are in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlanEvent {
@@ -17,14 +26,16 @@ pub enum PlanEvent {
     Sign(usize),
     /// An issuer withdraws all keys except its signing key.
     Withdraw(usize),
+    /// An issuer replaces its signing key at once, and keeps the key ID.
+    Replace(usize),
     /// An operator runs `authmesh warm` at some node, which fetches the JWKS at once.
     Warm(usize),
     /// An issuer fails in this way (`Behavior`) for this long.
     Fault(usize, Behavior, u64),
     /// An issuer serves one stale JWKS, without the newest key.
     Lag(usize),
-    /// An attacker sends tokens with forged key IDs for half a minute.
-    Flood(usize),
+    /// An attacker sends forged tokens for half a minute.
+    Flood(usize, Forgery),
     /// A node stops, and restarts after this long.
     Restart(usize, u64),
     /// All nodes restart, one after the other.
@@ -85,9 +96,14 @@ impl KeyPlan {
     fn plan_day(&mut self, day_start: u64, rng: &mut Rng) {
         for issuer in 0..self.issuers.len() {
             let at = day_start + rng.between(HOUR, 20 * HOUR);
+            if rng.per_mille(200) {
+                // The flood overlaps with the day's key change, if there is one.
+                self.add(at - rng.below(25), PlanEvent::Flood(issuer, Forgery::Signature));
+            }
             match rng.below(10) {
                 0 | 1 => self.plan_rotation(at, issuer, rng),
                 2 => self.plan_emergency_rotation(at, issuer, rng),
+                3 => self.add(at, PlanEvent::Replace(issuer)),
                 _ => {}
             }
             if rng.per_mille(400) {
@@ -103,7 +119,7 @@ impl KeyPlan {
                 self.add(day_start + rng.below(DAY), PlanEvent::Lag(issuer));
             }
             if rng.per_mille(100) {
-                self.add(day_start + rng.below(DAY), PlanEvent::Flood(issuer));
+                self.add(day_start + rng.below(DAY), PlanEvent::Flood(issuer, Forgery::KeyId));
             }
         }
         if rng.per_mille(500) {

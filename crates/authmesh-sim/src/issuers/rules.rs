@@ -13,15 +13,21 @@ pub enum KeyControl {
     OneAnswerRemoves,
     /// An empty JWKS is accepted.
     EmptySetsCount,
+    /// A bad signature causes no refresh, so a key that was replaced under its key ID is found only on schedule.
+    BadSignaturesIgnored,
+    /// A bad signature causes a refresh that is exempt from the rate limit for unknown key IDs.
+    BadSignaturesUnlimited,
 }
 
 impl KeyControl {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 7] = [
         Self::EveryNodeFetches,
         Self::FailuresUnshared,
         Self::AgesForgotten,
         Self::OneAnswerRemoves,
         Self::EmptySetsCount,
+        Self::BadSignaturesIgnored,
+        Self::BadSignaturesUnlimited,
     ];
 
     #[must_use]

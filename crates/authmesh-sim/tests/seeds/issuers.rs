@@ -25,6 +25,7 @@ fn every_promise_about_keys_holds_for_a_month() {
     let IssuerTally {
         accepted,
         rejected,
+        bad_signatures,
         unavailable,
         in_outages,
         requests,
@@ -33,7 +34,15 @@ fn every_promise_about_keys_holds_for_a_month() {
         audits,
         excuses,
     } = tally;
-    for often in [accepted, rejected, unavailable, in_outages, requests, audits] {
+    for often in [
+        accepted,
+        rejected,
+        bad_signatures,
+        unavailable,
+        in_outages,
+        requests,
+        audits,
+    ] {
         assert!(often > 50 * SEEDS, "{tally:?}");
     }
     assert!(changes > 5 * SEEDS && warmed > 0, "{tally:?}");

@@ -165,7 +165,7 @@ impl Revoker {
         // An issuer that matches a URL pattern is added (*learned*) on first use, but only if the claims are valid.
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
-        let key = check_signature(&keys, &jws, algorithms)?;
+        let key = check_signature(&keys, &jws, algorithms).inspect_err(|_| issuer.signature_failed(shared.now()))?;
         // As for access tokens, the key must be usable with this algorithm.
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;

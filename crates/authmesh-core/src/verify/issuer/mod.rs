@@ -12,7 +12,7 @@ mod refresh;
 mod registry;
 mod templates;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -64,8 +64,6 @@ pub(crate) struct Issuer {
     /// Until when the current JWKS is trusted, in nanoseconds of the monotonic clock.
     trusted_until: AtomicU64,
     completed: watch::Sender<CompletedRefresh>,
-    /// The `kid` that the last refresh was started for.
-    wanted_kid: Mutex<Option<Box<str>>>,
     /// The error of the last refresh, if it failed.
     last_error: Mutex<Option<UpstreamError>>,
     /// Rate-limits the log lines about failures.
@@ -114,7 +112,6 @@ impl Issuer {
             edition: AtomicU64::new(0),
             trusted_until: AtomicU64::new(0),
             completed: watch::Sender::default(),
-            wanted_kid: Mutex::default(),
             last_error: Mutex::new(None),
             outage: Mutex::default(),
             schedule_changed: Notify::new(),
@@ -334,15 +331,35 @@ impl Issuer {
                 _ => None,
             });
         }
-        if matches!(need, Need::Fetch(_) | Need::Wait { proves: true, .. }) {
-            *self.wanted_kid.lock() = Some(kid.into());
-        }
         need
+    }
+
+    /// Schedules a background refresh, because the issuer may have replaced a key and kept its `kid`. The caller does
+    /// not wait for it: anyone can forge a signature.
+    pub(crate) fn signature_failed(&self, now: Moment) {
+        // One forged token for an invented issuer must not cost the template's budget two fetches.
+        if self.on_trial() && self.machine.lock().is_recent(now) {
+            return;
+        }
+        let Ok(charge) = self.charge_trial_budget(now) else {
+            return;
+        };
+        let (refresh, is_due_earlier) = {
+            let mut machine = self.machine.lock();
+            let due = machine.poll_timeout();
+            (machine.signature_failed(now), machine.poll_timeout() < due)
+        };
+        if let Some(charge) = charge {
+            charge.settle(Some(refresh));
+        }
+        if is_due_earlier {
+            self.schedule_changed.notify_one();
+        }
     }
 
     /// The `kid` that triggered the last refresh. The refresh looks for this key in the JWKS of other nodes.
     fn wanted_kid(&self) -> Option<Box<str>> {
-        self.wanted_kid.lock().clone()
+        self.machine.lock().wanted_kid().map(Into::into)
     }
 
     /// Waits for a trusted JWKS, however many refreshes fail.
@@ -776,11 +793,11 @@ impl Issuer {
         let Some(mut completed) = issuer.upgrade().map(|this| this.refreshes()) else {
             return;
         };
-        let mut copied_kids = BTreeSet::new();
+        let mut copied_keys = BTreeMap::new();
         loop {
             completed.mark_unchanged();
             let Some(this) = issuer.upgrade() else { return };
-            let pause = match this.copy_keys_once(&node, &*store, &mut copied_kids).await {
+            let pause = match this.copy_keys_once(&node, &*store, &mut copied_keys).await {
                 Ok(()) => Duration::MAX,
                 Err(error) => {
                     tracing::warn!(target: "authmesh::issuer", issuer = &*this.url, %error,
@@ -801,29 +818,34 @@ impl Issuer {
         &self,
         node: &Node,
         store: &dyn KeyStore,
-        copied_kids: &mut BTreeSet<Arc<str>>,
+        copied_keys: &mut BTreeMap<Arc<str>, Arc<VerificationKey>>,
     ) -> Result<(), PortError> {
         let now = node.monotonic_now();
         let Some(keys) = self.trusted_keys(now) else {
             return Ok(());
         };
         let lifetime = self.trusted_until().since(now);
-        // The node that fetched the JWKS writes all keys. Other nodes only add missing keys.
+        // The node that fetched the JWKS writes all keys. Other nodes only write missing and replaced keys.
         let has_fetched = keys.source == Source::Issuer;
-        let mut current_kids = BTreeSet::new();
+        let mut current_keys = BTreeMap::new();
         for key in keys.set.iter() {
-            let Some(kid) = key.kid().filter(|kid| !current_kids.contains(*kid)) else {
+            let Some(kid) = key.kid().filter(|kid| !current_keys.contains_key(*kid)) else {
                 continue;
             };
-            if has_fetched || (!copied_kids.contains(kid) && store.get(&self.url, kid).await?.is_none()) {
+            let must_write = match copied_keys.get(kid) {
+                _ if has_fetched => true,
+                Some(copied) => copied != key,
+                None => store.get(&self.url, kid).await?.is_none(),
+            };
+            if must_write {
                 store.put(&self.url, kid, key.to_jwk(), lifetime).await?;
             }
-            current_kids.insert(Arc::clone(kid));
+            current_keys.insert(Arc::clone(kid), Arc::clone(key));
         }
-        for removed_kid in copied_kids.difference(&current_kids) {
+        for removed_kid in copied_keys.keys().filter(|kid| !current_keys.contains_key(*kid)) {
             store.remove(&self.url, removed_kid).await?;
         }
-        *copied_kids = current_kids;
+        *copied_keys = current_keys;
         Ok(())
     }
 }

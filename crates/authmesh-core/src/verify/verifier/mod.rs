@@ -597,7 +597,8 @@ impl Verifier {
         let revocation_counter = node.validity.revocation_counter.load();
         let started_at = node.now();
 
-        let key = check_signature(&keys, &jws, rules.algorithms)?;
+        let key =
+            check_signature(&keys, &jws, rules.algorithms).inspect_err(|_| issuer.signature_failed(started_at.boot))?;
         let claims = claims::check(rules, jws.header().typ(), started_at.wall, &payload)?;
         node.check_lifetime(claims.issued_at, claims.expires_at, started_at.wall)?;
         // Verdicts with the same key, algorithm and cluster-wide JWKS version (`generation`) share one `signer`.

@@ -156,13 +156,11 @@ impl VerifierState {
     pub(crate) async fn keys_for(&self, issuer: &Arc<Issuer>, jws: &CompactJws<'_>) -> Result<Arc<Keys>, VerifyError> {
         let node = &self.node;
         let keys = issuer.use_keys(node).await?;
-        match keys.set.candidates(jws.header()) {
-            Ok(_) => return Ok(keys),
-            Err(JwsError::UnknownKey) => {}
-            Err(error) => return Err(error.into()),
+        let has_key = |set: &KeySet| !matches!(set.candidates(jws.header()), Err(JwsError::UnknownKey));
+        if has_key(&keys.set) {
+            return Ok(keys);
         }
         let kid = jws.header().kid().map_or("", |kid| kid);
-        let has_key = |set: &KeySet| !matches!(set.candidates(jws.header()), Err(JwsError::UnknownKey));
         let may_ask_other_nodes = true;
         issuer.await_key(node, kid, may_ask_other_nodes, has_key).await
     }

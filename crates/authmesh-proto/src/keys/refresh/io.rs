@@ -54,7 +54,8 @@ pub struct SharedSet {
     pub max_age: Option<Duration>,
     /// Whether the JWKS was fetched later than this node's current one. True if this node has none.
     pub newer: bool,
-    /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed.
+    /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed. For
+    /// [`REPLACED_KID`](crate::keys::REPLACED_KID), the same as `newer`.
     pub holds: bool,
     /// Whether the JWKS was fetched after this refresh began, which proves that a kid missing from it does not exist.
     /// Ignored for a JWKS from L2, where the ticket shows this instead.

@@ -2,7 +2,7 @@ use core::time::Duration;
 use std::format;
 
 use super::{at, ms, secs};
-use crate::keys::{End, KeyMachine, KeyPolicy, Need, RefreshRequest, Why};
+use crate::keys::{End, KeyMachine, KeyPolicy, Need, REPLACED_KID, RefreshRequest, Why};
 use crate::time::Moment;
 
 const P: KeyPolicy = KeyPolicy::DEFAULT;
@@ -59,6 +59,46 @@ fn refresh(need: Need) -> RefreshRequest {
 
 const fn wait(refresh: u64, proves: bool) -> Need {
     Need::Wait { refresh, proves }
+}
+
+#[test]
+fn a_failed_signature_needs_a_later_fetch() {
+    let mut machine = with_set(at(0));
+    machine.signature_failed(at(1));
+    assert_eq!((machine.tick(at(9)), machine.poll_timeout()), (None, at(10)));
+    assert_eq!(machine.tick(at(10)).unwrap().why, Why::UnknownKid);
+    assert_eq!(machine.wanted_kid(), Some(REPLACED_KID));
+    // Another node fetched this JWKS before the last failure.
+    machine.signature_failed(at(10));
+    taken(&mut machine, at(10), 4, 1, 0);
+    assert_eq!(machine.poll_timeout(), at(16));
+    machine.tick(at(16)).unwrap();
+    fetched(&mut machine, at(16));
+    assert_eq!(machine.poll_timeout(), at(616));
+
+    machine.signature_failed(at(30));
+    machine.tick(at(30)).unwrap();
+    failed(&mut machine, at(30), 0);
+    assert_eq!(machine.poll_timeout(), at(616), "one token causes one refresh");
+}
+
+#[test]
+fn a_failed_signature_waits_for_the_budget_of_unknown_kids() {
+    let policy = KeyPolicy {
+        unknown_kid_burst: 1,
+        reserve: 0,
+        ..P
+    };
+    let mut machine = KeyMachine::new(policy, at(0));
+    machine.tick(at(0)).unwrap();
+    fetched(&mut machine, at(0));
+    refresh(machine.want_kid(at(20), "x"));
+    failed(&mut machine, at(20), 0);
+    machine.signature_failed(at(22));
+    assert_eq!((machine.tick(at(22)), machine.poll_timeout()), (None, at(30)));
+    machine.tick(at(30)).unwrap();
+    refused(&mut machine, at(30), secs(7), true);
+    assert_eq!(machine.poll_timeout(), at(37), "the cluster's budget");
 }
 
 /// The refresh may have asked the issuer before the new key was published.

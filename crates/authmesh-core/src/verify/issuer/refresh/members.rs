@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::ident::{Digest, Origin};
-use authmesh_proto::keys::{KeyAnswer, KeyQuestion, RefreshConfig, SharedSet, Why};
+use authmesh_proto::keys::{KeyAnswer, KeyQuestion, REPLACED_KID, RefreshConfig, SharedSet, Why};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -177,6 +177,7 @@ impl Issuer {
         let is_sufficient = |keys: &Keys| {
             let (_, requester_fetched_at) = question.have;
             let is_new = keys.shared.asked > requester_fetched_at;
+            let kid = kid.filter(|kid| *kid != REPLACED_KID);
             let has_kid = kid.is_none_or(|kid| keys.set.names(kid));
             // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
             keys.generation() >= question.generation && has_kid && (is_new || kid.is_some() || question.generation > 0)

@@ -278,6 +278,7 @@ impl Refresh {
                 self.stored_set = l2.stored;
                 let (set, parsed) = l2.set.unzip();
                 self.from_l2 = parsed;
+                let set = set.map(|set| self.with_replaced_key(set));
                 Input::Looked { set, ticket: l2.ticket }
             }
             ActionResult::Lease(end, place) => {
@@ -288,13 +289,19 @@ impl Refresh {
             ActionResult::LeaseGone => Input::Gone,
             ActionResult::PeerJwks(answer) => Input::Answered((*answer).map(|(set, parsed)| {
                 self.from_member = Some(parsed);
-                set
+                self.with_replaced_key(set)
             })),
             ActionResult::Fetch(fetch_result) => Input::Fetched(self.on_fetched(*fetch_result)),
             ActionResult::LeaseRenewed(has_lease) => Input::Holds(has_lease),
             ActionResult::Published(stored) => Input::Published(stored),
             ActionResult::NoInput => return None,
         })
+    }
+
+    /// After a failed signature, any later JWKS may have the wanted key.
+    fn with_replaced_key(&self, mut set: SharedSet) -> SharedSet {
+        set.holds |= set.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
+        set
     }
 
     /// Compares the result of a fetch with the current JWKS.

@@ -1,0 +1,206 @@
+//! An issuer replaces its key and keeps the `kid`, so that its new tokens look like forged ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh::jose::Algorithm;
+use authmesh::memory::MemoryKeys;
+use authmesh::ports::KeyStore as _;
+use authmesh::{AuthMesh, KeyPolicy, LogoutRules, SigningKey, VerifyError};
+use authmesh_testkit::forge::with_broken_signature;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::provider::{PATTERN, Provider};
+use crate::support::{
+    Place, TestIssuer, accepted, accepted_token, builder_with, is_revoked, join, pass, refused, sleepy,
+};
+
+const PERIOD: Duration = KeyPolicy::DEFAULT.unknown_kid_period;
+const SECOND: Duration = Duration::from_secs(1);
+const NODES: usize = 3;
+
+fn builder(place: &Place) -> authmesh::Builder {
+    builder_with(&place.issuer, KeyPolicy::DEFAULT, place.issuer.rules()).follower(sleepy())
+}
+
+/// Nodes that have the issuer's JWKS, and share it through Redis or only by gossip.
+async fn cluster(place: &Place, has_redis: bool) -> Vec<AuthMesh> {
+    let (mut meshes, mut sites) = (Vec::new(), Vec::new());
+    for name in (0..NODES).map(|n| format!("n{n}")) {
+        match has_redis {
+            true => meshes.push(join(builder(place).name(name), &place.cluster).await),
+            false => sites.push(place.without_redis(&name, NODES).await),
+        }
+    }
+    Place::settled(&sites).await;
+    meshes.extend(sites.into_iter().map(|site| site.mesh));
+    for mesh in &meshes {
+        accepted_token(mesh, &place.issuer).await;
+    }
+    meshes
+}
+
+/// Publishes another key under the same `kid`, and returns the issuer that signs with it.
+fn replace_key(issuer: &TestIssuer, algorithm: Algorithm) -> TestIssuer {
+    let successor = TestIssuer::builder().url(issuer.url()).clock(issuer.clock());
+    let successor = successor.algorithm(algorithm).build();
+    issuer.published().set(successor.document());
+    successor
+}
+
+/// Sends a forged token to each node twice a second, and waits for no response.
+async fn flood(meshes: &[AuthMesh], duration: Duration, mut forge: impl FnMut() -> String) {
+    for _ in 0..2 * duration.as_secs() {
+        for mesh in meshes {
+            let (verifier, token) = (mesh.verifier(), forge());
+            tokio::spawn(async move { verifier.verify(token).await });
+        }
+        pass(SECOND / 2).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_token_makes_all_nodes_replace_the_key() {
+    for (has_redis, algorithm, header) in [
+        (true, Algorithm::EdDSA, json!({})),
+        (true, Algorithm::EdDSA, json!({"kid": null})),
+        (true, Algorithm::ES256, json!({})),
+        (false, Algorithm::EdDSA, json!({})),
+    ] {
+        let place = Place::new();
+        let meshes = cluster(&place, has_redis).await;
+        let old = place.issuer.sign(header.clone(), place.issuer.claims(json!({})));
+        for mesh in &meshes {
+            accepted(mesh, &old).await;
+        }
+        pass(PERIOD + SECOND).await;
+        let successor = replace_key(&place.issuer, algorithm);
+        let new = successor.sign(header, successor.claims(json!({})));
+        let fetches = place.issuer.requests();
+        refused(&meshes[0], &new).await;
+        pass(2 * SECOND).await;
+        assert_eq!(place.issuer.requests() - fetches, 2, "one fetch, and its confirmation");
+        for mesh in &meshes {
+            accepted(mesh, &new).await;
+            refused(mesh, &old).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forged_token_never_waits() {
+    let place = Place::new();
+    let mesh = builder(&place).start().await.unwrap();
+    let forged = with_broken_signature(&accepted_token(&mesh, &place.issuer).await);
+    pass(PERIOD).await;
+    let _hang = place.issuer.hang();
+    for _ in 0..2 {
+        let start = Instant::now();
+        assert_eq!(refused(&mesh, &forged).await, VerifyError::BadSignature);
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        pass(SECOND).await;
+        assert_eq!(place.issuer.requests(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forged_signatures_cause_no_more_fetches_than_unknown_kids() {
+    for has_redis in [true, false] {
+        let mut fetches = Vec::new();
+        for has_known_kid in [true, false] {
+            let place = Place::new();
+            let meshes = cluster(&place, has_redis).await;
+            let (issuer, before, mut count) = (&place.issuer, place.issuer.requests(), 0);
+            let forge = || {
+                count += 1;
+                match has_known_kid {
+                    true => with_broken_signature(&issuer.token("mallory")),
+                    false => issuer.sign(json!({"kid": format!("x{count}")}), issuer.claims(json!({}))),
+                }
+            };
+            flood(&meshes, 6 * PERIOD, forge).await;
+            fetches.push(issuer.requests() - before);
+        }
+        assert!((5..=7).contains(&fetches[0]), "one per period: {fetches:?}");
+        assert!(fetches[0] <= fetches[1], "{fetches:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forged_signatures_hold_back_no_real_key() {
+    let place = Place::new();
+    let meshes = cluster(&place, true).await;
+    let forged = with_broken_signature(&place.issuer.token("mallory"));
+    flood(&meshes, 12 * PERIOD + 2 * SECOND, || forged.clone()).await;
+    let new = replace_key(&place.issuer, Algorithm::EdDSA).token("alice");
+    flood(&meshes, PERIOD + SECOND, || forged.clone()).await;
+    for mesh in &meshes {
+        accepted(mesh, &new).await;
+    }
+    place.issuer.rotate();
+    for mesh in &meshes {
+        accepted_token(mesh, &place.issuer).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_key_does_not_cover_its_replacement() {
+    let place = Place::new();
+    let mesh = builder(&place).start().await.unwrap();
+    let old = accepted_token(&mesh, &place.issuer).await;
+    let new = replace_key(&place.issuer, Algorithm::EdDSA).token("alice");
+    mesh.revoke(SigningKey::kid(place.issuer.url(), "k1")).await.unwrap();
+    assert!(is_revoked(&mesh, &old).await);
+    refused(&mesh, &new).await;
+    pass(PERIOD + SECOND).await;
+    accepted(&mesh, &new).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_logout_token_finds_the_new_key() {
+    let place = Place::new();
+    let builder = builder(&place).logout(place.issuer.url(), LogoutRules::for_clients(["web"]));
+    let mesh = builder.start().await.unwrap();
+    accepted_token(&mesh, &place.issuer).await;
+    let successor = replace_key(&place.issuer, Algorithm::EdDSA);
+    let events = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
+    let logout =
+        successor.token_with(json!({"aud": "web", "jti": "j1", "exp": successor.now() + 120, "events": events}));
+    let error = mesh.back_channel_logout(&logout).await.unwrap_err();
+    assert_eq!(error, VerifyError::BadSignature.into());
+    pass(PERIOD + SECOND).await;
+    mesh.back_channel_logout(&logout).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_did_not_fetch_updates_its_key_store() {
+    let (place, store) = (Place::new(), Arc::new(MemoryKeys::default()));
+    let fetcher = join(builder(&place).name("a"), &place.cluster).await;
+    let copier = builder(&place).name("b").publish_keys(Arc::clone(&store) as _);
+    let copier = join(copier, &place.cluster).await;
+    pass(PERIOD).await;
+    let stored = async || store.get(place.issuer.url(), "k1").await.unwrap().unwrap();
+    let old = stored().await;
+    replace_key(&place.issuer, Algorithm::EdDSA);
+    fetcher.refresh_keys(place.issuer.url()).await.unwrap().unwrap();
+    pass(2 * SECOND).await;
+    assert_eq!(copier.health().issuers[0].source, Some("l2"));
+    assert_ne!(stored().await, old);
+}
+
+/// Anyone can make a node learn many tenants, so their own budgets would limit nothing.
+#[tokio::test(start_paused = true)]
+async fn tenants_on_trial_share_one_budget() {
+    let template = authmesh::IssuerTemplate::new(PATTERN).first_fetches(6, 60 * PERIOD);
+    let (provider, mesh) = Provider::with_node(template).await;
+    let forge = |n| with_broken_signature(&provider.tenant(&format!("t{n}")).token("mallory"));
+    let forged: Vec<String> = (0..3).map(forge).collect();
+    for _ in 0..8 {
+        for token in &forged {
+            assert_eq!(refused(&mesh, token).await, VerifyError::BadSignature);
+        }
+        pass(6 * SECOND).await;
+    }
+    assert_eq!(provider.fetches(), 6);
+}
