@@ -24,6 +24,9 @@ pub trait WithOidc: Sized {
     /// Adds an issuer, finds its keys by discovery (OpenID Connect Discovery 1.0), and keeps them up to date. `issuer`
     /// must equal `iss` byte for byte. The issuer gets its own HTTP client with default settings; to share one between
     /// many issuers, use [`WithOidc::oidc_through`]. [`Builder::start`] reports invalid settings.
+    ///
+    /// Discovery needs an `https` URL. If `iss` is an `http` URL or a URN, pass [`HttpKeySource::jwks_url`] to
+    /// [`Builder::issuer`] instead.
     fn oidc(self, issuer: impl Into<String>, rules: Rules) -> Self;
 
     /// Like [`oidc`](Self::oidc), but with your own HTTP client.
@@ -62,7 +65,11 @@ fn add_issuer(
     issuer: String,
     rules: Rules,
 ) -> Result<Builder, BuildError> {
-    let key_source = key_source.map_err(|error| BuildError::new("oidc", format!("{issuer}: {error}")))?;
+    let alternative = match issuer.starts_with("https://") {
+        true => "",
+        false => ". If iss has exactly this value, pass oidc::HttpKeySource::jwks_url to Builder::issuer instead",
+    };
+    let key_source = key_source.map_err(|error| BuildError::new("oidc", format!("{issuer}: {error}{alternative}")))?;
     Ok(builder.issuer(issuer, Arc::new(key_source), rules))
 }
 
@@ -88,6 +95,7 @@ mod tests {
         assert!(refused.problem.starts_with("http://login.test: "), "{refused}");
         // The fix is a setting of the client, which `oidc` does not take.
         assert!(refused.problem.contains("oidc_through"), "{refused}");
+        assert!(refused.problem.contains("HttpKeySource::jwks_url"), "{refused}");
     }
 
     #[tokio::test]

@@ -34,7 +34,8 @@ pub(crate) enum UrlError {
     Scheme,
     #[error(
         "uses http, so anyone on the network path could replace the keys. Use https; or, for tests on one machine, \
-         call oidc_through with a client from oidc::HttpClient::builder().danger_allow_http(true)"
+         set danger.allow_http in the server, or call oidc_through with a client from \
+         oidc::HttpClient::builder().danger_allow_http(true)"
     )]
     Http,
     #[error("contains a user name or a password; remove the part before the @")]

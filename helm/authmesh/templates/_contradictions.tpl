@@ -116,7 +116,11 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{- end -}}
 {{- $url = $made -}}
 {{- end -}}
-{{- range $key, $asked := dict "url" $url "jwks_url" $issuer.jwks_url "upstream.endpoint" $upstream.endpoint "preset.admin" (dig "preset" "admin" "" $issuer) -}}
+{{- $discovered := include "authmesh.discovered" $issuer -}}
+{{- if and $url $discovered (not $issuer.preset) (not (hasPrefix "https://" $url)) (not (and (hasPrefix "http://" $url) $values.config.danger.allow_http)) -}}
+{{- fail (printf "%s.url is plain HTTP or no URL, so discovery cannot use it: use https://, or set %s, or for tests set config.danger.allow_http=true" $at $discovered) -}}
+{{- end -}}
+{{- range $key, $asked := dict "url" (ternary "" $url (empty $issuer.preset)) "jwks_url" $issuer.jwks_url "upstream.endpoint" $upstream.endpoint "preset.admin" (dig "preset" "admin" "" $issuer) -}}
 {{- if and (hasPrefix "http://" (default "" $asked)) (not $values.config.danger.allow_http) -}}
 {{- fail (printf "%s.%s is plain HTTP, so an attacker on the network could forge tokens: use https://, or for tests set config.danger.allow_http=true" $at $key) -}}
 {{- end -}}
@@ -268,4 +272,20 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{/* A setting that takes one text or a list of them, as a JSON list. */}}
 {{- define "authmesh.words" -}}
 {{- if kindIs "slice" . -}}{{- toJson . -}}{{- else if . -}}{{- list . | toJson -}}{{- else -}}[]{{- end -}}
+{{- end -}}
+
+{{/* The settings of the endpoints that an issuer needs and has to find by discovery. Empty if its url is only a name. */}}
+{{- define "authmesh.discovered" -}}
+{{- $keys := list -}}
+{{- $isSigned := eq (default "signature" .validate) "signature" -}}
+{{- if and (not .jwks_url) (or $isSigned (dig "upstream" "signed" false .) (dig "logout" "client_ids" "" .)) -}}
+{{- $keys = append $keys "jwks_url" -}}
+{{- end -}}
+{{- if and (not (dig "upstream" "endpoint" "" .)) (or (not $isSigned) (ne (default "off" .recheck) "off")) -}}
+{{- $keys = append $keys "upstream.endpoint" -}}
+{{- end -}}
+{{- if and (dig "sign_out" "client_id" "" .) (not (dig "sign_out" "token_file" "" .)) (not (dig "sign_out" "token_url" "" .)) -}}
+{{- $keys = append $keys "sign_out.token_url" -}}
+{{- end -}}
+{{- join " and " $keys -}}
 {{- end -}}

@@ -6,7 +6,9 @@ most networks judge a connection by the port of the pod that it is sent on to: i
 */}}
 {{- $urls := list (dig "endpoint" "" .Values.config.telemetry) }}
 {{- range .Values.issuers }}
-{{- $urls = concat $urls (list (default "" .url) (default "" .jwks_url) (dig "upstream" "endpoint" "" .)) }}
+{{- $urls = concat $urls (list (default "" .jwks_url) (dig "upstream" "endpoint" "" .)) }}
+{{- /* Any other url is only a name. */}}
+{{- if or (hasPrefix "https://" (default "" .url)) (include "authmesh.discovered" .) }}{{ $urls = append $urls (default "" .url) }}{{ end }}
 {{- if .preset }}{{ $urls = append $urls "https://preset" }}{{ end }}
 {{- /* A server of your own may have a port. */}}
 {{- range .preset }}

@@ -45,6 +45,13 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         (json!({"url": "https://login.example.com?x=1"}), false),
         (json!({"url": "https://login.example.com/#x"}), false),
         (json!({"url": "login.example.com"}), false),
+        (json!({"url": "http://a/trust", "jwks_url": "https://a/keys"}), true),
+        (json!({"url": "urn:example:login", "jwks_url": "https://a/keys"}), true),
+        (json!({"url": "https:/a", "jwks_url": "https://a/keys"}), false),
+        (
+            json!({"url": "urn:a", "jwks_url": "https://a/keys", "recheck": "userinfo"}),
+            false,
+        ),
         (json!({"url": "https://user:pw@login.example.com"}), false),
         (json!({"url": "https://login.example.com:0"}), false),
         (json!({"jwks_url": "https://login.example.com/keys?v=1"}), true),

@@ -37,9 +37,6 @@ impl IssuerTemplate {
             return reject("has a port that is not a number");
         }
         let is_local = ["localhost", "127.0.0.1"].contains(&host);
-        if scheme == "http" && !is_local {
-            return reject("uses http, so an attacker on the network could replace the keys. Use https");
-        }
         let parse = |text: &str, separator: char, kind: PartKind| -> Vec<Option<Part>> {
             text.split(separator).map(|part| self.parse_part(part, kind)).collect()
         };
@@ -385,7 +382,6 @@ mod tests {
     fn invalid_patterns_are_refused() {
         for bad in [
             "https://login.example.com/v2.0",
-            "http://login.example.com/{tenant}",
             "ftp://login.example.com/{tenant}",
             "//login.example.com/{tenant}",
             "https://{tenant}",
@@ -422,6 +418,8 @@ mod tests {
         }
         good().allow("tenantid", ["a"]).compile().unwrap();
         pattern("http://localhost:8600/{tenant}");
+        // Only the key source makes requests, and may use other URLs.
+        pattern("http://{tenant}.example.com/adfs/services/trust");
     }
 
     #[test]

@@ -29,7 +29,7 @@ use crate::verify::policy::ClaimNames;
 ///
 /// In `https://login.example.com/{tenant}/v2.0`, each parameter in braces replaces one whole segment of the path
 /// (`[A-Za-z0-9._-]`, 1 to 128 bytes, neither `.` nor `..`) or one whole label of the host (`[a-z0-9-]`, 1 to 63 bytes,
-/// no hyphen at either end). The scheme is `https`, or `http` for `localhost` and `127.0.0.1`. The port and the last
+/// no hyphen at either end). The scheme is `https` or `http`: only the key source makes requests. The port and the last
 /// two labels of the host have no parameters. `iss` is compared byte by byte, without any normalization.
 ///
 /// ```

@@ -13,9 +13,6 @@ use crate::config::engine::value::Value;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::catalog;
 
-/// The settings of an issuer that may use plain HTTP only with `danger.allow_http`.
-const ISSUER_URLS: [&str; 4] = ["url", "jwks_url", "upstream.endpoint", "preset.admin"];
-
 /// Runs all checks, and returns the admin credential from its variable or its file. `has_operators` says whether any
 /// named operators have credentials for the admin API.
 pub(crate) fn run(
@@ -167,18 +164,10 @@ fn check_headers(settings: &ValueMap, problems: &mut Diagnostics) {
 }
 
 fn check_issuers(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    // An invalid value has already been reported, and must not cause a further problem for each URL.
-    let allow_http = settings.flag("danger.allow_http") || settings.is_invalid("danger.allow_http");
     let mut urls: BTreeMap<&str, usize> = BTreeMap::new();
     for index in 0..settings.count("issuers") {
         let path = |key: &str| format!("issuers[{index}].{key}");
-        for key in ISSUER_URLS.map(path) {
-            if !allow_http && settings.text(&key).is_some_and(|url| url.starts_with("http://")) {
-                let message = "is plain HTTP: attackers on the network could forge tokens. Use https, or for tests set \
-                               danger.allow_http = true (AUTHMESH_DANGER_ALLOW_HTTP).";
-                problems.report(settings, &key, message);
-            }
-        }
+        issuers::check_called_urls(index, settings, problems, warnings);
         if let Some(url) = settings.text(&path("url")) {
             if let Some(first_index) = urls.get(url) {
                 let message = format!("is the same as issuers[{first_index}].url: merge the two sections.");
@@ -222,12 +211,6 @@ fn warn_about_dangers(settings: &ValueMap, warnings: &mut Diagnostics) {
         if settings.flag("danger.any_audience") && settings.list(&audience).is_empty() {
             let message = "is empty, and danger.any_audience is on: tokens for any service are accepted.";
             warnings.report(settings, &audience, message);
-        }
-        for key in ISSUER_URLS.map(|key| format!("issuers[{index}].{key}")) {
-            if settings.flag("danger.allow_http") && settings.text(&key).is_some_and(|url| url.starts_with("http://")) {
-                let message = "is plain HTTP, and danger.allow_http is on: attackers on the network can forge tokens.";
-                warnings.report(settings, &key, message);
-            }
         }
     }
 }

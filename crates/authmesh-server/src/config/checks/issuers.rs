@@ -63,6 +63,63 @@ pub(crate) fn check(index: usize, settings: &ValueMap, problems: &mut Diagnostic
     }
 }
 
+/// Requires HTTPS of the URLs that the node calls. The issuer's own URL is only a name, unless discovery needs it.
+pub(crate) fn check_called_urls(
+    index: usize,
+    settings: &ValueMap,
+    problems: &mut Diagnostics,
+    warnings: &mut Diagnostics,
+) {
+    let path = |key: &str| format!("issuers[{index}].{key}");
+    let discovered = discovered_settings(&path, settings).join(" and ");
+    let is_called = !discovered.is_empty() || settings.is_set(&path("preset.name"));
+    let keys = ["jwks_url", "upstream.endpoint", "preset.admin"];
+    for key in is_called.then_some("url").into_iter().chain(keys) {
+        let setting = path(key);
+        let Some(url) = settings.text(&setting).filter(|url| !url.starts_with("https://")) else {
+            continue;
+        };
+        let alternative = match key == "url" && !settings.is_set(&path("preset.name")) {
+            true => format!(" If \"iss\" of the tokens has exactly this value, set {discovered} instead."),
+            false => String::new(),
+        };
+        if !url.starts_with("http://") {
+            let message = format!("does not begin with \"https://\", which discovery requires.{alternative}");
+            problems.report(settings, &setting, message);
+        } else if settings.flag("danger.allow_http") {
+            let message = "is plain HTTP, and danger.allow_http is on: attackers on the network can forge tokens.";
+            warnings.report(settings, &setting, message);
+        } else if !settings.is_invalid("danger.allow_http") {
+            let message = format!(
+                "is plain HTTP: attackers on the network could forge tokens. Use https, or for tests set \
+                 danger.allow_http = true (AUTHMESH_DANGER_ALLOW_HTTP).{alternative}"
+            );
+            problems.report(settings, &setting, message);
+        }
+    }
+}
+
+/// The settings of the endpoints that the node needs and has to find by discovery, because they are not set.
+fn discovered_settings(path: &impl Fn(&str) -> String, settings: &ValueMap) -> Vec<&'static str> {
+    let is_set = |key: &str| settings.is_set(&path(key));
+    let has_upstream = settings
+        .text(&mode_path(path, settings))
+        .is_some_and(|mode| mode != "signature");
+    let needs_keys = settings.text(&path("validate")) == Some("signature")
+        || settings.flag(&path("upstream.signed"))
+        || !settings.list(&path("logout.client_ids")).is_empty();
+    let needs_access_token = is_set("sign_out.client_id") && !is_set("sign_out.token_file");
+    let endpoints = [
+        ("jwks_url", needs_keys),
+        ("upstream.endpoint", has_upstream),
+        ("sign_out.token_url", needs_access_token),
+    ];
+    let discovered = endpoints
+        .into_iter()
+        .filter(|(key, is_needed)| *is_needed && !is_set(key));
+    discovered.map(|(key, _)| key).collect()
+}
+
 fn has_recheck(path: &impl Fn(&str) -> String, settings: &ValueMap) -> bool {
     settings.text(&path("recheck")).is_some_and(|mode| mode != "off")
 }

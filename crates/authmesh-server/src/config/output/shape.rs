@@ -87,13 +87,8 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "tokens.prefix" => (20, vec![must_not_match("[^a-z0-9]", "A")]),
         // No operating system allows longer paths.
         "revocations.snapshot" | "audit.file" => (4096, vec![must_match("(?s)^/.*[^/]$", "marks")]),
-        "issuers[].url" | "tokens.issuer" => (
-            2048,
-            appended(
-                appended(url(), must_not_match(r"\?", "https://a?x")),
-                must_not_match(r"[.)]$", "https://a."),
-            ),
-        ),
+        "issuers[].url" => (2048, issuer()),
+        "tokens.issuer" => (2048, issuer_url()),
         "routes[].resource" => (2048, appended(url(), must_not_match(r"\?", "https://a?x"))),
         "issuers[].jwks_url" | "issuers[].upstream.endpoint" | "issuers[].sign_out.token_url" => (2048, url()),
         "issuers[].sign_out.subject" | "issuers[].sign_out.session" => (
@@ -313,7 +308,7 @@ fn url() -> Vec<PatternCheck> {
         trimmed(" https://a"),
         must_not_match(stray_punctuation(), "https://a,"),
         must_not_match("#", "https://a/#x"),
-        must_match("^https?://", "login.example.com"),
+        must_match("^https?://", "ftp://a"),
         must_not_match("^https?://[^/?]*@", "https://me:pw@a/"),
         must_match(valid_port("https?"), "https://a:0"),
         must_match(
@@ -321,6 +316,22 @@ fn url() -> Vec<PatternCheck> {
             "https://a b",
         ),
     ]
+}
+
+fn issuer_url() -> Vec<PatternCheck> {
+    let without_query = appended(url(), must_not_match(r"\?", "https://a?x"));
+    appended(without_query, must_not_match(r"[.)]$", "https://a."))
+}
+
+/// An issuer's URL, or a name. No name matches a pattern that URLs must not match.
+fn issuer() -> Vec<PatternCheck> {
+    let character = "[A-Za-z0-9._~%+=@-]";
+    let name = format!("^(?:/|:*{character})*:*[A-Za-z0-9]$");
+    let mut checks = issuer_url();
+    for check in checks.iter_mut().filter(|check| check.must_match) {
+        check.pattern = format!("{name}|{}", check.pattern);
+    }
+    checks
 }
 
 /// The base URL of an OpenTelemetry collector, without `/v1/traces` or `/v1/metrics`.

@@ -175,6 +175,38 @@ fn danger_option_allows_plain_http() {
 }
 
 #[test]
+fn an_issuer_needs_https_only_for_discovery() {
+    let keys = "jwks_url = \"https://a/keys\"\n";
+    let sign_out = "sign_out = { client_id = \"c\", subject = \"POST https://a/{subject}\" }\n";
+    let userinfo = "validate = \"userinfo\"\nupstream = { endpoint = \"https://a/me\", opaque = false }\n";
+    for (name, problem) in [
+        ("http://a/adfs/services/trust", "is plain HTTP"),
+        ("urn:example:login", "does not begin with \"https://\""),
+    ] {
+        let issuer = |more: &str| Setup::new(format!("[[issuers]]\nurl = \"{name}\"\naudience = \"x\"\n{more}"));
+        for more in [keys, userinfo] {
+            assert_eq!(issuer(more).loaded(&[]).config.issuers[0].url, name);
+            assert_eq!(
+                issuer(more).warnings(&[("AUTHMESH_DANGER_ALLOW_HTTP", "true")]),
+                [""; 0]
+            );
+        }
+        for (more, missing) in [
+            (String::new(), "jwks_url"),
+            (format!("{userinfo}logout.client_ids = \"web\""), "jwks_url"),
+            (format!("recheck = \"userinfo\"\n{keys}"), "upstream.endpoint"),
+            ("recheck = \"userinfo\"".to_owned(), "jwks_url and upstream.endpoint"),
+            (format!("{keys}{sign_out}"), "sign_out.token_url"),
+        ] {
+            let found = issuer(&more).problems(&[]);
+            assert_one(&found, &format!("2: issuers[0].url {problem}"));
+            assert_one(&found, &format!("set {missing} instead"));
+        }
+        issuer("jwks_url = \"http://a/keys\"").refuses("4: issuers[0].jwks_url is plain HTTP");
+    }
+}
+
+#[test]
 fn identity_headers_are_checked() {
     file("[server.headers]\nsubject = \"Cookie\"")
         .refuses("5: server.headers.subject is a header that HTTP or proxies use");

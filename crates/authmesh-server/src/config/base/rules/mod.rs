@@ -345,6 +345,20 @@ pub(crate) fn issuer_url(text: &str) -> RuleResult {
     Ok(())
 }
 
+/// The `iss` of tokens (RFC 7519 section 4.1.1): a URL, or a name such as a URN. A later check rejects a name if the
+/// node needs it for discovery.
+pub(crate) fn issuer(text: &str) -> RuleResult {
+    let is_name = text
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._~%+=@:/-".contains(&byte))
+        && text.ends_with(|c: char| c.is_ascii_alphanumeric())
+        && !text.contains(":/");
+    match is_name {
+        true => check_length(text, MAX_URL_BYTES),
+        false => issuer_url(text),
+    }
+}
+
 /// The identifier of a protected resource (RFC 9728 section 1.2). It must fit into a quoted string in a header.
 pub(crate) fn resource(text: &str) -> RuleResult {
     url(text)?;
@@ -602,6 +616,20 @@ mod tests {
                 ("https://a)", "full stop"),
                 ("https://a/.well-known/openid-configuration", "write the issuer"),
                 ("https://a/{tenant}/v2.0", "a placeholder"),
+            ],
+        );
+        assert_rule(
+            issuer,
+            &[
+                "http://a/adfs/services/trust",
+                "urn:example:login",
+                "kubernetes/serviceaccount",
+            ],
+            &[
+                ("", "is empty"),
+                ("https:/a", "https://"),
+                ("urn:a,", "copied with it"),
+                ("urn:a b", "https://"),
             ],
         );
         assert_rule(

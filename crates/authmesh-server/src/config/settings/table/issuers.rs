@@ -31,12 +31,14 @@ settings! {
     /// The issuers whose tokens are accepted. Add one section per issuer. In environment variables, issuers are
     /// numbered from 0.
     pub struct Issuer in "issuers[]" {
-        /// The issuer's URL, exactly as it appears in the "iss" claim of its tokens, including any trailing slash.
+        /// The issuer's URL, exactly as it appears in the "iss" claim of its tokens, including any trailing slash. If
+        /// jwks_url and the other endpoints in use are set, the node never calls this URL. It may then be an http URL,
+        /// or a name such as a URN.
         pub url: String = Required {
             why: "set the issuer exactly as in \"iss\" of its tokens, such as \"https://login.example.com\", or a preset.",
             unless: None,
             example: "https://login.example.com",
-        }, text("a URL", rules::issuer_url);
+        }, text("a URL", rules::issuer);
         /// How tokens are verified. "signature" verifies the token's signature on this node. "introspection" (RFC 7662)
         /// and "userinfo" call the provider for each new token and cache the response.
         pub validate: Validate = Is("signature"), ValueKind::OneOf(Validate::KEYWORDS);

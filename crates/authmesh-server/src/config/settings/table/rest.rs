@@ -148,7 +148,7 @@ settings! {
         /// Accepts tokens without iat. The age of such a token is unknown, so a token that lives longer than
         /// max_token_lifetime can outlive its revocation.
         pub without_issued_at: bool = Is("false"), ValueKind::Bool;
-        /// Allows plain HTTP for issuer and JWKS URLs. An attacker on the network can then forge tokens.
+        /// Allows plain HTTP for requests to issuers. An attacker on the network can then forge tokens.
         pub allow_http: bool = Is("false"), ValueKind::Bool;
         /// Allows a Redis whose maxmemory-policy can evict any key. Redis may then lose revocations, and nodes that
         /// start later do not receive the lost revocations. A service that does not report its policy also needs this
