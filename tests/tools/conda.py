@@ -4,6 +4,8 @@
 
 prints the path of each program. Without micromamba, mamba or conda, a program on PATH is used. If there is none,
 the exit code is 2.
+
+Debian 12 lacks these programs, and their copies on npm and PyPI come from third parties.
 """
 
 import fcntl

@@ -7,6 +7,7 @@ use authmesh_jose::{AlgorithmSet, CompactJws, JwsError, KeySet, KeySetError, Key
 use serde_json::{Value, json};
 
 /// Holds the absolute path of a folder with the JSON files of the JOSE cookbook, named like `jws_4_1.NAME.json`.
+/// They come from `ietf-jose/cookbook`, and each name consists of the folder and the file name there.
 const FOLDER_VARIABLE: &str = "JOSE_COOKBOOK_DIR";
 
 /// Examples that are refused, and why. All others are accepted.

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Keeps the servers in $PEERS in one cluster with $PRIMARIES primaries. Each round collects every server's view of the cluster,
 # and runs the commands that plan.awk derives from these views.
+# One manager does this for all servers, because servers with different views would choose conflicting repairs.
 set -u
 CONFIG=${CONFIG:-/etc/valkey}
 SECRETS=${SECRETS:-/run/secrets}

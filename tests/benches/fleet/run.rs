@@ -36,7 +36,8 @@ static START_LOCK: Mutex<()> = Mutex::const_new(());
 pub(crate) struct Effort {
     /// How long after the start of the last node the fleet counts as idle.
     pub(crate) settling_time: Duration,
-    /// How long the idle fleet is watched.
+    /// How long the idle fleet is watched. An idle node does some work only every 10 s or 25 s, so a full run watches a
+    /// whole cycle of that work.
     pub(crate) idle_window: Duration,
     /// The number of receipts whose median time is reported.
     pub(crate) revocations: usize,

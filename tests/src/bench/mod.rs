@@ -2,6 +2,10 @@
 //!
 //! A benchmark is a `[[bench]]` target with `harness = false` whose `main` calls [`run`]. It alternates with its
 //! reference, so that changes of the machine's speed affect both.
+//!
+//! `cargo xtask bench` passes `--json FILE` and optionally `--quick`, and merges the figures that [`run`] writes. The
+//! name of a figure must be unique among all benchmarks, and all figures of one chart must have the same unit. If a
+//! benchmark runs external programs, list them in `crates/xtask/src/bench.rs`.
 
 pub mod issuer;
 

@@ -1,4 +1,6 @@
 //! Lists a user's sessions at the provider, page by page.
+//!
+//! The whole list is read before any session is ended, because ending a session shifts the later pages.
 
 use std::collections::BTreeSet;
 

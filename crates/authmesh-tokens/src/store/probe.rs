@@ -1,4 +1,5 @@
 //! Checks that a database can hold token records: runs the real statements in a transaction, and rolls it back.
+//! Reading the privileges from the catalog would miss row-level security, triggers and read-only servers.
 
 use sqlx::{Connection as _, PgConnection, Row as _, SqliteConnection};
 

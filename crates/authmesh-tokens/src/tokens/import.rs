@@ -33,7 +33,8 @@ pub enum ImportOutcome {
     },
     /// The table already has the key, either with the same values or revoked.
     Present,
-    /// The table has the key with other values, which stay in effect.
+    /// The table has the key with other values, which stay in effect. Otherwise importing an old file again would
+    /// restore a scope that was removed.
     Conflict {
         /// The ID of the key's record.
         id: TokenId,

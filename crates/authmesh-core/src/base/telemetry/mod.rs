@@ -1,7 +1,7 @@
 //! Counters, timings and spans.
 //!
 //! Counters are plain atomics, which OpenTelemetry reads when it collects metrics. Slow operations also have timings
-//! ([`timings`]) and spans ([`spans`]); cache hits do not.
+//! ([`timings`]) and spans ([`spans`]); cache hits do not. A span would double the time of a hit.
 
 mod catalog;
 mod latency;

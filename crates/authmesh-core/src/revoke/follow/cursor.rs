@@ -1,7 +1,8 @@
 //! The cursor with which a follower (a service that verifies tokens itself) resumes its revocation stream at any node.
 //!
 //! A cursor describes the content of the revocation table, not a position in one node's stream. It has a fingerprint of
-//! each channel, and a node skips the channels for which it computes the same fingerprint.
+//! each channel, and a node skips the channels for which it computes the same fingerprint. A position would not do:
+//! behind a load balancer, the next connection usually reaches another node.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest};
 

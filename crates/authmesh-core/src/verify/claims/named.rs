@@ -47,7 +47,8 @@ impl NamedClaims {
 
 /// Whether a claim equals `text`, is a list that contains `text`, or is an object with the key `text`. A key whose
 /// value is `null` or `false` does not count. Numbers and booleans are compared in their JSON form. Objects and lists
-/// within a list never match.
+/// within a list never match. Their keys are field names, so `[{"name": "viewer", "admin": "no"}]` could grant a role
+/// by accident.
 #[must_use]
 pub fn claim_has(claim: &Value, text: &str) -> bool {
     let is_match = |value: &Value| claim_text(value).is_some_and(|actual| actual == text);

@@ -1,5 +1,7 @@
 //! Remembers at which issuers this node has accepted tokens of a subject. When the subject is revoked at one issuer,
 //! the node can then warn that it also has tokens from other issuers. Only keyed hashes are stored.
+//!
+//! The node does not revoke the subject at those issuers, because the same `sub` can belong to another person there.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

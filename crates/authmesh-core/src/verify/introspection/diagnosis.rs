@@ -2,6 +2,7 @@
 //!
 //! A provider gives the same response for an invalid token and for a valid token that our client may not see (RFC 7662
 //! section 2.2), so only a series of responses reveals a wrong setup. The diagnosis never changes a decision.
+//! It does not degrade the node's health either, because anyone can send made-up tokens to an idle node.
 
 use std::time::Duration;
 

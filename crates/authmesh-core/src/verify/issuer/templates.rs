@@ -318,7 +318,8 @@ impl Template {
     }
 
     /// Called after an issuer's first valid token. Refunds one fetch. Evicts another verified issuer if that is needed
-    /// to keep [`trial_slots`] of the `max_issuers` places available for issuers on trial.
+    /// to keep [`trial_slots`] of the `max_issuers` places available for issuers on trial. Without the refund, 200 real
+    /// tenants would need half an hour to load after a restart.
     fn promote(&self, node: &Node, issuer: &Issuer) {
         let mut state = self.state.lock();
         if !state.has(issuer) {

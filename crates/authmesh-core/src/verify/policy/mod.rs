@@ -224,6 +224,7 @@ impl Rules {
 
     /// Accepts tokens without `iat`. A revocation covers such tokens regardless of when they were issued. But a
     /// token that is valid for longer than [`Rules::max_token_lifetime`] can outlive its revocation.
+    /// Without `iat`, a node cannot tell how long a token is valid, so it cannot reject such a token.
     #[must_use]
     pub fn danger_without_issued_at(mut self) -> Self {
         self.without_issued_at = true;

@@ -10,6 +10,8 @@ use crate::base::text::is_pointer;
 ///
 /// Issuers put the same information into different claims. A name lets routes, headers and revocations ignore that
 /// difference. See [`Rules::named_claim`](crate::Rules::named_claim).
+///
+/// The names belong to the issuer, not to a route. Otherwise a revocation by tenant could miss the tokens on a route.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClaimNames(Arc<BTreeMap<Box<str>, NamedClaim>>);
 

@@ -3,6 +3,7 @@
 //!
 //! A node keeps its markers in memory, and shares them as counters in Redis. An L2 cache entry would not do: it is
 //! lost when the cache is cleared, the revocation log is reset, or the next recheck's single-flight lock replaces it.
+//! A revocation would not do either. It cannot be undone, so a user who is enabled again would stay locked out.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};

@@ -1,4 +1,5 @@
 //! Compact storage for a verdict's claims: the original JSON, and a table with the positions of the parsed values.
+//! A string for each value would need 16 bytes and an allocation, and parsing on each access would take microseconds.
 //!
 //! ```text
 //! one string:  claims | values that are not literally in the claims | table

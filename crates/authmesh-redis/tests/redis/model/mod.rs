@@ -2,6 +2,9 @@
 //!
 //! Both get the same random commands. After each command, their responses and the heads of their logs must be equal.
 //! The model gets the server's time as an input, because stream IDs contain it.
+//!
+//! Running the Lua scripts in the simulator would need an interpreter and a model of each Redis command. The model
+//! covers only what the simulator sends. It has no holds and no counters, and it always loads a whole table.
 
 mod commands;
 mod replies;

@@ -99,6 +99,7 @@ class Mesh:
         self._start_blind = start_blind
         self._state = State()
         # The background threads, by process ID. A fork does not copy threads, so each process starts its own.
+        # A fork hook would not do, because uWSGI does not run it.
         self._followers: dict[int, Follower] = {}
         self._catch_up_deadline = 0.0
         if not _is_uwsgi_master():
@@ -145,6 +146,7 @@ class Mesh:
             return
         state.report()
         # Until the first table has arrived, every token is rejected, unless `start_blind` applies.
+        # A follower cannot tell a wrong address from an outage, and a typing error must not turn off the check.
         has_started = table or (self._start_blind and blind_time >= _START_TIMEOUT and not state.is_misconfigured())
         if not has_started or blind_time >= max_blind_time:
             raise Refused(Reason.BLIND)

@@ -1,4 +1,6 @@
 //! Exports traces, metrics and the audit trail to a collector. Settings override the `OTEL_*` environment variables.
+//!
+//! The protocol is OTLP over HTTP. gRPC would add `tonic` and a second TLS stack.
 
 use std::collections::HashMap;
 use std::time::Duration;

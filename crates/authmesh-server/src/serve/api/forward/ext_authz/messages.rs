@@ -2,7 +2,8 @@
 //! `attribute_context.proto`, `envoy/config/core/v3/base.proto` and `google/rpc/status.proto`.
 //!
 //! Strings are read as bytes, so that a header or path that is not UTF-8 causes a rejection instead of a gRPC error.
-//! Some gateways allow the request after a gRPC error.
+//! Some gateways allow the request after a gRPC error. That also rules out the crate `envoy-types`: it needs `tonic`,
+//! which reports an invalid message as a gRPC error.
 
 use std::fmt;
 
