@@ -249,7 +249,7 @@ metrics:
   prometheusRule:
     enabled: false
     labels: {}
-    # URL of your copy of docs/operations.md, to which the alerts link. If empty, each alert names the file and section instead.
+    # URL of your copy of docs/reference/alerts.md, to which the alerts link. If empty, each alert names the file and section.
     runbookUrl: ""
     # Names of alerts to omit.
     disabled: []

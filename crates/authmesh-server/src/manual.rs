@@ -11,7 +11,7 @@ fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Compares a generated page with the one in `docs`. With `AUTHMESH_BLESS=1`, writes it instead.
+/// Compares a generated page with the one in `docs/reference`. With `AUTHMESH_BLESS=1`, writes it instead.
 pub(crate) fn check_generated(name: &str, title: &str, page: &str) {
     let note = "<!-- The program writes this page: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference`. -->";
     check(name, |_| format!("# {title}\n\n{note}\n\n{}\n", page.trim()));
@@ -27,7 +27,7 @@ pub(crate) fn check_generated_part(name: &str, part: &str) {
 }
 
 fn check(name: &str, page: impl FnOnce(&str) -> String) {
-    let path = repository_root().join("docs").join(name);
+    let path = repository_root().join("docs/reference").join(name);
     let existing = std::fs::read_to_string(&path).unwrap_or_default();
     let page = page(&existing);
     if std::env::var_os("AUTHMESH_BLESS").is_some() {
@@ -36,7 +36,7 @@ fn check(name: &str, page: impl FnOnce(&str) -> String) {
     }
     assert!(
         existing == page,
-        "docs/{name} does not match the program: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference` updates it"
+        "docs/reference/{name} is out of date: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference` updates it"
     );
 }
 
@@ -46,14 +46,20 @@ pub(crate) fn cell(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The pages for users. Omits `docs/reference/stream.md`, which specifies a protocol.
+/// The pages for users: those in `docs` and its folders, except `docs/design`.
 pub(crate) fn pages() -> Vec<ManualPage> {
     let root = repository_root();
-    let mut names: Vec<String> = std::fs::read_dir(root.join("docs"))
-        .unwrap()
-        .map(|entry| format!("docs/{}", entry.unwrap().file_name().to_str().unwrap()))
-        .filter(|name| name.ends_with(".md") && name != "docs/reference/stream.md")
-        .collect();
+    let (mut names, mut folders) = (Vec::new(), vec!["docs".to_owned()]);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(root.join(&folder)).unwrap() {
+            let name = format!("{folder}/{}", entry.unwrap().file_name().to_str().unwrap());
+            if name.ends_with(".md") {
+                names.push(name);
+            } else if root.join(&name).is_dir() && name != "docs/design" {
+                folders.push(name);
+            }
+        }
+    }
     names.sort();
     names.extend(["README.md", "SECURITY.md"].map(str::to_owned));
     let read = |name: String| ManualPage {

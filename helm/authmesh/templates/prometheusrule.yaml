@@ -32,7 +32,7 @@ spec:
             {{- if $rule.runbookUrl }}
             runbook_url: {{ printf "%s#%s" $rule.runbookUrl (lower .alert) }}
             {{- else }}
-            runbook: {{ printf "docs/operations.md#%s" (lower .alert) }}
+            runbook: {{ printf "docs/reference/alerts.md#%s" (lower .alert) }}
             {{- end }}
         {{- end }}
         {{- end }}

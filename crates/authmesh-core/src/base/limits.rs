@@ -1,5 +1,5 @@
-//! The fixed limits that users can run into. `docs/guarantees.md` has a table of them, which a test compares with these
-//! values.
+//! The fixed limits that users can run into. `docs/reference/limits.md` has a table of them, which a test
+//! compares with these values.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_these_limits() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guarantees.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/limits.md");
         let page = std::fs::read_to_string(path).unwrap();
         let (kib, keys) = (|bytes: usize| format!("{} KiB", bytes >> 10), KeySetLimits::default());
         let bytes = |number: usize| format!("{} bytes", thousands(number));
@@ -100,9 +100,9 @@ mod tests {
         ];
         for (what, limit) in rows {
             let row = page.lines().find_map(|line| line.strip_prefix(&format!("| {what} | ")));
-            let row = row.unwrap_or_else(|| panic!("docs/guarantees.md has no row {what:?}"));
+            let row = row.unwrap_or_else(|| panic!("docs/reference/limits.md has no row {what:?}"));
             let written = row.split(" |").next().unwrap_or_default();
-            assert_eq!(written, limit, "docs/guarantees.md, {what}");
+            assert_eq!(written, limit, "docs/reference/limits.md, {what}");
         }
     }
 }

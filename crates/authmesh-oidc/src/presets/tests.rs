@@ -44,7 +44,7 @@ fn describe(name: &str) -> String {
     let preset = Preset::named(name).unwrap();
     let list = |items: Vec<String>| items.join(", ");
     let mut section = format!(
-        "\n### {}\n\n{}.\n\n",
+        "\n## {}\n\n{}.\n\n",
         preset.title(),
         preset.about().trim_end_matches('.')
     );
@@ -78,7 +78,7 @@ fn describe(name: &str) -> String {
         ("why these checks", preset.why().to_owned()),
         ("note", preset.note().to_owned()),
         (
-            "[sessions](sign-out.md#sessions-at-the-provider)",
+            "[sessions](../sign-out/at-the-provider.md#sessions-at-the-provider)",
             preset.sign_out_needs().map_or_else(String::new, |needs| {
                 format!("To terminate sessions, authmesh needs {needs}")
             }),
@@ -93,15 +93,13 @@ fn describe(name: &str) -> String {
 
 #[test]
 fn reference_of_presets_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/providers/overview.md");
-    let written = std::fs::read_to_string(path).unwrap();
-    let note = "<!-- The program writes what follows: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference`. -->";
-    let (by_hand, _) = written.split_once(note).unwrap();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/presets.md");
+    let note = "<!-- The program writes this page: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference`. -->";
     let mut page = format!(
-        "{by_hand}{note}\n\n## Presets\n\nCopy the example for your provider, and fill in your own values. Any other setting \
-         of the issuer overrides the preset's default. To see these descriptions in a terminal, run `authmesh presets`.\n\n\
-         Every preset checks the signature, `iss`, `exp`, `iat` and the audience. You can use the named claims of a preset in \
-         [headers and routes](proxies.md#what-the-service-learns).\n"
+        "# Presets\n\n{note}\n\nCopy the example for [your provider](../providers/overview.md), and fill in your own \
+         values. Any other setting of the issuer overrides the preset's default. To see these descriptions in a terminal, \
+         run `authmesh presets`.\n\nEvery preset checks the signature, `iss`, `exp`, `iat` and the audience. You can use \
+         the named claims of a preset in [headers and routes](../proxies/forward-auth.md#what-the-service-learns).\n"
     );
     for name in names() {
         page.push_str(&describe(name));
@@ -111,8 +109,8 @@ fn reference_of_presets_is_up_to_date() {
         return;
     }
     assert!(
-        written == page,
-        "docs/providers/overview.md does not match the presets: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference` updates it"
+        std::fs::read_to_string(path).unwrap() == page,
+        "docs/reference/presets.md is out of date: `AUTHMESH_BLESS=1 cargo test -p authmesh-oidc reference` updates it"
     );
 }
 

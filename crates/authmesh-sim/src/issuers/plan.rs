@@ -153,7 +153,7 @@ impl KeyPlan {
         self.add(at + sign_delay + withdraw_delay, PlanEvent::Withdraw(issuer));
     }
 
-    /// The signing key was stolen and is replaced at once, as docs/operations.md says.
+    /// The signing key was stolen and is replaced at once, as docs/run/procedures.md says.
     fn plan_emergency_rotation(&mut self, at: u64, issuer: usize, rng: &mut Rng) {
         self.add(at, PlanEvent::Publish(issuer));
         self.add(at, PlanEvent::Sign(issuer));

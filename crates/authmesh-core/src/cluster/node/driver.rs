@@ -464,7 +464,7 @@ fn warn_of_new_cluster(node: &Node) {
             target: "authmesh::node",
             "Redis has no data for this cluster, so this node starts a new cluster without revocations. If the \
              cluster was using a different Redis, change the address back before the last old node stops, and see \
-             docs/operations.md"
+             docs/run/procedures.md"
         );
     }
 }

@@ -274,7 +274,7 @@ impl Builder {
     /// learn the issuer now, it returns [`VerifyError::CouldNotAsk`](crate::VerifyError::CouldNotAsk).
     ///
     /// Policies and [`Builder::logout`] refer to a template by its pattern. An individually configured issuer takes
-    /// precedence over a template. Default: none. See `docs/providers/overview.md`.
+    /// precedence over a template. Default: none. See `docs/rust/configure.md`.
     pub fn issuer_template(
         mut self,
         template: impl Into<IssuerTemplate>,
@@ -444,6 +444,7 @@ impl Builder {
     /// there for as long as it is trusted, and is removed when it leaves the issuer's JWKS. Default: none.
     ///
     /// The Redis adapter is such a store, [`MemoryKeys`](crate::memory::MemoryKeys) another, and you can write one.
+    /// Protect the store: anyone who can write to it can add a key, and its readers then accept forged tokens.
     pub fn publish_keys(mut self, store: Arc<dyn KeyStore>) -> Self {
         self.key_store = Some(store);
         self

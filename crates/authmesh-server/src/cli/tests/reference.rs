@@ -24,7 +24,8 @@ Every command with the option `--config FILE` also accepts the file without `--c
 other arguments. `authmesh tokens import` recognizes it by the extension `.toml`, and `authmesh token explain` always
 needs the option.
 
-[Guarantees and limits](guarantees.md#glossary) defines the terms coherent, blind, receipt and key ring.
+In scripts, use `--json` and the exit codes, because the wording of the text can change. The [glossary](glossary.md)
+defines the terms.
 
 ## Choose a node
 

@@ -9,7 +9,7 @@ use crate::config::settings::catalog::{SECTIONS, is_section, setting};
 use crate::manual::{cell, check_generated, pages};
 
 /// The text before the tables of settings.
-const INTRODUCTION: &str = r#"This page lists every setting of `authmesh serve`. The server reads its settings from a TOML file and from environment variables. Most deployments need only these:
+const INTRODUCTION: &str = r#"This page lists every setting of `authmesh serve`. The server reads its settings from a TOML file and from environment variables. The [glossary](glossary.md) defines the terms. Most deployments need only these settings:
 
 ```toml
 [[issuers]]
@@ -50,13 +50,6 @@ Every setting has an environment variable, which overrides the file. For example
 - Write a list as `a, b` or `["a", "b"]`. `[]` is the empty list.
 - The value `off` disables a listener that the file enables.
 - An empty variable counts as not set, with two exceptions. An empty `AUTHMESH_ADMIN_LISTEN` disables the admin API, and an empty `AUTHMESH_SERVER_HEADERS_...` disables that header.
-
-## Terms
-
-- A node is **coherent** while it can prove that it has every revocation. Otherwise it is **blind**.
-- A **verdict** is the cached result of verifying a token.
-- A **receipt** is the response to a revocation. It says whether every node has applied the revocation.
-- The **key ring** holds the secret keys that the nodes of a cluster share. The nodes use these keys to encrypt and authenticate what they exchange and store.
 "#;
 
 /// Shortens the description of valid values for a table cell.
@@ -168,7 +161,10 @@ fn settings_in_the_manual_exist() {
         is_section(name) || is_section(&format!("{name}[]"))
     };
     let mut checked = 0;
-    for page in pages().iter().filter(|page| page.name != "docs/reference/configuration.md") {
+    for page in pages()
+        .iter()
+        .filter(|page| page.name != "docs/reference/configuration.md")
+    {
         for code in page.code() {
             let path = code.split(" = ").next().unwrap_or_default();
             let Some((first, rest)) = path.split_once('.') else {
@@ -199,37 +195,11 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "issuers[].max_token_lifetime",
         "24h",
     ),
-    ("README.md", "for up to 24 hours", "issuers[].keys.max_trust_age", "24h"),
     (
         "README.md",
         "lifetime exceeds 24 hours",
         "issuers[].max_token_lifetime",
         "24h",
-    ),
-    (
-        "docs/rust/migrate.md",
-        "`Policy::max_verdict_age` | 5 min |",
-        "cache.max_verdict_age",
-        "5m",
-    ),
-    (
-        "docs/rust/migrate.md",
-        "`Builder::verdict_bytes` | 64 MiB |",
-        "cache.verdict_bytes",
-        "64MiB",
-    ),
-    (
-        "docs/rust/migrate.md",
-        "`KeyPolicy` | 10 min |",
-        "issuers[].keys.soft_lifetime",
-        "10m",
-    ),
-    ("docs/rust/migrate.md", "`Rules::leeway` | 30 s |", "issuers[].leeway", "30s"),
-    (
-        "docs/rust/migrate.md",
-        "`UpstreamRules` | 5 min |",
-        "issuers[].upstream.lifetime",
-        "5m",
     ),
     (
         "docs/rust/migrate.md",
@@ -244,7 +214,7 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "5m",
     ),
     (
-        "docs/providers/opaque-tokens.md",
+        "docs/guarantees.md",
         "for 5 more minutes (`stale_for`)",
         "issuers[].upstream.stale_for",
         "5m",
@@ -280,7 +250,7 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "60s",
     ),
     (
-        "docs/providers/overview.md",
+        "docs/guarantees.md",
         "(stale-serve) for 24 h (`keys.max_trust_age`)",
         "issuers[].keys.max_trust_age",
         "24h",
@@ -298,37 +268,31 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "10s",
     ),
     (
-        "docs/proxies/forward-auth.md",
-        "listen = \"127.0.0.1:8400\"",
-        "server.listen",
-        "127.0.0.1:8400",
-    ),
-    (
-        "docs/operations.md",
+        "docs/run/troubleshooting.md",
         "one rejected request per minute",
         "log.refusals",
         "1",
     ),
     (
-        "docs/guarantees.md",
+        "docs/reference/limits.md",
         "| token lifetime, by default | 24 h |",
         "issuers[].max_token_lifetime",
         "24h",
     ),
     (
-        "docs/guarantees.md",
+        "docs/reference/limits.md",
         "| size of a token, by default | 16 KiB |",
         "cache.max_token_bytes",
         "16KiB",
     ),
     (
-        "docs/operations.md",
+        "docs/run/sizing.md",
         "64 MiB (`cache.verdict_bytes`)",
         "cache.verdict_bytes",
         "64MiB",
     ),
     (
-        "docs/operations.md",
+        "docs/run/sizing.md",
         "24 h unless you set `max_token_lifetime`",
         "issuers[].max_token_lifetime",
         "24h",
@@ -350,31 +314,25 @@ fn defaults_in_the_manual_are_right() {
 /// Limits that the text of a page states: the page, what it says, the setting, and its limit.
 const STATED_LIMITS: &[(&str, &str, &str, &str)] = &[
     (
-        "README.md",
-        "You can raise that limit to 7 days",
-        "issuers[].max_token_lifetime",
-        "to 168h",
-    ),
-    (
         "docs/start/compare.md",
         "you can raise it to 7 days",
         "issuers[].max_token_lifetime",
         "to 168h",
     ),
     (
-        "docs/guarantees.md",
+        "docs/reference/limits.md",
         "| token lifetime, at the highest setting | 7 days |",
         "issuers[].max_token_lifetime",
         "to 168h",
     ),
     (
-        "docs/operations.md",
+        "docs/reference/alerts.md",
         "to 168 h at most",
         "issuers[].keys.max_trust_age",
         "to 168h",
     ),
     (
-        "docs/sign-out/revoke.md",
+        "docs/sign-out/at-the-provider.md",
         "`covers = \"subject\"`",
         "issuers[].logout.covers",
         "subject",

@@ -38,8 +38,8 @@ pub(super) fn wait_reason(config: &Config, note: &RedisNote) -> Option<String> {
     let servers = note.servers_with_revocations(now.as_secs())?;
     Some(format!(
         "{} records that this cluster has revocations in Redis at {servers}, so this node waits until it has loaded \
-         them: see \"Moving to another Redis\" in docs/operations.md. To start without these revocations, set \
-         cluster.existing = false",
+         them: see \"Moving to another Redis\" in docs/run/procedures.md. To start without these revocations, \
+         set cluster.existing = false",
         note.path.display()
     ))
 }

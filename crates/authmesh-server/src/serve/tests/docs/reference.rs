@@ -15,8 +15,8 @@ fn reference_of_problems_is_up_to_date() {
                     9457). The `type` field is `https://authmesh.dev/problems/NAME`, where `NAME` is one of the names below. \
                     The URI is only an identifier, not a web page, and its meaning never changes. Over gRPC, the name \
                     is in the `authmesh-problem` metadata.\n\n**A 503 response never means that the token is invalid.** Keep \
-                    the token, and retry after the time in `Retry-After`.\n\n[Guarantees and limits](guarantees.md#glossary) \
-                    defines the terms *coherent*, *blind* and *verdict*.\n\n## Tokens and requests\n\n| name | status | title \
+                    the token, and retry after the time in `Retry-After`.\n\nThe [glossary](glossary.md) \
+                    defines the terms.\n\n## Tokens and requests\n\n| name | status | title \
                     | meaning and what to do |\n| --- | --- | --- | --- |\n"
         .to_owned();
     for kind in problem_types() {
@@ -31,7 +31,7 @@ fn reference_of_problems_is_up_to_date() {
             assert_eq!(same.status.as_u16(), *status, "{name}");
         }
     }
-    check_generated("problems.md", "Problems", &page);
+    check_generated("errors.md", "Error responses", &page);
 }
 
 /// Follows a reference inside the document.
@@ -72,13 +72,10 @@ fn reference_of_the_admin_api_is_up_to_date() {
     let document: Value = serde_json::from_str(&DOCUMENT).unwrap();
     let mut page = "## Admin API\n\nThe admin API is for operators, and for services that sign users out. It listens \
                     on `admin.listen`. Authenticate with the admin token (`admin.token_file` or `AUTHMESH_ADMIN_TOKEN`) or \
-                    with [an operator's credential](operators.md#roles). For example, this request revokes all tokens of a \
-                    user:\n\n```sh\ncurl -H \"Authorization: Bearer $AUTHMESH_ADMIN_TOKEN\" -d '{\"subject\": \"alice\", \
-                    \"why\": \"laptop stolen\"}' http://127.0.0.1:8500/v1/revocations\n```\n\n```json\n{\"state\": \
-                    \"committed\", \"missing\": [], \"provider\": {\"state\": \"ended\"}}\n```\n\nThe response is a \
-                    [receipt](#receipts).\n\nEach endpoint below lists the minimum role that it requires. Fields belong in \
-                    the JSON body unless they are marked as query or path parameters. A *verdict* is the cached result of \
-                    verifying a token.\n\n"
+                    with [an operator's credential](../run/monitoring.md#operators-and-roles). [Revoke \
+                    tokens](../sign-out/revoke.md) shows a complete request.\n\nEach endpoint below lists the minimum role \
+                    that it requires. Fields belong in the JSON body unless they are marked as query or path \
+                    parameters.\n\n"
         .to_owned();
     for (path, operations) in document["paths"].as_object().unwrap() {
         for (method, operation) in operations

@@ -213,11 +213,11 @@ async fn exported_metrics_match_the_table() {
 fn reference_of_metrics_is_up_to_date() {
     let mut page = String::from(
         "Every node exposes these metrics in the Prometheus format at `/metrics`. A node can also [export \
-         them to an OpenTelemetry collector](operations.md#metrics-and-traces). The OpenTelemetry names use dots \
-         as separators, and have no `_total` or unit suffix.\n\nEvery metric has the attribute `node`. Durations \
+         them to an OpenTelemetry collector](../run/monitoring.md#metrics-and-traces). The OpenTelemetry names use \
+         dots as separators, and have no `_total` or unit suffix.\n\nEvery metric has the attribute `node`. Durations \
          are in seconds. Histograms measure only slow operations: an L1 cache hit is counted, but not timed. \
-         [Guarantees and limits](guarantees.md#glossary) defines the terms *coherent*, *blind* and *verdict*.\n\nThe \
-         Helm chart includes [a dashboard](../helm/authmesh/VALUES.md#metrics). To build your own, start with \
+         The [glossary](glossary.md) defines the terms.\n\nThe \
+         Helm chart includes [a dashboard](../../helm/authmesh/VALUES.md#metrics). To build your own, start with \
          `authmesh_coherent`, `authmesh_blind_seconds`, `authmesh_requests_total`, \
          `authmesh_verify_answers_total`, `authmesh_verify_duration_seconds`, \
          `authmesh_gossip_redis_proof_age_seconds` and `authmesh_keys_trusted_seconds`.\n\n| metric | type | \

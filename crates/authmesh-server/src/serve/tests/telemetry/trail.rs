@@ -73,7 +73,7 @@ async fn the_trail_says_what_whom_why_by_whom_and_from_where() {
     }
     let page = pages()
         .into_iter()
-        .find(|page| page.name == "docs/run/operators.md")
+        .find(|page| page.name == "docs/run/monitoring.md")
         .unwrap();
     let shown: Value = serde_json::from_str(&page.blocks("json")[0]).unwrap();
     let written = names(revoked);
