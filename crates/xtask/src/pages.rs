@@ -145,7 +145,7 @@ mod tests {
             ("docs/a.md", "b.md", Some("docs/b.md")),
             ("docs/a.md", "../README.md", Some("README.md")),
             ("docs/a.md", "", Some("docs/a.md")),
-            ("docs/a.md", "decisions/", Some("docs/design/decisions")),
+            ("docs/a.md", "decisions/", Some("docs/decisions")),
             ("a.md", "../b.md", None),
         ] {
             assert_eq!(resolve(from, path).as_deref(), target, "{from} {path}");
