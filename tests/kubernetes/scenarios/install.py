@@ -8,14 +8,14 @@ from datetime import UTC, datetime, timedelta
 from harness.namespace import wait_for
 from harness.release import Release
 
-README = "helm/authmesh/README.md"
+GUIDE = "docs/run/kubernetes.md"
 SLOW_START = timedelta(seconds=20)
 
 
 def install_and_upgrade(release: Release) -> None:
-    """The README's commands install the chart with its defaults, and an upgrade replaces every pod."""
+    """The guide's commands install the chart with its defaults, and an upgrade replaces every pod."""
     release.start_redis()
-    assert re.search(r"Phase:\s+Succeeded", release.follow_manual(README, "helm install"))
+    assert re.search(r"Phase:\s+Succeeded", release.follow_manual(GUIDE, "helm install"))
     release.revoke("bob")
     secrets, old_pods = release.secrets(), {pod["metadata"]["uid"] for pod in release.nodes()}
 

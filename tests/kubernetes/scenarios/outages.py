@@ -2,7 +2,7 @@
 
 from harness.release import Release
 
-OPERATIONS = "docs/operations.md"
+PROCEDURES = "docs/run/procedures.md"
 
 
 def restart_all_and_scale_up(release: Release) -> None:
@@ -22,11 +22,11 @@ def emergency_and_return(release: Release) -> None:
     release.install()
     release.revoke("bob")
 
-    release.follow_manual(OPERATIONS, "gossip.enabled=false")
+    release.follow_manual(PROCEDURES, "gossip.enabled=false")
     release.namespace.wait_for_rollout("statefulset/authmesh")
     release.check(node_count=1, outage=True)
     release.revoke("carol", node_count=1)
 
-    release.follow_manual(OPERATIONS, "rollout status")
+    release.follow_manual(PROCEDURES, "rollout status")
     release.namespace.wait_for_rollout("statefulset/authmesh")
     release.check(outage=True)

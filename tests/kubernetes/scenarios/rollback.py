@@ -20,7 +20,7 @@ def apply_key_ring(release: Release, naming_key: str, sealing_keys: list[str]) -
 
     before = count_reloads()
     (release.namespace.scratch / "ring").write_text(f'naming = "{naming_key}"\nsealing = {json.dumps(sealing_keys)}\n')
-    release.follow_manual("docs/operations.md", "create secret generic authmesh-key-ring")
+    release.follow_manual("docs/run/procedures.md", "create secret generic authmesh-key-ring")
     wait_for("every node has the key ring", lambda: all(map(int.__lt__, before, count_reloads())))
 
 

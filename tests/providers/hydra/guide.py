@@ -17,5 +17,5 @@ def read_guide(hydra: Hydra, token_format: str) -> tuple[Config, str]:
     }
     if token_format == "jwt":
         replacements['validate = "introspection"'] = ""
-    config = read_config("providers.md", "hydra.internal", replacements)
+    config = read_config("providers/overview.md", "hydra.internal", replacements)
     return with_issuer(config, http={"ca_file": str(hydra.authority)}), client_id

@@ -103,7 +103,7 @@ class Realm:
     def read_config(self, part: str) -> Config:
         """Returns the guide's block that contains `part`, with the names of this realm."""
         names = {"sso.example.com": self.keycloak.server, 'realm = "acme"': f'realm = "{self.name}"'}
-        return read_config("keycloak.md", part, names)
+        return read_config("providers/keycloak.md", part, names)
 
     def read_guide(self, sandbox: Sandbox) -> Config:
         """Returns the configuration of section 2 for this realm, and writes the secrets that the guide names."""

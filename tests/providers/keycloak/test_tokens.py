@@ -43,7 +43,7 @@ def test_tokens_of_both_keys_are_accepted_after_a_rotation(realm: Realm, cluster
 
 
 def test_dpop_token_needs_its_proof(realm: Realm, sandbox: Sandbox) -> None:
-    origins = read_config("bound-tokens.md", "origins")["possession"]["origins"]
+    origins = read_config("providers/bound-tokens.md", "origins")["possession"]["origins"]
     node = Node(sandbox, realm.read_guide(sandbox) | {"possession": {"origins": origins}}).start()
     key = ProofKey()
     token = Browser(realm, realm.add_user(), key).sign_in().token
@@ -58,7 +58,7 @@ def test_dpop_token_needs_its_proof(realm: Realm, sandbox: Sandbox) -> None:
 
 def test_route_requires_a_client_role(realm: Realm, sandbox: Sandbox) -> None:
     claim = f"roles=/resource_access/{AUDIENCE}/roles"
-    assert f'claims = ["{claim}"]' in (DOCS / "keycloak.md").read_text()
+    assert f'claims = ["{claim}"]' in (DOCS / "providers/keycloak.md").read_text()
     config = with_issuer(realm.read_guide(sandbox), claims=[claim])
     node = Node(sandbox, config | {"routes": [{"path": "/admin", "roles_any": ["admin"]}]}).start()
     admin = realm.add_user()

@@ -21,7 +21,7 @@ def read_guide(server: ApiServer, without: str | None = None) -> Config:
     issuer = {"https://kubernetes.default.svc.cluster.local": server.issuer}
     files = {"ca_file": server.authority, "token_file": server.write_node_token()}
     http = {name: str(path) for name, path in files.items() if name != without}
-    return with_issuer(read_config("providers.md", 'name = "kubernetes"', issuer), http=http)
+    return with_issuer(read_config("reference/presets.md", 'name = "kubernetes"', issuer), http=http)
 
 
 def test_doctor_accepts_the_configuration(server: ApiServer, sandbox: Sandbox) -> None:

@@ -10,7 +10,7 @@ from harness.web import Certificates
 from keycloak.realm import Realm
 from keycloak.server import SECRET
 
-PAGE = "oauth2-proxy.md"
+PAGE = "proxies/oauth2-proxy.md"
 
 # The service responds with the user's ID. The API is protected as in the Keycloak guide, in the same nginx.
 NGINX_CONFIG = """

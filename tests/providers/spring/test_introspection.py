@@ -34,10 +34,10 @@ class Service:
 def service(realm: Realm, module_sandbox: Sandbox) -> Service:
     sandbox, port = module_sandbox, pick_port()
     examples = {"https://login.example.com": realm.issuer, "https://app.example.com": AUDIENCE}
-    config = read_config("any-language.md", "clients", examples)
+    config = read_config("services/introspection.md", "clients", examples)
     config = with_issuer(config, http={"ca_file": str(realm.keycloak.authority)})
     node = Node(sandbox, config)
-    settings = substitute(read_block("any-language.md", "yaml", "spring"), {"authmesh:8400": node.address})
+    settings = substitute(read_block("services/introspection.md", "yaml", "spring"), {"authmesh:8400": node.address})
     secret = node.run("client-secret", "billing").stdout.strip()
     command = [programs.find("java"), "-XX:TieredStopAtLevel=1", "-jar", str(build(sandbox, settings))]
     process = sandbox.start("spring", command, BILLING_SECRET=secret, SERVER_ADDRESS="127.0.0.1", SERVER_PORT=str(port))

@@ -25,18 +25,20 @@ pub struct Block {
     pub text: String,
 }
 
-/// Returns the paths of the README, the tutorial and the guides, without generated pages and the specifications.
+/// Returns the paths of all pages in `docs` and its folders, except `docs/design`.
+pub fn docs() -> Vec<String> {
+    let files = files(&root().join("docs"));
+    let names = files.iter().filter_map(|path| path.strip_prefix(root()).ok()?.to_str());
+    let pages = names.filter(|name| name.ends_with(".md") && !name.starts_with("docs/design/"));
+    pages.map(str::to_owned).collect()
+}
+
+/// Returns the paths of the hand-written pages for users.
 pub fn pages() -> Vec<String> {
-    let docs = files(&root().join("docs"));
-    let names = docs.iter().filter_map(|path| path.strip_prefix(root()).ok()?.to_str());
-    let guides = names.filter(|name| {
-        let name = name.trim_start_matches("docs/");
-        name.ends_with(".md") && !name.contains('/') && name != "follow.md"
-    });
     ["README.md", "SECURITY.md", "helm/authmesh/README.md"]
         .into_iter()
-        .chain(guides)
         .map(str::to_owned)
+        .chain(docs())
         .filter(|page| !read(page).contains(GENERATED_PAGE_MARKER))
         .collect()
 }
@@ -72,7 +74,7 @@ pub fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// Returns commands that start the tutorial's service.
+/// Returns commands that start the quickstart's service.
 pub fn service() -> String {
     let code = read("docs/tutorial/service.mjs");
     format!("cat > service.mjs <<'EOF'\n{code}EOF\nnode service.mjs\n")

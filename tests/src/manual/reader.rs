@@ -15,9 +15,10 @@ use crate::{chart, tools};
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Commands that keep running: a substring of the block's last line, a name for the server, and the last port it opens.
-const SERVERS: [(&str, &str, u16); 6] = [
+const SERVERS: [(&str, &str, u16); 7] = [
     ("localhost/authmesh", "authmesh", 8400),
     ("service.mjs", "service", 3000),
+    ("uvicorn service", "service", 3000),
     ("redis-server ", "redis", 6390),
     ("serve --dev", "authmesh", 8502),
     ("authmesh serve", "authmesh", 8400),

@@ -54,12 +54,6 @@ provider() {
   server tls 443 <<< 'exec nginx -p "$WORLD/tls" -e stderr -c nginx.conf'
 }
 
-# Starts nginx as the system does, with /etc/nginx.
-system_nginx() {
-  mkdir -p /var/log/nginx /var/lib/nginx
-  server system-nginx 80 <<< 'exec nginx -g "daemon off;"'
-}
-
 # proxy LISTEN SED: starts nginx with the published configuration, after these changes.
 proxy() {
   sed -e 's/${LISTEN}/'"$1/" -e 's/${AUTHMESH}/127.0.0.1:8400/' -e 's/${UPSTREAM}/127.0.0.1:3000/' "$REPOSITORY/docs/snippets/nginx.conf" |

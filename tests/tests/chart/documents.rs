@@ -131,8 +131,8 @@ fn istio_policies_cover_each_kind_of_gateway() {
 
 #[test]
 fn proxy_pages_end_with_a_check() {
-    for page in ["proxies", "nginx", "envoy", "traefik"] {
-        let text = chart::read(&format!("docs/{page}.md"));
+    for page in ["forward-auth", "nginx", "envoy", "traefik"] {
+        let text = chart::read(&format!("docs/proxies/{page}.md"));
         let (_, last_section) = text.rsplit_once("\n## ").unwrap();
         assert!(last_section.contains("request without a token must get 401"), "{page}");
     }

@@ -66,7 +66,7 @@ fn alerts_only_fire_when_they_should() {
 #[test]
 fn alerts_are_tested_and_documented() {
     let tests = chart::read("helm/authmesh/alerts_test.yaml");
-    let operations = chart::read("docs/operations.md");
+    let runbook = chart::read("docs/reference/alerts.md");
     let alerts = alerts();
     assert!(alerts.len() >= 12, "{}", alerts.len());
     for alert in &alerts {
@@ -85,13 +85,16 @@ fn alerts_are_tested_and_documented() {
             "{name}: {} cases, {silent} of them without an alert",
             cases.len()
         );
-        let section = operations.split(&format!("\n### {name}\n")).nth(1);
-        let section = section.unwrap_or_else(|| panic!("docs/operations.md has no section {name}"));
+        let section = runbook.split(&format!("\n### {name}\n")).nth(1);
+        let section = section.unwrap_or_else(|| panic!("docs/reference/alerts.md has no section {name}"));
         let section = section.split("\n#").next().unwrap();
         for part in ["**Meaning:**", "**Impact:**", "**Action:**"] {
-            assert!(section.contains(part), "docs/operations.md, {name}: {part} is missing");
+            assert!(
+                section.contains(part),
+                "docs/reference/alerts.md, {name}: {part} is missing"
+            );
         }
-        let section = format!("docs/operations.md#{}", name.to_lowercase());
+        let section = format!("docs/reference/alerts.md#{}", name.to_lowercase());
         assert_eq!(alert["annotations"]["runbook"], section);
         assert!(alert["annotations"]["runbook_url"].is_null(), "there is no public page");
         for text in ["summary", "description"] {
@@ -102,12 +105,18 @@ fn alerts_are_tested_and_documented() {
             "{name}"
         );
     }
+    // Alerts of earlier charts link to this page.
+    let forwarding_page = chart::read("docs/operations.md");
+    for name in forwarding_page.lines().filter_map(|line| line.strip_prefix("### ")) {
+        let link = format!("(reference/alerts.md#{})", name.to_lowercase());
+        assert!(forwarding_page.contains(&link), "docs/operations.md has no link {link}");
+    }
     // The documentation must not contain removed alerts.
-    for heading in operations.lines().filter_map(|line| line.strip_prefix("### Authmesh")) {
+    for heading in runbook.lines().filter_map(|line| line.strip_prefix("### Authmesh")) {
         let name = format!("Authmesh{heading}");
         assert!(
             alerts.iter().any(|alert| alert["alert"] == name.as_str()),
-            "docs/operations.md explains {name}, which does not exist"
+            "docs/reference/alerts.md explains {name}, which does not exist"
         );
     }
 }

@@ -29,9 +29,9 @@ fn source(language: &str) -> PathBuf {
     root().join("crates/authmesh-server/clients").join(language)
 }
 
-/// The programs in the README of a package.
+/// The programs on the page of a package.
 fn examples(language: &str) -> Vec<String> {
-    let blocks = blocks(&format!("crates/authmesh-server/clients/{language}/README.md")).into_iter();
+    let blocks = blocks(&format!("docs/services/{language}.md")).into_iter();
     let programs = blocks.filter(|block| ["js", "python"].contains(&&*block.language));
     programs.map(|block| block.text).collect()
 }

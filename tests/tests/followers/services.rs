@@ -87,8 +87,7 @@ impl<'a> Launcher<'a> {
     fn write(&self, file: &str, example: &str, port: &str) {
         let text = example
             .replace("listen(3000", &format!("listen({port}, '127.0.0.1'"))
-            .replace("port: 3000", &format!("port: {port}, host: '127.0.0.1'"))
-            .replace("http://authmesh:8400", &self.url)
+            .replace("http://127.0.0.1:8400", &self.url)
             .replace("https://login.example.com", &self.issuer);
         fs::write(self.packages.app().join(file), text).unwrap();
     }
@@ -179,7 +178,7 @@ async fn the_examples_for_node_run_as_printed() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let (node, secret) = node(&idp.issuer(), folder.path()).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
-    let [express, fastify, unit_test] = examples("node").try_into().unwrap();
+    let [express, unit_test] = examples("node").try_into().unwrap();
     launcher.write("unit-test.mjs", &unit_test, "");
     run(&mut packages.run("unit-test.mjs"));
     // In this folder, `express` is version 4.
@@ -189,7 +188,7 @@ async fn the_examples_for_node_run_as_printed() {
     let services = [
         launcher.node("express5.mjs", &express).await,
         launcher.node("old/express4.mjs", &express).await,
-        launcher.node("fastify.mjs", &fastify).await,
+        launcher.start("Fastify", |_| packages.run("fastify.mjs")).await,
         launcher.start("NestJS", |_| packages.run("nest.mjs")).await,
     ];
     assert_tokens_are_checked(&services, &idp, &node).await;
@@ -203,11 +202,16 @@ async fn the_examples_for_python_run_as_printed() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let (node, secret) = node(&idp.issuer(), folder.path()).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
-    let files = ["with_fastapi.py", "with_flask.py", "with_starlette.py", "unit_test.py"];
-    let examples: [String; 4] = examples("python").try_into().unwrap();
-    for (file, example) in files.iter().zip(&examples) {
-        launcher.write(file, example, "");
-    }
+    let [fastapi, flask, unit_test] = examples("python").try_into().unwrap();
+    // The page says to keep `mesh` and `verify` for Flask.
+    let (shared, _) = fastapi.split_once("app = ").unwrap();
+    let shared: String = shared
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("fastapi"))
+        .collect();
+    launcher.write("with_fastapi.py", &fastapi, "");
+    launcher.write("with_flask.py", &format!("{shared}{flask}"), "");
+    launcher.write("unit_test.py", &unit_test, "");
     run(&mut packages.python(&["-m", "unittest", "unit_test"]));
     let (gevent, flask) = ("--worker-class=gevent", "with_flask:app");
     let services = [

@@ -111,7 +111,10 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
     let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());
-    let (snippet, identity) = (block("docs/reference/stream.md", "max_fails").text, authority.sign("nginx"));
+    let (snippet, identity) = (
+        block("docs/reference/stream.md", "max_fails").text,
+        authority.sign("nginx"),
+    );
     let layer = |name: &str, listen: &str, servers: [std::net::SocketAddr; 2]| {
         snippet
             .replace("authmesh_stream", name)

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use authmesh_tests::chart::{files, read, root};
-use authmesh_tests::manual::{CLAIMS, inventory};
+use authmesh_tests::manual::{CLAIMS, docs, inventory};
 use authmesh_tests::release::run;
 
 /// The names of all tests in the repository.
@@ -72,6 +72,15 @@ fn every_code_block_of_the_manual_has_a_test() {
     }
 }
 
+#[test]
+fn every_page_is_in_the_menu() {
+    let menu = read("docs/SUMMARY.md");
+    let mut unlisted = docs();
+    unlisted.retain(|page| !menu.contains(&format!("]({})", page.trim_start_matches("docs/"))));
+    // `operations.md` only forwards the links in the alerts of earlier charts.
+    assert_eq!(unlisted, ["docs/SUMMARY.md", "docs/operations.md"]);
+}
+
 /// The tests of the threat model: each with the line of SECURITY.md that it shows.
 const THREATS: &str = include_str!("threats.txt");
 
@@ -106,7 +115,7 @@ fn dependencies_in_the_manual_exist() {
                 .any(|list| block.text.contains(list))
         })
         .collect();
-    assert!(lists.len() >= 4, "only {} lists were found", lists.len());
+    assert!(lists.len() >= 3, "only {} lists were found", lists.len());
     for block in lists {
         let folder = tempfile::tempdir().unwrap();
         symlink(root(), folder.path().join("authmesh")).unwrap();
@@ -158,7 +167,7 @@ fn features_need_about_as_many_packages_as_documented() {
             .map(|line| line.split(' ').take(2).collect::<Vec<_>>());
         names.collect::<BTreeSet<_>>().len()
     };
-    let guide = read("docs/rust/sdk.md");
+    let guide = read("docs/rust/configure.md");
     let (_, table) = guide.split_once("| packages |").unwrap();
     let mut checked = 0;
     for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
@@ -173,7 +182,7 @@ fn features_need_about_as_many_packages_as_documented() {
             let (found, documented) = (packages(set), counts[at.min(counts.len() - 1)]);
             assert!(
                 found.abs_diff(documented) <= 10,
-                "docs/rust/sdk.md: {set:?} needs {found} packages, not {documented}"
+                "docs/rust/configure.md: {set:?} needs {found} packages, not {documented}"
             );
             checked += 1;
         }

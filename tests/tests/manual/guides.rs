@@ -4,28 +4,69 @@ use authmesh_tests::manual::{Reader, block, blocks, service};
 
 use super::{ASK, assert_order};
 
+/// Makes the reader's folder a project next to the clone.
+const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
+
 #[tokio::test]
-async fn fastapi_asks_about_each_token() {
-    let service = block("docs/services/python.md", "FastAPI()").text;
-    let configuration = block("docs/services/introspection.md", "clients = ").text;
-    let printed = Reader::new("fastapi_asks_about_each_token")
-        .run("provider\nexport AUTHMESH_ADMIN_TOKEN=only-for-this-test")
-        .run("authmesh keyring generate /etc/authmesh/key-ring.toml > /dev/null")
-        .run(&format!("cat > authmesh.toml <<'CONFIGURATION'\n{configuration}CONFIGURATION"))
-        .run("server authmesh 8400 <<< 'exec authmesh serve --config authmesh.toml'")
-        .run("export AUTHMESH_CLIENT_SECRET=$(authmesh client-secret orders-api --config authmesh.toml)")
-        .run(&format!("cat > service.py <<'CODE'\n{service}CODE"))
-        .run("server service 3000 <<< 'exec \"$PYTHON\" -m uvicorn service:app --port 3000'")
-        .run("alice=$(token); ask() { curl -s -w ' %{http_code}\\n' -H \"Authorization: Bearer $1\" http://127.0.0.1:3000/orders; }")
-        .run("ask \"$alice\"; ask invented; ask \"$(token https://app.example.com)\"")
-        .run("authmesh revoke --subject alice > /dev/null; ask \"$alice\"; stop authmesh; ask \"$alice\"")
+async fn one_node_signs_a_user_out() {
+    let verify = "status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8400/verify";
+    let printed = Reader::new("one_node_signs_a_user_out")
+        .run("provider\nalice=$(token)")
+        .follow_with("docs/run/one-node.md", &[("authmesh revoke", verify)])
+        .run(verify)
+        .run("ls state")
         .printed()
         .await;
-    let refused = "{\"detail\":\"the token is not valid\"} 401\n";
-    let expected = format!(
-        "{{\"orders_of\":\"alice\"}} 200\n{refused}{refused}{refused}{{\"detail\":\"the token could not be checked\"}} 503\n"
+    let files = ["admin-token", "key-ring.toml", "marks"];
+    assert_order(&printed, &["\n200\n", "committed", "\n401\n"]);
+    assert_order(&printed, &files);
+}
+
+/// The tests' Python already has the libraries from PyPI, so `pip` installs only the package.
+const PYTHON: &str = r#"
+export PYTHONPATH=$WORLD/site SSL_CERT_FILE=$WORLD/authority.pem
+pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --target "$PYTHONPATH" "$2"; }
+uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
+
+#[tokio::test]
+async fn fastapi_signs_a_user_out_without_a_proxy() {
+    let (node, page) = ("docs/run/one-node.md", "docs/services/python.md");
+    let (configuration, serve) = (block(node, "[[issuers]]").text, block(node, "authmesh serve").text);
+    let service = block(page, "FastAPI()").text;
+    // A revocation reaches the service a moment after the command returns, but readers type more slowly than that.
+    let revoke = r#"authmesh() {
+  command authmesh "$@"
+  [ "$1" != revoke ] ||
+    until [ "$(status -H "Authorization: Bearer $(cat token.txt)" http://127.0.0.1:3000/orders)" != 200 ]; do sleep 0.1; done
+}"#;
+    let printed = Reader::new("fastapi_signs_a_user_out_without_a_proxy")
+        .run("provider\ntoken > token.txt")
+        .run(BESIDE_THE_CLONE)
+        .run(PYTHON)
+        .run(&format!(
+            "cat > authmesh.toml <<'CONFIGURATION'\n{configuration}CONFIGURATION"
+        ))
+        .run(&format!("server authmesh 8400 <<'COMMANDS'\n{serve}COMMANDS"))
+        .run(&format!("cat > service.py <<'CODE'\n{service}CODE"))
+        .follow_with(page, &[("authmesh revoke", revoke)])
+        .printed()
+        .await;
+    assert_order(
+        &printed,
+        &["200 OK", "orders of alice", "committed", "401 Unauthorized"],
     );
-    assert_eq!(printed, expected);
+}
+
+#[tokio::test]
+async fn npm_installs_the_package_from_a_clone() {
+    let printed = Reader::new("npm_installs_the_package_from_a_clone")
+        .run(BESIDE_THE_CLONE)
+        .run("echo {} > package.json; export npm_config_offline=true")
+        .follow("docs/services/node.md")
+        .run("node -p \"typeof require('authmesh').follow\"")
+        .printed()
+        .await;
+    assert!(printed.ends_with("function\n"), "{printed}");
 }
 
 /// `docker` without an engine: the containers of the tutorial are programs on the reader's machine.
@@ -46,7 +87,7 @@ async fn compose_starts_what_the_tutorial_needs() {
         .follow(page);
     // What follows in the shell of the container.
     let all = blocks(page);
-    let first = all.iter().position(|block| block.text.starts_with("curl -i")).unwrap();
+    let first = all.iter().position(|block| block.text.starts_with("curl ")).unwrap();
     let commands = all.iter().skip(first).filter(|block| block.language == "sh");
     for block in commands.take_while(|block| !block.text.starts_with("redis-server")) {
         reader = reader.run(&block.text);
@@ -54,7 +95,7 @@ async fn compose_starts_what_the_tutorial_needs() {
     let printed = reader.printed().await;
     assert_order(
         &printed,
-        &["401", "hello, alice", "committed", "401\n401\n401\n", "hello, bob"],
+        &["hello, alice", "committed", "401\n401\n401\n", "hello, bob"],
     );
 }
 

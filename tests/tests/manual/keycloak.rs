@@ -37,19 +37,14 @@ createServer(async (request, response) => {
   response.end(`hello, ${request.headers["x-auth-subject"]}\n`);
 }).listen(3000, "127.0.0.1");"#;
 
-const PYTHON_SERVICE: &str = r#"
-import sys
-
-log_out_everywhere(sys.argv[1])"#;
-
 #[tokio::test]
 async fn logouts_of_keycloak_and_of_services_end_access_everywhere() {
     let page = "docs/providers/keycloak.md";
     let nginx = block(page, "server_name orders").text;
-    let (node, python) = (block(page, "export async").text, block(page, "def log_out").text);
+    let node = block(page, "export async").text;
     let services = format!(
         "export AUTHMESH_ADMIN_TOKEN=$(cat /etc/authmesh/admin-token)\ncat > service.mjs <<'CODE'\n{node}{NODE_SERVICE}\nCODE\n\
-         server service 3000 <<< 'exec node service.mjs'\ncat > service.py <<'CODE'\n{python}{PYTHON_SERVICE}\nCODE"
+         server service 3000 <<< 'exec node service.mjs'"
     );
     let printed = Reader::new("logouts_of_keycloak_and_of_services_end_access_everywhere")
         .run(&KEYCLOAK.replace("NGINX_OF_THE_PAGE\n", &nginx))
@@ -60,15 +55,12 @@ async fn logouts_of_keycloak_and_of_services_end_access_everywhere() {
         .run("curl -sS -X DELETE -H 'Authorization: Bearer authmesh-sign-out' \"https://sso.example.com/admin/realms/acme/sessions/$(cat laptop.refresh)\"")
         .run("ask laptop; ask phone")
         .run("echo alice uses the button; sign_in alice tablet; ask tablet /log-out; ask token; ask tablet; refresh tablet; refresh phone")
-        .run("echo a service in Python; carol=$(sign_in carol carol; cut -d. -f2 carol.txt | tr _- /+ | base64 -d 2> /dev/null | sed 's/.*\"sub\":\"//; s/\".*//')")
-        .run("ask carol; \"$PYTHON\" service.py \"$carol\"; ask carol; refresh carol")
         .printed()
         .await;
     let steps = [
         "accepted",
         "200\n200\n200\nan administrator ends a session at Keycloak\n401\n200\n",
         "alice uses the button\n200\n401\n401\n400\n200\n",
-        "a service in Python\n200\n401\n400\n",
     ];
     assert_order(&printed, &steps);
 }

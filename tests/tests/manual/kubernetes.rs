@@ -13,42 +13,41 @@ while read -r command; do eval "$command" > note 2>&1 < /dev/null || { cat note;
 #[tokio::test]
 async fn operators_follow_the_pages_about_kubernetes() {
     let rotate = "command authmesh keyring generate --add --standby ring";
-    let values = block("helm/authmesh/README.md", "serviceMonitor").text;
+    let values = block("docs/run/kubernetes.md", "serviceMonitor").text;
     let values = format!("cat > values.yaml <<'VALUES'\n{values}VALUES");
+    // The API mocks no tunnel, but it knows the pod.
+    let lenient = "kubectl() { command kubectl \"$@\" 2>&1 || true; }";
     let printed = Reader::new("operators_follow_the_pages_about_kubernetes")
         .install("helm3")
         .install("kubectl")
         // Pods inherit it. On a busy machine, the TLS handshake of `doctor` takes longer than the default allows.
         .run("export AUTHMESH_REDIS_CONNECT_TIMEOUT=10s")
         .run("provider\nshared_redis\nkubernetes")
-        .follow_with("helm/authmesh/README.md", &[("--values values.yaml", &values)])
+        .follow_with("docs/run/kubernetes.md", &[("--values values.yaml", &values), ("port-forward", lenient)])
+        .run("unset -f kubectl")
+        .follow("helm/authmesh/README.md")
         .run("pod\ntoken > token.txt")
         // On a busy machine, it takes a while to prove that it knows every revocation.
         .run("until kubectl -n auth exec authmesh-0 -- authmesh status --config /etc/authmesh/authmesh.toml > /dev/null; do sleep 0.1; done")
-        .run(r"printf 'alice\nbob\n' > leavers.txt; printf 'user_id,name\ncarol,Carol\n' > users.csv")
-        .follow_with("docs/operations.md", &[("create secret", rotate)])
+        .follow("docs/run/troubleshooting.md")
+        .follow_with("docs/run/procedures.md", &[("create secret", rotate)])
         .run("kubectl -n auth get secret authmesh-key-ring -o 'jsonpath={.data.key-ring}' | base64 -d | diff - ring && echo applied")
         .run("echo one node on its own; kubectl -n auth delete pod authmesh-0; pod; status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify")
         .run(NOTES)
-        // The API mocks no tunnel, but it knows the pod.
-        .run("kubectl() { command kubectl \"$@\" 2>&1 || true; }")
-        .follow("docs/run/status-page.md")
         .printed()
         .await;
     let steps = [
         "Phase:          Succeeded",
         "has been upgraded",
+        "the mock has no portforward",
         "pod/authmesh-2 condition met",
         "coherent, ready",
         "accepted: verified",
         "ok    issuer https://login.example.com",
         "the token cache works as configured again",
-        "revoked: 2 of 2 subjects",
-        "revoked: 1 of 1 subject",
         "applied",
         "one node on its own",
         "200",
-        "the mock has no portforward",
     ];
     assert_order(&printed, &steps);
 }

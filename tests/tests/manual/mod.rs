@@ -7,8 +7,7 @@ mod revocation_lists;
 mod services;
 mod webhooks;
 
-use authmesh_tests::chart::read;
-use authmesh_tests::manual::{Reader, block, blocks, pages, service};
+use authmesh_tests::manual::{Reader, block, blocks, pages};
 use authmesh_tests::process::command;
 use authmesh_tests::tools;
 
@@ -26,12 +25,6 @@ fn assert_order(text: &str, parts: &[&str]) {
             .unwrap_or_else(|| panic!("{part:?} is missing in:\n{rest}\nof:\n{text}"))
             .1;
     }
-}
-
-/// What a page shows of an answer, in parts: `...` stands for what it leaves out.
-fn shown(page: &str, part: &str) -> Vec<String> {
-    let shown = block(page, part).text;
-    shown.split("...").map(|part| part.trim().to_owned()).collect()
 }
 
 /// Waits for the start message of `serve --dev`, and prints it.
@@ -60,51 +53,26 @@ async fn readme_signs_a_user_out_on_three_nodes() {
 }
 
 #[tokio::test]
-async fn quickstart_protects_a_service_behind_a_proxy() {
-    let service = service();
-    let signed_in = "until status http://127.0.0.1:8080/ | grep 401; do sleep 0.1; done
-alice=$(token)
-curl -s -H \"Authorization: Bearer $alice\" http://127.0.0.1:8080/";
-    let printed = Reader::new("quickstart_protects_a_service_behind_a_proxy")
-        .run("provider\nsystem_nginx")
-        .run(&format!("server service 3000 <<'COMMANDS'\n{service}COMMANDS"))
-        .follow_with(
-            "docs/start/quickstart.md",
-            &[("cargo install", GREETING), ("authmesh revoke", signed_in)],
-        )
-        .run("status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8080/")
+async fn quickstart_signs_a_user_out_with_and_without_redis() {
+    let (quickstart, outage) = ("docs/start/quickstart.md", "docs/start/redis-outage.md");
+    let printed = Reader::new("quickstart_signs_a_user_out_with_and_without_redis")
+        .follow(quickstart)
+        .follow(outage)
         .printed()
         .await;
-    let shown = shown("docs/start/quickstart.md", "development mode");
-    assert_order(&printed, &shown.iter().map(String::as_str).collect::<Vec<_>>());
-    assert_order(
-        &printed,
-        &["401\nhello, alice\n", "only in this node's memory", "\n401\n"],
-    );
-}
-
-#[tokio::test]
-async fn tutorial_ends_with_a_user_revoked_without_redis() {
-    let (page, reader) = (
-        "docs/start/redis-outage.md",
-        Reader::new("tutorial_ends_with_a_user_revoked_without_redis"),
-    );
-    let answers = blocks(page).into_iter().filter(|block| block.language == "text");
-    let answers: Vec<String> = answers.map(|block| block.text).collect();
-    let [hello, committed, refused] = &answers[..] else {
-        panic!("{answers:?}")
-    };
+    let shown = |page, part| block(page, part).text;
     let steps = [
         "401 Unauthorized",
-        hello,
-        committed,
-        refused,
+        &shown(quickstart, "hello, alice"),
+        "committed",
+        "401 Unauthorized",
+        "hello, alice",
+        &shown(outage, "committed"),
+        &shown(outage, "401\n"),
         "hello, bob",
         "401 Unauthorized",
     ];
-    assert_order(&reader.follow(page).printed().await, &steps);
-    let excerpt = block(page, "await fetch").text;
-    assert!(read("docs/tutorial/service.mjs").contains(&excerpt), "{excerpt}");
+    assert_order(&printed, &steps);
 }
 
 #[tokio::test]
@@ -165,7 +133,7 @@ authmesh() { script -qec "$(printf '%q ' command authmesh "$@")" /dev/null <<< y
 #[tokio::test]
 async fn a_revocation_takes_as_much_of_redis_as_documented() {
     let reader = Reader::new("a_revocation_takes_as_much_of_redis_as_documented");
-    let printed = reader.follow("docs/operations.md").printed().await;
+    let printed = reader.follow("docs/benchmarks.md").printed().await;
     let sizes = printed
         .lines()
         .filter_map(|line| line.strip_prefix("used_memory:")?.trim().parse::<u64>().ok());

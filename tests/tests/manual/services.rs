@@ -3,7 +3,7 @@
 use authmesh_tests::manual::{Reader, block, service};
 use serde_json::Value;
 
-use super::{ASK, assert_order};
+use super::assert_order;
 
 /// The login server, and the node's issuer for pages whose configuration has none.
 const ISSUER: &str = "provider
@@ -39,28 +39,22 @@ fn assert_shown(page: &str, part: &str, answer: &str) {
 }
 
 #[tokio::test]
-async fn nodes_start_with_the_configuration_for_proxies() {
+async fn mcp_clients_read_the_metadata_without_a_token() {
     let page = "docs/proxies/forward-auth.md";
     let nginx = "docs/proxies/nginx.md";
     let location = block(nginx, "oauth-protected-resource").text;
-    let printed = Reader::new("nodes_start_with_the_configuration_for_proxies")
-        .run("provider")
-        .follow(page)
-        .run(ASK)
-        .follow(nginx)
-        .run(ASK)
-        // Clients of MCP servers read this without a token.
+    let printed = Reader::new("mcp_clients_read_the_metadata_without_a_token")
         .run(ISSUER)
         .run(&configuration(page, "resource = "))
         .run(NODE)
-        .run(&format!("proxy 127.0.0.1:8080 '/location \\/ {{/i {}'", location.trim()))
+        .run(&format!(
+            "proxy 127.0.0.1:8080 '/location \\/ {{/i {}'",
+            location.trim()
+        ))
         .run("curl -s http://api.example.com:8080/.well-known/oauth-protected-resource/mcp")
         .printed()
         .await;
-    assert_order(
-        &printed,
-        &["401\n200\n401\n200\n", r#""resource":"https://api.example.com/mcp""#],
-    );
+    assert_order(&printed, &[r#""resource":"https://api.example.com/mcp""#]);
 }
 
 #[tokio::test]
@@ -77,14 +71,13 @@ async fn services_in_any_language_ask_about_tokens() {
     let printed = Reader::new("services_in_any_language_ask_about_tokens")
         .run("provider\nexport AUTHMESH_ADMIN_TOKEN=only-for-this-test")
         .run("authmesh keyring generate /etc/authmesh/key-ring.toml > /dev/null")
-        .follow_with(page, &[("client-secret", &node), ("/v1/keys", "echo")])
+        .follow_with(page, &[("client-secret", &node)])
         .run(&format!("echo\ncat > ask.mjs <<'CODE'\n{script}CODE"))
         .run("BILLING_SECRET=$(cat billing.secret) node ask.mjs")
         .printed()
         .await;
     let mut answers = printed.lines();
     assert_shown(page, r#""active": true"#, answers.next().unwrap());
-    assert_eq!(names(answers.next().unwrap()), ["keys"]);
     assert_shown(page, r#""active": true"#, answers.next().unwrap());
 }
 
@@ -119,7 +112,7 @@ status "${certificate[@]}" -H "Authorization: Bearer $(token)" https://api.examp
 async fn users_are_signed_out_at_a_terminal() {
     let printed = Reader::new("users_are_signed_out_at_a_terminal")
         .run("export AUTHMESH_ADMIN_TOKEN=only-for-this-test")
-        .follow("docs/run/status-page.md")
+        .follow("docs/run/monitoring.md")
         .run("curl -s -d sub=alice http://127.0.0.1:8600/token > token.txt")
         .follow("docs/sign-out/revoke.md")
         .run("status -H \"Authorization: Bearer $(cat token.txt)\" http://127.0.0.1:8402/verify")
@@ -127,6 +120,7 @@ async fn users_are_signed_out_at_a_terminal() {
         .printed()
         .await;
     let parts = [
+        "committed",
         "committed",
         "committed",
         "committed",

@@ -1,4 +1,4 @@
-//! The webhook handlers in the page about providers.
+//! The webhook handlers of the manual.
 
 use authmesh_tests::manual::{Reader, block};
 
@@ -30,7 +30,7 @@ for (const [index, [handler, event, claim]] of events.entries()) {
 
 #[tokio::test]
 async fn webhooks_of_providers_revoke_their_tokens() {
-    let handlers = block("docs/providers/overview.md", "export async function clerk").text;
+    let handlers = block("docs/providers/webhooks.md", "export async function clerk").text;
     let printed = Reader::new("webhooks_of_providers_revoke_their_tokens")
         .run("export AUTHMESH_ADMIN_TOKEN=only-for-this-test")
         .run("server authmesh 8400 <<< 'exec authmesh serve --dev'")

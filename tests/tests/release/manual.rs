@@ -55,8 +55,8 @@ fn quoted(words: &[&str]) -> String {
 }
 
 #[test]
-fn debian_has_the_packages_of_the_tutorial() {
-    let install = block("docs/start/redis-outage.md", "sudo apt install").text;
+fn debian_has_the_packages_of_the_quickstart() {
+    let install = block("docs/start/quickstart.md", "sudo apt install").text;
     let packages = install.trim().strip_prefix("sudo apt install ").unwrap();
     let root = Root::debian();
     root.run(&["apt-get", "update"]);
@@ -98,7 +98,12 @@ async fn image_runs_as_documented() {
         quoted(&line)
     );
     let reader = Reader::new("image_runs_as_documented").run("provider").run(&image);
-    let printed = reader.run(DOCKER).follow("docs/start/install.md").run(ASK).printed().await;
+    let printed = reader
+        .run(DOCKER)
+        .follow("docs/start/install.md")
+        .run(ASK)
+        .printed()
+        .await;
     assert_eq!(printed, "200\n");
 }
 

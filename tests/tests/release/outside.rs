@@ -121,7 +121,11 @@ fn guide_names_all_dependencies() {
     std::fs::create_dir_all(project.join("src")).unwrap();
     let package = "[workspace]\n[package]\nname = \"guide\"\nversion = \"0.0.0\"\nedition = \"2024\"\n";
     std::fs::write(project.join("Cargo.toml"), package).unwrap();
-    std::fs::write(project.join("src/main.rs"), block("docs/rust/sdk.md", "fn sign_out").text).unwrap();
+    std::fs::write(
+        project.join("src/main.rs"),
+        block("docs/rust/sdk.md", "fn sign_out").text,
+    )
+    .unwrap();
     for line in block("docs/rust/sdk.md", "cargo add").text.lines() {
         run(cargo(&project).args(line.split(' ').skip(1)));
     }

@@ -1,7 +1,7 @@
 //! The Rust code of the manual, so that it compiles. A test compares both.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -380,16 +380,23 @@ fn normal(code: &str) -> String {
     code
 }
 
+/// The files with this extension in a folder and its subfolders.
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|actual| actual == extension) {
+            found.push(path);
+        }
+    }
+    found
+}
+
 /// All Rust code in a folder.
 fn compiled(folder: &Path) -> String {
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    entries
-        .map(|path| match path.extension() {
-            _ if path.is_dir() => compiled(&path),
-            Some(extension) if extension == "rs" => normal(&fs::read_to_string(path).unwrap()),
-            _ => String::new(),
-        })
-        .collect()
+    let sources = files(folder, "rs").into_iter();
+    sources.map(|path| normal(&fs::read_to_string(path).unwrap())).collect()
 }
 
 #[test]
@@ -399,11 +406,7 @@ fn rust_code_of_the_manual_is_compiled() {
     let root = examples.ancestors().nth(2).unwrap();
     let compiled = compiled(examples) + &compiled(&root.join("tests/services"));
     let mut checked = 0;
-    for page in fs::read_dir(examples.parent().unwrap()).unwrap() {
-        let page = page.unwrap().path();
-        if page.extension().is_none_or(|extension| extension != "md") {
-            continue;
-        }
+    for page in files(&root.join("docs"), "md") {
         let text = fs::read_to_string(&page).unwrap();
         for block in text.split("```rust,ignore\n").skip(1) {
             let block = block.split("```").next().unwrap();
