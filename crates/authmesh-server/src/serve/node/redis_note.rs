@@ -121,7 +121,7 @@ impl RedisNote {
         };
         let cause = format!(
             "{} records that this cluster has revocations in Redis at {}, so this node waits until it has loaded them \
-             or they have expired: see \"Moving to another Redis\" in docs/operations.md. To start without these \
+             or they have expired: see \"Moving to another Redis\" in docs/run/procedures.md. To start without these \
              revocations, set cluster.existing = false",
             self.path.display(),
             note.servers.join(", ")
