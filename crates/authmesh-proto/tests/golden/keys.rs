@@ -1,5 +1,6 @@
 //! Vectors of key sets, tickets, and questions about keys.
 
+use authmesh_proto::clocks::IssuerOffset;
 use authmesh_proto::ident::{Origin, ScopeId};
 use authmesh_proto::keys::{KeyAnswer, KeyQuestion, KeySet, Ticket};
 use authmesh_proto::statement::{KIND_KEY_SET, Mark, Statement};
@@ -52,6 +53,13 @@ fn tickets() {
         ..values::ticket()
     };
     assert_bytes(&wire::encode(&good), "202122232425262728292a2b2c2d2e2f 00");
+}
+
+#[test]
+fn the_offset_of_an_issuers_clock() {
+    for (ahead_secs, bytes) in [(0, "00"), (-1, "01"), (300, "fb5802")] {
+        assert_bytes(&wire::encode(&IssuerOffset { ahead_secs }), bytes);
+    }
 }
 
 const QUESTION: &str = "
