@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh::jose::Algorithm;
 use authmesh::memory::MemoryKeys;
 use authmesh::ports::KeyStore as _;
-use authmesh::{AuthMesh, KeyPolicy, LogoutRules, SigningKey, VerifyError};
+use authmesh::{AuthMesh, IssuerTemplate, KeyPolicy, LogoutRules, SigningKey, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ async fn cluster(place: &Place, has_redis: bool) -> Vec<AuthMesh> {
 /// Publishes another key under the same `kid`, and returns the issuer that signs with it.
 fn replace_key(issuer: &TestIssuer, algorithm: Algorithm) -> TestIssuer {
     let successor = TestIssuer::builder().url(issuer.url()).clock(issuer.clock());
-    let successor = successor.algorithm(algorithm).build();
+    let successor = successor.audience(issuer.audience()).algorithm(algorithm).build();
     issuer.published().set(successor.document());
     successor
 }
@@ -191,16 +191,23 @@ async fn a_node_that_did_not_fetch_updates_its_key_store() {
 
 /// Anyone can make a node learn many tenants, so their own budgets would limit nothing.
 #[tokio::test(start_paused = true)]
-async fn tenants_on_trial_share_one_budget() {
-    let template = authmesh::IssuerTemplate::new(PATTERN).first_fetches(6, 60 * PERIOD);
-    let (provider, mesh) = Provider::with_node(template).await;
-    let forge = |n| with_broken_signature(&provider.tenant(&format!("t{n}")).token("mallory"));
-    let forged: Vec<String> = (0..3).map(forge).collect();
-    for _ in 0..8 {
-        for token in &forged {
-            assert_eq!(refused(&mesh, token).await, VerifyError::BadSignature);
-        }
-        pass(6 * SECOND).await;
+async fn tenants_on_trial_find_their_keys_within_one_budget() {
+    let (provider, place) = Provider::with_place();
+    let tenants = ["a", "b"].map(|name| provider.tenant(name));
+    let first = provider.node(&place, PATTERN.into()).await;
+    for tenant in &tenants {
+        accepted_token(&first, tenant).await;
     }
-    assert_eq!(provider.fetches(), 6);
+    pass(2 * PERIOD).await;
+    first.shutdown().await;
+    // Enough to learn both tenants from L2, and to refresh one.
+    let template = IssuerTemplate::new(PATTERN).first_fetches(3, 60 * PERIOD);
+    let mesh = provider.node(&place, template).await;
+    let [a, b] = tenants.map(|tenant| replace_key(&tenant, Algorithm::EdDSA).token("alice"));
+    for token in [&a, &b] {
+        assert_eq!(refused(&mesh, token).await, VerifyError::BadSignature);
+    }
+    pass(2 * SECOND).await;
+    assert_eq!(refused(&mesh, b).await, VerifyError::BadSignature);
+    accepted(&mesh, a).await;
 }
