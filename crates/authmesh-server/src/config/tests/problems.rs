@@ -177,7 +177,7 @@ fn danger_option_allows_plain_http() {
 #[test]
 fn an_issuer_needs_https_only_for_discovery() {
     let keys = "jwks_url = \"https://a/keys\"\n";
-    let sign_out = "sign_out = { client_id = \"c\", subject = \"POST https://a/{subject}\" }\n";
+    let sign_out = "sign_out = { client_id = \"c\", subject = [\"POST https://a/{subject}\"] }\n";
     let userinfo = "validate = \"userinfo\"\nupstream = { endpoint = \"https://a/me\", opaque = false }\n";
     for (name, problem) in [
         ("http://a/adfs/services/trust", "is plain HTTP"),
