@@ -2,7 +2,7 @@
 //!
 //! Such a Redis has only some of the revocations, and nothing in it shows that. So a writer announces its writing in
 //! the statistics (*figures*) that each node publishes in Redis. A node that joins without gossip takes no lease until
-//! all writers have finished.
+//! all writers have finished, or have stopped publishing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -130,8 +130,8 @@ async fn wait_for_writers(node: Arc<Node>) {
     }
 }
 
-/// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed. Returns
-/// `None` if the statistics cannot be read.
+/// `writer_stats` maps each writer's ID to its last published (encrypted) statistics, and when they last changed.
+/// Returns `None` if the statistics cannot be read.
 async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec<u8>, Moment)>) -> Option<bool> {
     let now = node.monotonic_now();
     let writers = node.published_stats().await?.into_iter();

@@ -125,9 +125,9 @@ impl Node {
     }
 }
 
-const INCOMPLETE_CLUSTER_MESSAGE: &str = "the cluster that this node has reached lacks earlier revocations: it has lost them, or a node without them \
-     has started it";
-const WRITE_BACK_MESSAGE: &str = "another node is still writing its revocations back to Redis. If this lasts, check that node's log for \
-     failing commits";
+const INCOMPLETE_CLUSTER_MESSAGE: &str = "the cluster that this node has reached lacks earlier revocations: it has \
+     lost them, or a node without them has started it";
+const WRITE_BACK_MESSAGE: &str = "another node is still writing its revocations back to Redis. If this lasts, check \
+     that node's log for failing commits";
 const EMPTY_REDIS_MESSAGE: &str = "Redis has no data for this cluster: check that `redis.url`, `redis.prefix` and `cluster.name` match those of the \
      other nodes. If Redis was emptied, running nodes write their revocations back";
