@@ -8,10 +8,11 @@ use authmesh_sim::scenario::{ClusterEvent, Evidence, RedisRecovery, Rotation, Sc
 use authmesh_sim::simulate;
 use authmesh_sim::world::Tally;
 
-use super::{assert_holds, assert_seeds_hold, in_parallel, is_unsafe};
+use super::{assert_holds, assert_noticed, assert_seeds_hold, in_parallel, is_unsafe};
 
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 40;
+const SEEDS_WITH_NEWCOMER: u64 = 100;
 const DAY: u64 = 24 * 3600;
 
 /// Some days of a seed's month, moved to its beginning.
@@ -125,9 +126,27 @@ fn a_newcomer_does_not_release_a_waiting_node() {
             assert!(is_unsafe(&outcome), "{seed}, {evidence:?}: {:?}", outcome.violation);
         }
     }
-    let defect = Some(Defect::WriteBackUnannounced);
-    let outcome = simulate(&with_newcomer(7, Evidence::Existing), Rules { defect });
-    assert!(is_unsafe(&outcome), "{:?}", outcome.violation);
+    assert_noticed(Defect::WriteBackUnannounced, 0, |seed| Scenario {
+        seed,
+        ..with_newcomer(7, Evidence::Existing)
+    });
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
+fn newcomers_release_no_waiting_node_in_many_clusters() {
+    // The newcomer of a month comes on one of these days.
+    assert_seeds_hold(0..SEEDS_WITH_NEWCOMER, |seed| {
+        let mut scenario = excerpt(seed, 21..28);
+        let month = scenario.month.as_mut().unwrap();
+        month.is_older = false;
+        let windows = &mut month.windows;
+        let is_newcomer = |window: &Window| matches!(window.events[..], [ClusterEvent::Newcomer(_)]);
+        let at = windows.iter().position(is_newcomer).unwrap_or(0);
+        windows.truncate(at + 2);
+        windows.drain(..at.saturating_sub(4));
+        scenario
+    });
 }
 
 /// In the first excerpt, a node joins after all nodes have restarted without Redis. In the second one, nodes start
