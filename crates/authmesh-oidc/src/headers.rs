@@ -182,7 +182,8 @@ fn rate_limit_reset(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 
 /// The response's `Date`, or else `now`, in seconds since the Unix epoch.
 fn provider_time(headers: &HeaderMap, now: SystemTime) -> Option<u64> {
-    date(headers).or_else(|| now.duration_since(UNIX_EPOCH).ok().map(|elapsed| elapsed.as_secs()))
+    let date = header_str(headers, DATE).and_then(unix_seconds);
+    date.or_else(|| now.duration_since(UNIX_EPOCH).ok().map(|elapsed| elapsed.as_secs()))
 }
 
 /// `Retry-After` in seconds or as a date (RFC 9110 section 10.2.3), at most one hour. A date is relative to the

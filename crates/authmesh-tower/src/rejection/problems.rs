@@ -152,7 +152,7 @@ pub(super) const NOT_FOUND: &ProblemType = &problem_type(
     "This service does not have the requested path.",
 );
 
-static ALL: [ProblemType; 40] = [
+static ALL: [ProblemType; 41] = [
     unauthorized(
         "too-large",
         "The token is too long",
