@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh::jose::Algorithm;
 use authmesh::memory::MemoryKeys;
 use authmesh::ports::KeyStore as _;
-use authmesh::{AuthMesh, IssuerTemplate, KeyPolicy, LogoutRules, SigningKey, VerifyError};
+use authmesh::{AuthMesh, IssuerTemplate, KeyPolicy, LogoutRules, SigningKey, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 use tokio::time::Instant;
@@ -163,14 +163,32 @@ async fn a_logout_token_finds_the_new_key() {
     let builder = builder(&place).logout(place.issuer.url(), LogoutRules::for_clients(["web"]));
     let mesh = builder.start().await.unwrap();
     accepted_token(&mesh, &place.issuer).await;
+    pass(PERIOD + SECOND).await;
     let successor = replace_key(&place.issuer, Algorithm::EdDSA);
     let events = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
     let logout =
         successor.token_with(json!({"aud": "web", "jti": "j1", "exp": successor.now() + 120, "events": events}));
-    let error = mesh.back_channel_logout(&logout).await.unwrap_err();
-    assert_eq!(error, VerifyError::BadSignature.into());
-    pass(PERIOD + SECOND).await;
     mesh.back_channel_logout(&logout).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_token_of_the_new_key_can_be_revoked() {
+    for algorithm in [Algorithm::EdDSA, Algorithm::ES256] {
+        let place = Place::new();
+        let mesh = builder(&place).start().await.unwrap();
+        accepted_token(&mesh, &place.issuer).await;
+        pass(PERIOD + SECOND).await;
+        let token = replace_key(&place.issuer, algorithm).token("alice");
+        mesh.revoke(Token::new(token.as_str())).await.unwrap();
+        assert!(is_revoked(&mesh, &token).await);
+
+        // The JWKS is recent now, so a forged token neither waits nor causes a fetch.
+        let (began, requests) = (Instant::now(), place.issuer.requests());
+        let forged = Token::new(with_broken_signature(&token));
+        let error = mesh.revoke(forged).await.unwrap_err();
+        assert_eq!(error, VerifyError::BadSignature.into());
+        assert_eq!((began.elapsed(), place.issuer.requests()), (Duration::ZERO, requests));
+    }
 }
 
 #[tokio::test(start_paused = true)]

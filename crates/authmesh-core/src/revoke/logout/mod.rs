@@ -171,7 +171,11 @@ impl Revoker {
         // An issuer that matches a URL pattern is added (*learned*) on first use, but only if the claims are valid.
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
-        let key = check_signature(&keys, &jws, algorithms).inspect_err(|_| issuer.signature_failed(shared.now()))?;
+        let mut key = check_signature(&keys, &jws, algorithms).inspect_err(|_| issuer.signature_failed(shared.now()));
+        if key.is_err() && issuer.await_replaced_key(shared.now()).await {
+            key = check_signature(&*shared.keys_for(&issuer, &jws).await?, &jws, algorithms);
+        }
+        let key = key?;
         // As for access tokens, the key must be usable with this algorithm.
         key.identity(algorithm)
             .ok_or(VerifyError::from(JwsError::KeyMismatch))?;

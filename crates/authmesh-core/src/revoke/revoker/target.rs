@@ -3,6 +3,7 @@
 //! keeps in a database.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
@@ -16,6 +17,7 @@ use crate::base::limits;
 use crate::base::text::{bare, id};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, Doubt};
+use crate::verify::issuer::Issuer;
 use crate::verify::verdict::Verdict;
 
 macro_rules! targets {
@@ -243,7 +245,14 @@ impl Token {
         let verifier = &revoker.verifier;
         // Revoking a key-bound token needs no DPoP proof. `provider_query` is `None` for a token that is verified by
         // its signature, and `Some` for one that the provider validates.
-        let verdict = match verifier.answer_without_proof(&self.0).await {
+        let mut answer = verifier.answer_without_proof(&self.0).await;
+        if matches!(answer, Err(VerifyError::BadSignature | VerifyError::Unsupported(_)))
+            && let Some(issuer) = self.unverified_issuer(revoker)
+            && issuer.await_replaced_key(verifier.shared.now()).await
+        {
+            answer = verifier.answer_without_proof(&self.0).await;
+        }
+        let verdict = match answer {
             Ok(answer) => Some(answer.verdict),
             Err(VerifyError::Revoked(_) | VerifyError::Blind { .. }) => None,
             // A signed token that is inactive at the provider may become active again, so it is worth revoking.
@@ -288,6 +297,11 @@ impl Token {
             subject,
             token_subject,
         })
+    }
+
+    fn unverified_issuer(&self, revoker: &Revoker) -> Option<Arc<Issuer>> {
+        let claims = claims::parse(&CompactJws::parse(&self.0).ok()?).ok()?;
+        revoker.verifier.shared.issuer(claims::issuer(&claims).ok()?)
     }
 
     /// The token's `sid`, if that session is a token record. Such IDs are UUIDs of version 8, so a node without the

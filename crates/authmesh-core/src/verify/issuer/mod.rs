@@ -44,6 +44,8 @@ pub(crate) use templates::{Factory, Template};
 
 /// Callers wait this much longer than a refresh's deadline, because a node may have died holding the fetch lock.
 const LOCK_GRACE: Duration = Duration::from_millis(1_500);
+/// Enough for two fetches, and short enough that a forged sign-out holds no request for long.
+const REPLACED_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The background task wakes at least this often, because the node's clock can run differently from tokio's timers.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -356,6 +358,20 @@ impl Issuer {
         if is_due_earlier {
             self.schedule_changed.notify_one();
         }
+    }
+
+    /// Waits briefly for the refresh that a failed signature has just started, if any. Returns whether it has changed
+    /// the keys. Only for sign-outs, which no one repeats after a rejection.
+    pub(crate) async fn await_replaced_key(&self, now: Moment) -> bool {
+        let (edition, mut completed) = (self.edition(), self.refreshes());
+        let is_refreshing = {
+            let machine = self.machine.lock();
+            machine.under_way().is_some() || machine.poll_timeout() <= now
+        };
+        if is_refreshing {
+            let _ = tokio::time::timeout(REPLACED_KEY_TIMEOUT, completed.changed()).await;
+        }
+        self.edition() != edition
     }
 
     /// The `kid` that triggered the last refresh. The refresh looks for this key in the JWKS of other nodes.
