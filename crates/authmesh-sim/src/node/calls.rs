@@ -32,7 +32,6 @@ impl Node {
             return self.machine.handle(now, Input::Answer(id, Some(answer)), &self.shared);
         }
         if let Call::Commit { statement, .. } = &call
-            && matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens())
             && !self.rules.has_defect(Defect::WriteBackUnannounced)
         {
             self.is_recommitting |= statement.name.counter == StatementName::RESTATED;

@@ -502,9 +502,9 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
 
 /// `is_log_only`: an earlier attempt wrote the statement to the log but not to the table.
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<Answer> {
-    // The log may exist although the table lacks revocations: another node created it, or a backup restored it.
-    let is_write_back = statement.name.counter == StatementName::RESTATED
-        && matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens());
+    // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
+    // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
+    let is_write_back = statement.name.counter == StatementName::RESTATED && node.machine().follower().is_repairing();
     if is_write_back && node.ports.has_log {
         // Boxed, since thousands of ordinary commits can run at once.
         Box::pin(node.announce_writing()).await;
