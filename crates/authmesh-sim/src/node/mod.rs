@@ -559,7 +559,10 @@ impl Node {
         // The *standing* is the node's readiness and lease. `forgotten` means that it was removed from the cluster.
         let standing = self.shared.standing.get();
         // A node serves once it has loaded the revocations, or once it finds that nothing responds (`cut_off`).
-        let is_serving = standing.loaded || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
+        // Until its first lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
+        let awaits_writers = !self.was_coherent && self.min_lease_end > Moment::ORIGIN && !self.has_snapshot;
+        let has_revocations = standing.loaded && !awaits_writers;
+        let is_serving = has_revocations || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
         (is_serving && !standing.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
             loaded: standing.loaded,
