@@ -41,6 +41,7 @@ fn every_verify_error() -> Vec<VerifyError> {
             retry_after: WAIT,
         },
         VerifyError::Blind { blind_for: Some(WAIT) },
+        VerifyError::ClocksDisagree,
     ]
 }
 

@@ -46,7 +46,7 @@ impl Issuer {
     pub(super) async fn share_clock(&self, node: &Node) -> Option<()> {
         let (date, redis_time) = self.date(node.now()).zip(node.confirmed_redis_time())?;
         // Both times are rounded down, so their difference can be a second too large.
-        let ahead_secs = date.checked_signed_diff(redis_time + 1)?;
+        let ahead_secs = date.wrapping_sub(redis_time + 1).cast_signed();
         let (name, store, codec) = (self.offset_name(node), &node.ports.store, &node.codec);
         let previous = node.call_l2("read", store.read(name)).await?;
         let ttl = self.machine.lock().policy().max_trust_age;
