@@ -86,11 +86,13 @@ kubernetes() {
 # Starts the program of the pod `authmesh-0`, with the files that it mounts.
 pod() {
   local secrets=/run/secrets/authmesh
-  mkdir -p $secrets
+  mkdir -p $secrets/new
   kubectl -n auth get configmap authmesh -o 'jsonpath={.data.authmesh\.toml}' > /etc/authmesh/authmesh.toml
-  kubectl -n auth get secret authmesh-key-ring -o 'jsonpath={.data.key-ring}' | base64 -d > $secrets/key-ring
-  kubectl -n auth get secret authmesh-admin -o 'jsonpath={.data.token}' | base64 -d > $secrets/admin-token
-  chmod 600 $secrets/*
+  kubectl -n auth get secret authmesh-key-ring -o 'jsonpath={.data.key-ring}' | base64 -d > $secrets/new/key-ring
+  kubectl -n auth get secret authmesh-admin -o 'jsonpath={.data.token}' | base64 -d > $secrets/new/admin-token
+  chmod 600 $secrets/new/*
+  # The kubelet also replaces the files whole. A running node would report one that is half written.
+  mv $secrets/new/* $secrets
   server authmesh 8400 <<< 'exec kubectl -n auth exec authmesh-0 -- authmesh serve'
 }
 
