@@ -1,6 +1,6 @@
 'use strict';
 
-// Computes the scope names of a token: the keyed hashes under which it can be revoked. docs/reference/stream.md specifies them.
+// Computes the scope names of a token: the keyed hashes under which it can be revoked. See docs/reference/stream.md.
 
 const { createHash, createHmac } = require('node:crypto');
 

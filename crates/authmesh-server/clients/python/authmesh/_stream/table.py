@@ -66,7 +66,7 @@ class Table:
         return len(self._unconditional) + sum(map(len, self._conditional.copy().values()))
 
     def apply(self, message: Mapping[str, Any]) -> None:
-        """Applies a message of the stream, whose `marks` are revocations. docs/reference/stream.md describes the fields."""
+        """Applies a message of the stream, whose `marks` are revocations. See docs/reference/stream.md."""
         issuers, pointers = self._rules
         if "issuers" in message:
             issuers = tuple(IssuerRule(*row[: len(IssuerRule._fields)]) for row in message["issuers"])
