@@ -1,6 +1,6 @@
 //! Responses of the mock to requests for the JWKS, for introspection and for userinfo.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
 
@@ -149,7 +149,9 @@ fn current_jwks(server: &MockServer, request: &RecordedRequest, content_type: &s
         jwks_override.unwrap_or_else(|| state.keys.document())
     };
     let tag = hex::encode(&digest(&SHA256, body.as_bytes()).as_ref()[..8]);
-    let headers = format!("ETag: \"{tag}\"\r\n{}", state.jwks_headers);
+    // RFC 9110 section 6.6.1 requires `Date` of every server that has a clock.
+    let date = httpdate::fmt_http_date(SystemTime::now());
+    let headers = format!("Date: {date}\r\nETag: \"{tag}\"\r\n{}", state.jwks_headers);
     if request.if_none_match.as_deref() == Some(&format!("\"{tag}\"")) {
         return MockResponse::new(304, &headers, String::new());
     }
