@@ -1,6 +1,7 @@
 //! Corrects a node's clock, and chooses the expiry and the cutoff time (`not_before`) of a new revocation.
 //!
-//! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in docs/design/protocol/formats.md.
+//! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in
+//! docs/design/protocol/formats.md.
 
 use authmesh_proto::clocks::{MAX_SKEW_SECS, MEMBERS_CLOCK_RESOLUTION_SECS, OtherClocks};
 use authmesh_proto::lifetimes;

@@ -5,8 +5,8 @@
 //! writes, and the *head* of a log is its last entry.
 //!
 //! Names follow the conventions of OpenTelemetry: a name does not contain the unit, no name is a prefix of another, and
-//! times are in seconds. Prometheus adds the unit and `_total`. `docs/reference/metrics.md` is made from this table, and a test
-//! compares the table with what a running node exports.
+//! times are in seconds. Prometheus adds the unit and `_total`. `docs/reference/metrics.md` is made from this table,
+//! and a test compares the table with what a running node exports.
 
 /// A metric of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! The revocation stream for services that verify tokens themselves (followers). It carries revocations and leases.
 //!
-//! `docs/reference/stream.md` describes the messages. A *lease* tells the follower until when it may trust its revocations to be
-//! complete. It never outlasts the node's own lease, which is read before the revocations and sent after them. So a
-//! follower with a lease rejects every token that this node rejects. The stream sends the whole table first, and then
-//! the *feed*, the node's list of newly applied revocations (*marks*). A *cursor* lets a follower resume later. It
-//! encodes a *checkpoint*: the digest (*root*) of each channel of the table at one moment.
+//! `docs/reference/stream.md` describes the messages. A *lease* tells the follower until when it may trust its
+//! revocations to be complete. It never outlasts the node's own lease, which is read before the revocations and sent
+//! after them. So a follower with a lease rejects every token that this node rejects. The stream sends the whole table
+//! first, and then the *feed*, the node's list of newly applied revocations (*marks*). A *cursor* lets a follower
+//! resume later. It encodes a *checkpoint*: the digest (*root*) of each channel of the table at one moment.
 
 mod cursor;
 mod keys;

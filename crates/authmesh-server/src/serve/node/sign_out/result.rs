@@ -80,8 +80,8 @@ pub(crate) struct Effect {
     pub(crate) time: Option<Unix>,
 }
 
-/// `done`: the effect is durable. `info`: a detail. `warning`: the result may not be what was meant. `failed`: the caller
-/// has to act.
+/// `done`: the effect is durable. `info`: a detail. `warning`: the result may not be what was meant. `failed`: the
+/// caller has to act.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
