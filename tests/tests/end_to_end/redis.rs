@@ -340,6 +340,9 @@ async fn doctor_finds_problems_with_redis() {
         node.get("/readyz").await.status == 200
     })
     .await;
+    // A ready node still reports the error of its last registration, until it has retried that and is coherent.
+    let alice = world.token("alice").await;
+    coherent(&[&node], &alice).await;
     let output = expect_exit(&node, 0, &["doctor"]);
     assert!(output.starts_with("warn  ") || output.starts_with("ok    "), "{output}");
     for part in [
@@ -363,8 +366,6 @@ async fn doctor_finds_problems_with_redis() {
     assert!(checks.iter().all(|check| check["level"] != "fail"));
 
     // Use a different key ring than the other nodes.
-    let alice = world.token("alice").await;
-    coherent(&[&node], &alice).await;
     revoke(&node, "alice").await;
     let ring = world.ring();
     std::fs::remove_file(&ring).unwrap();
