@@ -16,7 +16,7 @@ use crate::source::Source;
 use crate::tree::Tree;
 use crate::{Artifacts, Error, Result, read, read_text};
 
-const CLIENTS_DIR: &str = "crates/authmesh-server/clients";
+const CLIENTS_DIR: &str = "clients";
 const WHEEL_TAG: &str = "py3-none-any";
 
 /// File contents by path.

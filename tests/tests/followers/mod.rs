@@ -26,7 +26,7 @@ const SETTINGS: &str = "followers = [\"orders-api\"]\n";
 
 /// The source of a package.
 fn source(language: &str) -> PathBuf {
-    root().join("crates/authmesh-server/clients").join(language)
+    root().join("clients").join(language)
 }
 
 /// The programs on the page of a package.

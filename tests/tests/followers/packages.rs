@@ -1,4 +1,4 @@
-//! Installs both packages outside the checkout, next to the scripts of `tests/followers`.
+//! Installs the packages outside the checkout, next to their tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -65,8 +65,8 @@ impl Packages {
         fs::create_dir(&app).unwrap();
         fs::write(app.join("package.json"), r#"{"private": true, "type": "module"}"#).unwrap();
         fs::copy(source("vectors.json"), app.join("vectors.json")).unwrap();
-        for language in ["node", "python"] {
-            let scripts = fs::read_dir(root().join("tests/followers").join(language)).unwrap();
+        for tests in ["node/test", "python/tests"] {
+            let scripts = fs::read_dir(source(tests)).unwrap();
             for script in scripts.map(Result::unwrap).filter(|script| script.path().is_file()) {
                 fs::copy(script.path(), app.join(script.file_name())).unwrap();
             }
