@@ -2,7 +2,7 @@
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   run:      server, running_node, sockets, systemd
-//   api:      admin, forward, oauth, logout, cache, tokens, rest
+//   api:      admin, forward, oauth, logout, cache, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, idle, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, state_dir, redis_note
@@ -25,6 +25,7 @@ mod api {
     pub(crate) mod logout;
     pub(crate) mod oauth;
     pub(crate) mod rest;
+    pub(crate) mod revocation_request;
     pub(crate) mod tokens;
 }
 

@@ -177,7 +177,7 @@ const METRICS: &[Metric] = &[
         .alarm("the 99th percentile exceeds what your callers accept"),
     metric(Counter, "authmesh.requests", "{request}")
         .attributes(&[
-            described("endpoint", &["verify", "check", "introspect", "revoke", "follow"], "server only"),
+            described("endpoint", &["verify", "check", "introspect", "revoke", "follow", "follow_verify", "follow_sign_out"], "server only"),
             described("status", &[], "the HTTP status code"),
         ])
         .meaning("Requests from proxies and services")

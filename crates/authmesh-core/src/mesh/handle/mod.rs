@@ -22,7 +22,7 @@ use crate::cluster::node::{Member, Node};
 use crate::mesh::cleanup::{Cleaned, clean};
 use crate::mesh::observer::{Observation, ObserveError, Observer, Report};
 use crate::ports::PortError;
-use crate::revoke::follow::Follower;
+use crate::revoke::follow::{Follower, SignOutScopes};
 use crate::revoke::logout::{LogoutError, LogoutRules};
 use crate::revoke::revoker::{
     BulkRevocation, MarkInfo, MarkPage, MarkQuery, Receipt, Revocation, RevocationBatch, RevocationOrder, Revoker,
@@ -279,6 +279,16 @@ impl AuthMesh {
     #[must_use]
     pub fn follow(&self) -> Option<Follower> {
         Follower::new(&self.0.revoker.verifier)
+    }
+
+    /// Finds the scopes of an order, so that a follower can get its revocations ahead of the stream. Call this before
+    /// the order is executed, which can make a token unknown. For authmesh's own crates.
+    #[doc(hidden)]
+    pub async fn sign_out_scopes(&self, order: &RevocationOrder) -> Result<SignOutScopes, RevokeError> {
+        Ok(SignOutScopes {
+            scopes: self.0.revoker.scopes_of(order).await?,
+            node: Arc::clone(self.0.revoker.node()),
+        })
     }
 
     /// Counts the verdicts in this node's L1 that a revocation of the target would cover, ignoring exceptions. Other

@@ -8,6 +8,7 @@
 
 mod cursor;
 mod keys;
+mod replies;
 #[cfg(test)]
 mod tests;
 
@@ -25,10 +26,13 @@ use tokio::time::{Instant, sleep_until};
 
 use self::cursor::Checkpoint;
 use self::keys::KeyRevocations;
+use crate::cluster::node::Node;
 use crate::jose::base64url;
 use crate::verify::issuer::escape_regex;
 use crate::verify::policy::Rules;
 use crate::verify::verifier::Verifier;
+
+pub use self::replies::{CacheTerms, SignOutScopes};
 
 const LEASE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_LEASE: Duration = Duration::from_secs(3);
@@ -149,7 +153,7 @@ impl Follower {
         if !std::mem::replace(&mut self.has_sent_header, true) {
             // Revocations name their *scope* (a user, a session...) by a keyed hash, which the follower must compute.
             // The follower may delete revocations that expired before `expiry_cutoff`.
-            let (hash_key, expiry_cutoff) = (base64url::encode(node.codec.namer.scope_key()), node.expiry_cutoff());
+            let (hash_key, expiry_cutoff) = (encode_key(&node), node.expiry_cutoff());
             return Some(json!({ "key": hash_key, "issuers": self.issuers(), "past": expiry_cutoff }));
         }
         if self.pending_page.is_some() {
@@ -294,6 +298,10 @@ impl Follower {
         self.sent_claims.extend(new_claims);
         message
     }
+}
+
+fn encode_key(node: &Node) -> String {
+    base64url::encode(node.codec.namer.scope_key())
 }
 
 fn encode_scope(scope: ScopeId) -> String {

@@ -17,7 +17,7 @@ use hex::FromHex as _;
 use serde::{Serialize, Serializer};
 
 use super::collapse::TOKEN_RECORDS_SCOPE;
-use super::{Revoker, Target};
+use super::{RevocationOrder, Revoker, Target};
 use crate::base::error::RevokeError;
 use crate::cluster::node::Revocable;
 
@@ -262,6 +262,15 @@ impl Revoker {
         let marks = node.revocations();
         let matches = scopes.into_iter().flat_map(|scope| marks.of_scope(scope));
         Ok(matches.map(MarkInfo::from).collect())
+    }
+
+    /// The scopes under which an order may be stored: those of its target, and for a token also that of its subject.
+    pub(crate) async fn scopes_of(&self, order: &RevocationOrder) -> Result<Vec<ScopeId>, RevokeError> {
+        let resolved = order.target.clone().resolve_forms(self).await?;
+        let scopes = resolved
+            .iter()
+            .flat_map(|scope| [Some(scope.id), scope.token_subject.map(|token| token.subject)]);
+        Ok(scopes.flatten().collect())
     }
 
     /// The kind of revocation, if any, that covers a token record (a session or API key in the database) with these

@@ -61,6 +61,12 @@ impl Schedule {
         self.confirmed_until.min(self.refresh_at)
     }
 
+    /// The time until [`Schedule::next_action_at`], for a route on which a confirmation ends `shortening` earlier.
+    pub(crate) fn time_until_action(&self, now: Moment, shortening: Duration) -> Duration {
+        let confirmed_for = self.confirmed_until.since(now).saturating_sub(shortening);
+        confirmed_for.min(self.refresh_at.since(now))
+    }
+
     /// Whether the last confirmation will still be valid at `time`.
     pub(crate) fn is_confirmed_at(&self, time: Moment) -> bool {
         time < self.confirmed_until

@@ -23,6 +23,7 @@ mod recall;
 mod recheck;
 mod refusals;
 mod shared;
+mod ttl;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -159,6 +160,19 @@ impl Verifier {
     #[must_use]
     pub fn unix_time(&self) -> u64 {
         self.shared.node.now().wall
+    }
+
+    /// Whether the policy has rules for an issuer. For authmesh's own crates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepts_issuer(&self, issuer: &str) -> bool {
+        self.rules_by_issuer(issuer).is_some()
+    }
+
+    /// Like [`Verifier::rules_for`], for an issuer that has not been looked up yet.
+    fn rules_by_issuer(&self, issuer: &str) -> Option<&Rules> {
+        let exact = self.policy().issuers.get(issuer);
+        exact.or_else(|| self.rules_for(issuer, &self.shared.find_issuer(issuer)?))
     }
 
     pub(crate) fn accepts_without_issued_at(&self, issuer: &str) -> bool {
@@ -514,9 +528,7 @@ impl Verifier {
     }
 
     fn rules_for_verdict(&self, verdict: &Verdict) -> Option<&Rules> {
-        let issuer = verdict.issuer();
-        let exact = self.policy().issuers.get(issuer);
-        exact.or_else(|| self.rules_for(issuer, &self.shared.find_issuer(issuer)?))
+        self.rules_by_issuer(verdict.issuer())
     }
 
     fn count_proof(&self, proof_result: &Result<(), VerifyError>) {

@@ -169,6 +169,18 @@ impl Verifier {
         })
     }
 
+    /// The time until a request has to start a recheck, or wait for one.
+    pub(super) fn time_until_recheck(&self, state: &RecheckState, now: Moment) -> Duration {
+        let lifetime = self
+            .shared
+            .rechecks
+            .get(&state.issuer.url)
+            .map(|rechecker| rechecker.upstream.rules.lifetime);
+        let limits = lifetime.zip(self.lowered_max_age());
+        let shortening = limits.map_or(Duration::ZERO, |(lifetime, max_age)| lifetime.saturating_sub(max_age));
+        state.schedule.lock().time_until_action(now, shortening)
+    }
+
     /// The maximum age of a verdict, if a route or an operator has lowered it below the policy's limit.
     fn lowered_max_age(&self) -> Option<Duration> {
         let max_age = self.max_age_now();

@@ -35,7 +35,7 @@ pub(crate) struct ClientSecretArgs {
     /// Name of the client, as listed in server.clients
     #[arg(value_name = "NAME")]
     name: String,
-    /// Print the secret of a follower: a service in server.followers that subscribes to revocations
+    /// Print the secret of a follower: a service in server.followers
     #[arg(long)]
     follower: bool,
     /// Configuration file that sets cluster.key_ring_file [env: AUTHMESH_CONFIG]
@@ -67,7 +67,11 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
         true => (
             keyring::follower_secret(&ring, &config.cluster.name, &args.name),
             "server.followers",
-            config.server.followers.contains(&args.name),
+            config
+                .server
+                .followers
+                .iter()
+                .any(|follower| follower.name == args.name),
         ),
     };
     writeln!(io.stdout, "{secret}")?;

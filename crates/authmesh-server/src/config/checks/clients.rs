@@ -1,24 +1,47 @@
-//! Checks `server.clients`, the clients that may introspect tokens.
+//! Checks the services that call a node: `server.clients` and `server.followers`.
 
 use super::routes;
 use crate::config::base::problem::Diagnostics;
 use crate::config::engine::value_map::ValueMap;
 use crate::config::settings::fields::Client;
 
+const CLIENTS: &str = "server.clients";
+const FOLLOWERS: &str = "server.followers";
+const MAY_SIGN_OUT: &str = "server.followers_may_sign_out";
+
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
-    const CLIENTS: &str = "server.clients";
-    let clients = settings.list(CLIENTS);
-    if clients.is_empty() {
-        return;
+    let (followers, may_sign_out) = (settings.list(FOLLOWERS), settings.list(MAY_SIGN_OUT));
+    let mut report = |setting: &str, number: usize, message: &str| {
+        problems.push(settings.location(setting), format!("{setting}[{number}]"), message);
+    };
+    for (number, name) in may_sign_out.iter().enumerate() {
+        if !settings.is_invalid(FOLLOWERS) && !followers.iter().any(|entry| Client::parse(entry).name == *name) {
+            report(
+                MAY_SIGN_OUT,
+                number,
+                "is not a name in server.followers: add the service there.",
+            );
+        }
     }
     let Some(audiences) = routes::audiences(settings) else {
         return;
     };
-    for (number, client) in clients.iter().enumerate() {
+    for (number, client) in settings.list(CLIENTS).iter().enumerate() {
         if !audiences.contains(&Client::parse(client).audience) {
             let message = "has an audience that no issuer has in issuers[].audience, so every token would be inactive \
                            for this client: write NAME=AUDIENCE with one of those audiences, or also add it there.";
-            problems.push(settings.location(CLIENTS), format!("{CLIENTS}[{number}]"), message);
+            report(CLIENTS, number, message);
+        }
+    }
+    for (number, entry) in followers.iter().enumerate() {
+        let follower = Client::parse(entry);
+        // A follower that only reads the stream has a name, but needs no audience.
+        let needs_audience = entry.contains('=') || may_sign_out.contains(&follower.name);
+        if needs_audience && !audiences.contains(&follower.audience) {
+            let message = "has an audience that no issuer has in issuers[].audience, so this follower could neither \
+                           verify a token nor sign a user out: write NAME=AUDIENCE with one of those audiences, or \
+                           also add it there.";
+            report(FOLLOWERS, number, message);
         }
     }
 }

@@ -19,12 +19,13 @@ const PREFIX: &str = "AUTHMESH_";
 
 const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
 
-/// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or the Node.js and Python packages.
-pub(crate) const NON_SETTING_VARIABLES: [&str; 5] = [
+/// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or services that use the packages.
+pub(crate) const NON_SETTING_VARIABLES: [&str; 6] = [
     CONFIG_VARIABLE,
     "AUTHMESH_URL",
     "AUTHMESH_ADMIN_URL",
     "AUTHMESH_LOG",
+    "AUTHMESH_CLIENT",
     "AUTHMESH_SECRET",
 ];
 

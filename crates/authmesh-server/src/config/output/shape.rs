@@ -71,11 +71,11 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "server.token_header" => (128, token_header()),
         "server.cookie" => (128, vec![must_not_match(format!("[^{TCHAR}]"), "a=b")]),
         // `NAME=AUDIENCE`: 64 + 1 + 1,024 bytes.
-        "server.clients" => (
+        "server.clients" | "server.followers" => (
             1089,
             appended(printable(), must_match("(?s)^[A-Za-z0-9._-]{1,64}(?:=.+)?$", "a b")),
         ),
-        "server.followers" => (64, vec![must_match("^[A-Za-z0-9._-]{1,64}$", "a b")]),
+        "server.followers_may_sign_out" => (64, vec![must_match("^[A-Za-z0-9._-]{1,64}$", "a b")]),
         "possession.client_cert_header" => (128, certificate_header()),
         _ if setting.starts_with("server.headers.") => (128, header_name()),
         "possession.origins" => (2048, appended(url(), must_match("^https?://[^/?]*/*$", "https://a/v1"))),

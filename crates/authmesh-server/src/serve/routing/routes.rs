@@ -298,6 +298,12 @@ pub(crate) fn restrict_to_audiences(
     base_verifier: &Verifier,
     audiences: &[String],
 ) -> Result<Verifier, ServeError> {
+    mesh.verifier_for(policy_for_audiences(base_verifier, audiences))
+        .map_err(ServeError::new)
+}
+
+/// The policy of [`restrict_to_audiences`]. It has no issuers if none accepts one of the audiences.
+pub(crate) fn policy_for_audiences(base_verifier: &Verifier, audiences: &[String]) -> authmesh::Policy {
     let mut policy = base_verifier.policy().clone();
     for rules in policy.issuers.values_mut() {
         let common_audiences: Vec<String> = match rules.audiences() {
@@ -314,7 +320,7 @@ pub(crate) fn restrict_to_audiences(
     policy
         .issuers
         .retain(|_, rules| rules.audiences().is_some_and(|list| !list.is_empty()));
-    mesh.verifier_for(policy).map_err(ServeError::new)
+    policy
 }
 
 /// Converts the configuration of a route. `scopes_all` and `scopes_any` mean the same as `scopes` and `any_scope`.

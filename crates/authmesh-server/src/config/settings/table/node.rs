@@ -81,10 +81,13 @@ settings! {
         /// the audience equals the name. `authmesh client-secret billing` prints the client's secret. If the list is
         /// empty, both endpoints are disabled.
         pub clients: Vec<Client> = Is(""), list("clients", 0, 64, identity::client);
-        /// Services that verify tokens with their own library and subscribe to the stream of revocations (GET /follow),
-        /// so that they can reject revoked tokens. `authmesh client-secret orders-api --follower` prints a follower's
-        /// secret.
-        pub followers: Vec<String> = Is(""), list("names of services", 0, 64, identity::client_name);
+        /// Services that use the package for Python, Node.js or Go. They may receive the stream of revocations, and
+        /// have the node verify tokens for their audience. Write an entry as in server.clients.
+        /// `authmesh client-secret orders-api --follower` prints a follower's secret.
+        pub followers: Vec<Client> = Is(""), list("services", 0, 64, identity::client);
+        /// Names of followers that may sign users out: by token, session or subject, at the issuers that accept the
+        /// follower's audience.
+        pub followers_may_sign_out: Vec<String> = Is(""), list("names of services", 0, 64, identity::client_name);
         /// Whether responses include X-Authmesh-* headers with the outcome, the age of the verdict, the issuer and the
         /// key generation.
         pub explain: bool = Is("false"), ValueKind::Bool;

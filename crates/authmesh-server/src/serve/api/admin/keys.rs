@@ -20,7 +20,7 @@ pub(super) struct KeysQuery {
 
 /// Returns a JWK set: all keys of an issuer, or the one with this `kid`.
 pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<KeysQuery>) -> Result<Jwks, Problem> {
-    let issuer = query.issuer.as_deref().or_else(|| app.default_issuer());
+    let issuer = query.issuer.as_deref().or_else(|| app.node.default_issuer());
     let issuer = issuer.ok_or_else(|| {
         Problem::new(
             problem::QUERY,

@@ -15,7 +15,6 @@ mod warm;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_tokens::Tokens;
 use axum::extract::{FromRef, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -61,23 +60,6 @@ struct AdminState {
 impl FromRef<AdminState> for TokensState {
     fn from_ref(app: &AdminState) -> Self {
         Self(app.node.tokens.clone())
-    }
-}
-
-impl AdminState {
-    /// The issuer for requests that specify none, or `None` if there are several. The tokens that authmesh issues
-    /// have their own endpoints, so their issuer is the default only if there is no other.
-    fn default_issuer(&self) -> Option<&str> {
-        let mut providers = self
-            .node
-            .mesh
-            .issuers()
-            .filter(|issuer| !self.node.is_own_issuer(issuer));
-        match (providers.next(), providers.next()) {
-            (None, _) => self.node.tokens.as_ref().map(Tokens::issuer),
-            (only, None) => only,
-            _ => None,
-        }
     }
 }
 

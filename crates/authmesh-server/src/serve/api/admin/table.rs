@@ -7,7 +7,6 @@
 use std::sync::LazyLock;
 
 use super::auth::sessions;
-use super::revocations::requests::MAX_DEADLINE;
 use super::revocations::{self, bulk, list};
 use super::{AdminState, cache, keys, members, observations, reports, verdicts, warm};
 use crate::config::Role::{self, Admin, Read};
@@ -15,6 +14,7 @@ use crate::serve::api::rest::endpoint::{Endpoint, Permission, endpoints};
 use crate::serve::api::rest::handler_types::OpenApiJson;
 use crate::serve::api::rest::openapi::{self, ApiInfo};
 use crate::serve::api::rest::problem::*;
+use crate::serve::api::revocation_request::MAX_DEADLINE;
 use crate::serve::api::tokens;
 use crate::serve::node::sign_out::PROVIDER_TIMEOUT;
 

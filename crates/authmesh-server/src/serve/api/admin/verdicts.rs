@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::{Explanation, text};
+use authmesh::Explanation;
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -13,6 +13,7 @@ use crate::serve::api::forward::{ForwardState, RequestLine};
 use crate::serve::api::rest::handler_types::JsonBody;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::ChangeResult;
+use crate::serve::api::revocation_request::parse_token;
 
 /// A request about one token.
 ///
@@ -46,10 +47,6 @@ pub(super) struct ExplainRequest {
 }
 
 /// Strips the text that is often copied together with a token. `field` is the field's name, for errors.
-pub(super) fn parse_token(field: &str, input: &str) -> Result<String, Problem> {
-    text::token(input).map_err(|reason| Problem::new(problem::BODY, format!("`{field}` {reason}")))
-}
-
 pub(super) async fn invalidate(
     State(app): State<AdminState>,
     JsonBody(body): JsonBody<TokenRequest>,

@@ -75,7 +75,11 @@ impl ForwardSettings {
             )?,
             source,
             cert_header,
-            clients: Clients::new(mesh, &config.server.clients)?.with_followers(mesh, &config.server.followers),
+            clients: Clients::new(mesh, &config.server.clients)?.with_followers(
+                mesh,
+                &config.server.followers,
+                &config.server.followers_may_sign_out,
+            )?,
         })
     }
 
@@ -88,10 +92,10 @@ impl ForwardSettings {
     }
 
     /// The settings of development mode: diagnostic headers, headers with roles and tenant, and `/admin` for callers
-    /// with the role `admin`. Requests that do not name a path are for `/`. Every client is also a *follower*, which
-    /// may call `/follow`. Fails if no issuer has the audience of a client.
+    /// with the role `admin`. Requests that do not name a path are for `/`. Every client is also a follower that
+    /// may sign users out. Fails if no issuer has the audience of a client.
     pub(crate) fn for_dev(mesh: &AuthMesh, clients: &[Client]) -> Result<Self, ServeError> {
-        let followers: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
+        let names: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
         let fallback = Route::fallback(WhenBlind::Serve(Duration::MAX));
         let admin = Route {
             path: "/admin".to_owned(),
@@ -108,7 +112,7 @@ impl ForwardSettings {
                 Guard::new(verifier).explain(true)
             })?
             .with_default_path("/"),
-            clients: Clients::new(mesh, clients)?.with_followers(mesh, &followers),
+            clients: Clients::new(mesh, clients)?.with_followers(mesh, clients, &names)?,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The claims in the introspection response for an active token (RFC 7662 section 2.2).
+//! The claims of an active token, as services get them (RFC 7662 section 2.2).
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use serde_json::{Map, Value, json};
 /// until then, so this is also how long a revocation can take to reach them.
 pub(super) const MAX_RESPONSE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Returns the token's claims with an earlier `exp`, and the real one in `token_exp`. Also adds the *named claims*:
-/// aliases such as `tenant` that the issuer's configuration defines. They do not replace a claim of the same name.
-pub(super) fn for_response(verdict: &Verdict, now: Unix) -> Map<String, Value> {
+/// The token's claims in standard spelling, with the issuer's named claims, such as `tenant`. Those do not replace a
+/// claim of the same name.
+pub(super) fn normalized(verdict: &Verdict) -> Map<String, Value> {
     let named_claims = verdict.named_claims();
     // `all` returns every claim of the token, not only the named ones.
     let mut claims = named_claims.all().clone();
@@ -38,7 +38,13 @@ pub(super) fn for_response(verdict: &Verdict, now: Unix) -> Map<String, Value> {
             claims.entry(name).or_insert_with(|| value.into());
         }
     }
-    let token_exp = verdict.expires_at();
+    claims.insert("exp".to_owned(), verdict.expires_at().into());
+    claims
+}
+
+/// The introspection response. It has an earlier `exp` than the token, and the real one in `token_exp`.
+pub(super) fn for_response(verdict: &Verdict, now: Unix) -> Map<String, Value> {
+    let (mut claims, token_exp) = (normalized(verdict), verdict.expires_at());
     for (name, value) in [
         ("active", json!(true)),
         ("exp", json!(response_exp(now, verdict.issued_at(), token_exp))),

@@ -16,7 +16,7 @@ use crate::config;
 use crate::serve::ServeError;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, with_challenge};
-use crate::serve::routing::routes::restrict_to_audiences;
+use crate::serve::routing::routes::{policy_for_audiences, restrict_to_audiences};
 
 /// How often rejected credentials are logged. Each reason for a rejection has its own limit.
 const MAX_LOGS_PER_MINUTE: u32 = 10;
@@ -36,12 +36,20 @@ impl fmt::Debug for OAuthClient {
     }
 }
 
-/// By name, the clients of `/introspect` and `/revoke`, and the *followers*, which stream revocations from `/follow`.
+/// A service in `server.followers`.
+pub(super) struct Follower {
+    pub(super) name: String,
+    secret: String,
+    /// Accepts only tokens for the follower's audiences. `None` if no issuer has one of them.
+    pub(super) verifier: Option<Verifier>,
+    pub(super) may_sign_out: bool,
+}
+
+/// By name, the clients of `/introspect` and `/revoke`, and the followers.
 #[derive(Default)]
 pub(crate) struct Clients {
     clients: BTreeMap<String, OAuthClient>,
-    /// Maps names to secrets.
-    followers: BTreeMap<String, String>,
+    followers: BTreeMap<String, Follower>,
 }
 
 impl fmt::Debug for Clients {
@@ -62,11 +70,7 @@ pub(super) enum ClientAuthError {
 impl Clients {
     /// Derives each client's secret from the key ring. Entries with one name are one client with several audiences.
     pub(crate) fn new(mesh: &AuthMesh, clients: &[config::Client]) -> Result<Self, ServeError> {
-        let mut audiences: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for client in clients {
-            audiences.entry(&client.name).or_default().push(client.audience.clone());
-        }
-        let clients = audiences.into_iter().map(|(name, audiences)| {
+        let clients = audiences_by_name(clients).into_iter().map(|(name, audiences)| {
             let client = OAuthClient {
                 name: name.to_owned(),
                 secret: mesh.client_secret(name),
@@ -80,10 +84,24 @@ impl Clients {
         })
     }
 
-    pub(crate) fn with_followers(mut self, mesh: &AuthMesh, followers: &[String]) -> Self {
-        let followers = followers.iter().map(|name| (name.clone(), mesh.follower_secret(name)));
-        self.followers = followers.collect();
-        self
+    pub(crate) fn with_followers(
+        mut self,
+        mesh: &AuthMesh,
+        followers: &[config::Client],
+        may_sign_out: &[String],
+    ) -> Result<Self, ServeError> {
+        for (name, audiences) in audiences_by_name(followers) {
+            let policy = policy_for_audiences(&mesh.verifier(), &audiences);
+            let verifier = (!policy.issuers.is_empty()).then(|| mesh.verifier_for(policy));
+            let follower = Follower {
+                name: name.to_owned(),
+                secret: mesh.follower_secret(name),
+                verifier: verifier.transpose().map_err(ServeError::new)?,
+                may_sign_out: may_sign_out.iter().any(|allowed| allowed == name),
+            };
+            self.followers.insert(name.to_owned(), follower);
+        }
+        Ok(self)
     }
 
     pub(super) fn has_clients(&self) -> bool {
@@ -94,10 +112,12 @@ impl Clients {
         !self.followers.is_empty()
     }
 
-    pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<(), ClientAuthError> {
+    pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<&Follower, ClientAuthError> {
         let (name, secret) = parse_basic(headers)?.ok_or(ClientAuthError::Unauthorized("no client credentials"))?;
-        let decoy = self.followers.values().next();
-        check_secret(self.followers.get(&name), decoy, &secret)
+        let follower = self.followers.get(&name);
+        let decoy = self.followers.values().next().map(|follower| &follower.secret);
+        check_secret(follower.map(|follower| &follower.secret), decoy, &secret)?;
+        follower.ok_or(ClientAuthError::Unauthorized("unknown client"))
     }
 
     /// Authenticates a client by the credentials in the `Authorization` header or in the form.
@@ -123,6 +143,14 @@ impl Clients {
         check_secret(client.map(|client| &client.secret), decoy, secret)?;
         client.ok_or(ClientAuthError::Unauthorized("unknown client"))
     }
+}
+
+fn audiences_by_name(entries: &[config::Client]) -> BTreeMap<&str, Vec<String>> {
+    let mut audiences: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for entry in entries {
+        audiences.entry(&entry.name).or_default().push(entry.audience.clone());
+    }
+    audiences
 }
 
 /// For an unknown client, compares with `decoy`, so that the timing does not reveal which clients exist.
@@ -199,7 +227,11 @@ impl ClientAuthError {
             tracing::warn!(target: "authmesh::audit", reason, endpoint, from = address, "rejected a client");
         }
         // The message does not reveal whether the client exists.
-        let option = if endpoint == follow::PATH { " --follower" } else { "" };
+        let option = if endpoint.starts_with(follow::PATH) {
+            " --follower"
+        } else {
+            ""
+        };
         let description = format!(
             "the client ID or secret is wrong or missing: `authmesh client-secret NAME{option}` prints the secret"
         );

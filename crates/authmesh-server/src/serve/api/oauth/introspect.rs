@@ -6,18 +6,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Answer, Fault, Refusal, VerifyError};
+use authmesh::{Answer, Fault};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde_json::json;
-use tokio::time::{Instant, timeout, timeout_at};
-use tracing::{Instrument as _, Span};
+use tokio::time::{Instant, timeout_at};
 
 use super::claims::{self, MAX_RESPONSE_LIFETIME};
 use super::clients::OAuthClient;
-use super::{OAuthState, timed_out, verify_unavailable};
+use super::{OAuthState, VerifyResult, log_rejection, verify_unavailable};
 use crate::serve::base::replies::{oauth_error, unavailable};
 use crate::serve::observe::telemetry::requests;
 
@@ -34,15 +33,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Err(description) => return oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description),
     };
     let (client, token) = (request.client, request.token.as_bytes());
-    // Only requests that need more than a cache hit get a span.
-    let mut span = Span::none();
-    let result = match client.verifier.try_hit(token) {
-        Some(hit) => Ok(hit),
-        None => {
-            span = requests::span(&Method::POST, PATH, &request.headers);
-            app.verify(client, token).instrument(span.clone()).await
-        }
-    };
+    let (result, span) = app.verify_traced(&client.verifier, token, PATH, &request.headers).await;
     let result = match result {
         Ok(Ok(answer)) if wait > Duration::ZERO => app.long_poll(client, token, answer, wait).await,
         result => result,
@@ -51,14 +42,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(Ok(answer)) => active_response(&answer, client.verifier.unix_time()),
         // The token is invalid. Any other fault means that the node cannot decide.
         Ok(Err(error)) if error.fault() == Fault::Token => {
-            client.verifier.log_refusal(&Refusal {
-                reason: error.code(),
-                what: &error.to_string(),
-                token: Some(token),
-                method: None,
-                host: None,
-                path: Some(PATH),
-            });
+            log_rejection(&client.verifier, &error, token, PATH);
             inactive_response()
         }
         Ok(Err(error)) => verify_unavailable(&error),
@@ -68,15 +52,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     response
 }
 
-/// The result of verifying a token (an [`Answer`] holds the verdict), or the error response if there is no result.
-type VerifyResult = Result<Result<Answer, VerifyError>, Response>;
-
 impl OAuthState {
-    async fn verify(&self, client: &OAuthClient, token: &[u8]) -> VerifyResult {
-        let result = timeout(self.limits.request_timeout, client.verifier.answer(token)).await;
-        result.map_err(|_| timed_out())
-    }
-
     /// Waits up to `wait` for the token to become invalid, and then verifies it again.
     async fn long_poll(&self, client: &OAuthClient, token: &[u8], mut answer: Answer, wait: Duration) -> VerifyResult {
         let Some(_permit) = self.endpoint_metrics.try_admit_long_request() else {
@@ -90,7 +66,7 @@ impl OAuthState {
             // Providers do not announce that they revoked an opaque token, so verify it periodically.
             let next_check = deadline.min(Instant::now() + MAX_RESPONSE_LIFETIME);
             let wait_result = timeout_at(next_check, answer.revoked()).await;
-            let result = self.verify(client, token).await?;
+            let result = self.verify(&client.verifier, token).await?;
             match (wait_result, result) {
                 (Err(_), Ok(new_answer)) if next_check < deadline => answer = new_answer,
                 // `revoked` also returns when the node shuts down. The token is then active, so the client polls again.

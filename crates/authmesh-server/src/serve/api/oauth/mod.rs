@@ -1,10 +1,11 @@
-//! OAuth endpoints for services: introspection (RFC 7662), revocation (RFC 7009) and a revocation stream (`/follow`).
+//! OAuth endpoints for services: introspection (RFC 7662), revocation (RFC 7009) and the followers' `/follow`.
 //!
 //! Callers authenticate with a client secret. An outage is 503 with `Retry-After`, never a result about the token.
 
 mod claims;
 mod clients;
 mod follow;
+mod follower_api;
 mod introspect;
 mod request;
 mod revoke;
@@ -12,19 +13,20 @@ mod revoke;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::VerifyError;
+use authmesh::{Answer, Refusal, Verifier, VerifyError};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
-use http::StatusCode;
+use axum::routing::{MethodRouter, any, get, post};
+use http::{HeaderMap, Method, StatusCode};
+use tracing::{Instrument as _, Span};
 
 use crate::serve::Limits;
 use crate::serve::base::replies::{oauth_error, oauth_no_store, unavailable};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::endpoints::{EndpointLabel, EndpointMetrics};
-use crate::serve::observe::telemetry::requests::traced;
+use crate::serve::observe::telemetry::requests::{self, traced};
 
 pub(crate) use clients::Clients;
 
@@ -39,8 +41,7 @@ struct OAuthState {
     limits: Limits,
 }
 
-/// Serves `/follow` to *followers*: services that verify tokens themselves, and subscribe to the revocations. Also
-/// serves `/introspect` and `/revoke` if OAuth clients are configured.
+/// Serves the followers' endpoints, and `/introspect` and `/revoke` if OAuth clients are configured.
 pub(crate) fn router(
     node: SignOutService,
     clients: Clients,
@@ -81,12 +82,60 @@ pub(crate) fn router(
             )
             .route("/revoke", with_metrics(EndpointLabel::Revoke, revoke));
     }
-    let follow = match has_followers {
-        true => with_metrics(EndpointLabel::Follow, get(follow::handle)),
-        false => get(follow::not_configured),
-    };
-    let router = router.route(follow::PATH, follow);
+    let body_limit = DefaultBodyLimit::max(follower_api::BODY_LIMIT);
+    let verify = post(follower_api::verify::handle).layer(body_limit);
+    let sign_out: MethodRouter<_> = post(follower_api::sign_out::handle).layer(from_fn(|request, next| {
+        traced(follower_api::sign_out::PATH, request, next)
+    }));
+    let sign_out = sign_out.layer(body_limit);
+    for (path, label, method) in [
+        (follow::PATH, EndpointLabel::Follow, get(follow::handle)),
+        (follower_api::verify::PATH, EndpointLabel::FollowVerify, verify),
+        (follower_api::sign_out::PATH, EndpointLabel::FollowSignOut, sign_out),
+    ] {
+        let method = match has_followers {
+            true => with_metrics(label, method),
+            false => any(follow::not_configured),
+        };
+        router = router.route(path, method);
+    }
     router.layer(DefaultBodyLimit::max(BODY_LIMIT)).with_state(app)
+}
+
+/// The result of verifying a token, or the error response if the request has timed out.
+type VerifyResult = Result<Result<Answer, VerifyError>, Response>;
+
+impl OAuthState {
+    /// Also returns the request's span. Only requests that need more than a cache hit get one.
+    async fn verify_traced(
+        &self,
+        verifier: &Verifier,
+        token: &[u8],
+        path: &'static str,
+        headers: &HeaderMap,
+    ) -> (VerifyResult, Span) {
+        if let Some(hit) = verifier.try_hit(token) {
+            return (Ok(hit), Span::none());
+        }
+        let span = requests::span(&Method::POST, path, headers);
+        (self.verify(verifier, token).instrument(span.clone()).await, span)
+    }
+
+    async fn verify(&self, verifier: &Verifier, token: &[u8]) -> VerifyResult {
+        let result = tokio::time::timeout(self.limits.request_timeout, verifier.answer(token)).await;
+        result.map_err(|_| timed_out())
+    }
+}
+
+fn log_rejection(verifier: &Verifier, error: &VerifyError, token: &[u8], path: &str) {
+    verifier.log_refusal(&Refusal {
+        reason: error.code(),
+        what: &error.to_string(),
+        token: Some(token),
+        method: None,
+        host: None,
+        path: Some(path),
+    });
 }
 
 /// The response if a token could not be verified. The details go to the log, not to the caller.

@@ -167,6 +167,14 @@ impl Problem {
         self
     }
 
+    pub(crate) const fn status(&self) -> StatusCode {
+        self.kind.status
+    }
+
+    pub(crate) fn detail(&self) -> &str {
+        &self.detail
+    }
+
     /// Adds the zero-based index of the revocation in a batch. The message counts from 1.
     pub(crate) fn at(mut self, at: usize) -> Self {
         self.detail = format!("revocation {} of the batch: {}", at + 1, self.detail);

@@ -194,6 +194,23 @@ impl SignOutService {
         tokens.is_some_and(|tokens| [tokens.issuer(), tokens.issuer_of_api_keys()].contains(&issuer))
     }
 
+    /// The issuer for requests that specify none, or `None` if there are several.
+    pub(crate) fn default_issuer(&self) -> Option<&str> {
+        self.default_among(|_| true)
+    }
+
+    /// The default among the issuers that `is_candidate` selects. The tokens that authmesh issues have their own
+    /// endpoints, so their issuer is the default only if there is no other.
+    pub(crate) fn default_among(&self, is_candidate: impl Fn(&str) -> bool) -> Option<&str> {
+        let issuers = self.mesh.issuers();
+        let mut providers = issuers.filter(|issuer| is_candidate(issuer) && !self.is_own_issuer(issuer));
+        match (providers.next(), providers.next()) {
+            (None, _) => self.tokens.as_ref().map(Tokens::issuer).filter(|own| is_candidate(own)),
+            (only, None) => only,
+            _ => None,
+        }
+    }
+
     /// The result before sessions and records are handled. `cluster_time` was read before the revocation was made.
     fn new_result(&self, request: &SignOutRequest, receipt: Receipt, cluster_time: Unix) -> SignOutResult {
         // Only a cutoff that this node has just read from its clock can reveal a wrong clock. A receipt is `collapsed`

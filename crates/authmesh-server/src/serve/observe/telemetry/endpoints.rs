@@ -15,7 +15,15 @@ const FIRST_STATUS: usize = 100;
 const STATUS_COUNT: usize = 500;
 
 /// The values of the label `endpoint`, in the order of [`EndpointLabel`].
-const LABELS: [&str; 5] = ["verify", "check", "introspect", "revoke", "follow"];
+const LABELS: [&str; 7] = [
+    "verify",
+    "check",
+    "introspect",
+    "revoke",
+    "follow",
+    "follow_verify",
+    "follow_sign_out",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndpointLabel {
@@ -26,6 +34,8 @@ pub(crate) enum EndpointLabel {
     Introspect,
     Revoke,
     Follow,
+    FollowVerify,
+    FollowSignOut,
 }
 
 #[derive(Debug)]

@@ -35,7 +35,7 @@ pub(crate) struct SessionResponse {
 
 impl SessionResponse {
     fn new(app: &AdminState, sender: Sender) -> Self {
-        let issuer = app.default_issuer().map(str::to_owned);
+        let issuer = app.node.default_issuer().map(str::to_owned);
         Self { sender, issuer }
     }
 }

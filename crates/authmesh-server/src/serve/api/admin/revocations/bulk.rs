@@ -5,11 +5,11 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::requests::{MAX_BATCH, RevokeRequest};
 use crate::serve::api::admin::AdminState;
 use crate::serve::api::admin::auth::access::Sender;
 use crate::serve::api::rest::handler_types::{JsonBody, Params};
 use crate::serve::api::rest::problem::{self, Problem};
+use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
 use crate::serve::node::sign_out::{BulkResult, SessionsProgress};
 
 #[derive(Deserialize, JsonSchema)]
@@ -57,8 +57,9 @@ pub(crate) async fn revoke(
         }
         // A *sign-out* is a revocation at one issuer, with later steps such as terminating provider sessions.
         let counts_cached_tokens = false;
+        let author = sender.author(request.stated_author());
         let sign_outs = request
-            .into_sign_outs(&app, &sender, Some(index), counts_cached_tokens)
+            .into_sign_outs(&app.node, &author, Some(index), counts_cached_tokens)
             .await;
         let sign_outs = sign_outs.map_err(|problem| problem.at(index))?;
         // An entry with `all_issuers` becomes one sign-out for each issuer. The client resends what does not fit.

@@ -8,11 +8,11 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::requests::ExplainRequest;
 use crate::serve::api::admin::AdminState;
 use crate::serve::api::rest::handler_types::{JsonBody, Params};
 use crate::serve::api::rest::openapi::revocation_kinds;
 use crate::serve::api::rest::problem::{self, Problem};
+use crate::serve::api::revocation_request::ExplainRequest;
 
 const DEFAULT_LIMIT: usize = 100;
 
@@ -88,7 +88,7 @@ pub(crate) async fn explain(
     State(app): State<AdminState>,
     JsonBody(body): JsonBody<ExplainRequest>,
 ) -> Result<Json<ExplainResponse>, Problem> {
-    let parsed = body.parse_target(&app)?;
+    let parsed = body.parse_target(&app.node)?;
     let marks = app.node.mesh.explain_marks(parsed.target).await?;
     Ok(Json(ExplainResponse { marks }))
 }

@@ -4,18 +4,17 @@
 
 pub(super) mod bulk;
 pub(super) mod list;
-pub(super) mod requests;
 
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::requests::{MAX_BATCH, RevokeRequest};
 use super::AdminState;
 use super::auth::access::Sender;
 use crate::serve::api::rest::handler_types::{JsonBody, OneOrMany, Params};
 use crate::serve::api::rest::problem::{self, Problem};
+use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
 use crate::serve::node::sign_out::{SignOutResult, Wait};
 
 #[derive(Deserialize, JsonSchema)]
@@ -51,7 +50,10 @@ pub(crate) async fn revoke(
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
             let batch_index = None;
-            let requests = body.into_sign_outs(&app, &sender, batch_index, counts_evicted).await?;
+            let author = sender.author(body.stated_author());
+            let requests = body
+                .into_sign_outs(&app.node, &author, batch_index, counts_evicted)
+                .await?;
             let mut receipts = app.node.sign_out(requests, wait).await.map_err(|batch| batch.error)?;
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
@@ -69,7 +71,10 @@ pub(crate) async fn revoke(
             for (index, body) in list.into_iter().enumerate() {
                 wait = wait.stricter(body.wait().map_err(|problem| problem.at(index))?);
                 let counts_evicted = false;
-                let sign_outs = body.into_sign_outs(&app, &sender, Some(index), counts_evicted).await;
+                let author = sender.author(body.stated_author());
+                let sign_outs = body
+                    .into_sign_outs(&app.node, &author, Some(index), counts_evicted)
+                    .await;
                 requests.extend(sign_outs.map_err(|problem| problem.at(index))?);
                 if requests.len() > MAX_BATCH {
                     return Err(batch_too_large());

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use authmesh::text::{bare, id};
+use authmesh::text::{self, bare, id};
 use authmesh::{
     API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationOrder, Session, SigningKey, Subject, Target,
     WholeIssuer,
@@ -13,21 +13,18 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::names;
-use crate::serve::api::admin::AdminState;
-use crate::serve::api::admin::auth::access::Sender;
-use crate::serve::api::admin::verdicts::parse_token;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::node::sign_out::{
-    IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, Wait,
+    IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, SignOutService, Wait,
 };
 
-pub(super) const MAX_BATCH: usize = 1000;
+pub(crate) const MAX_BATCH: usize = 1000;
 pub(crate) const MAX_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Declares a struct whose first fields select a target. `#[serde(flatten)]` would accept unknown fields.
 macro_rules! target_request {
     ($(#[$doc:meta])* $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* }) => {
-        #[derive(Clone, Deserialize, JsonSchema)]
+        #[derive(Clone, Default, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
         $(#[$doc])*
         pub(crate) struct $name {
@@ -77,7 +74,7 @@ macro_rules! target_request {
                 ids.into_iter().filter_map(|(field, id)| Some((field, id.as_deref()?)))
             }
 
-            pub(super) fn parse_target(&self, app: &AdminState) -> Result<ParsedTarget, Problem> {
+            pub(crate) fn parse_target(&self, node: &SignOutService) -> Result<ParsedTarget, Problem> {
                 if !self.exact {
                     self.ids().try_for_each(|(field, id)| validate_id(field, id))?;
                 }
@@ -89,7 +86,7 @@ macro_rules! target_request {
                 let claims = self.claims.iter().map(|claim| ("claim", claim.as_str()));
                 let whole_issuer = self.whole_issuer.then_some(("issuer", ""));
                 let values: Vec<_> = values.chain(claims).chain(whole_issuer).collect();
-                parse_target(app, &values, self.issuer.as_deref(), self.exact)
+                parse_target(node, &values, self.issuer.as_deref(), self.exact)
             }
         }
     };
@@ -154,6 +151,36 @@ target_request! {
     ExplainRequest {}
 }
 
+/// The revocations that a service may request. None of them affects more than one user.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct UserRequest {
+    pub(crate) subject: Option<String>,
+    pub(crate) session: Option<String>,
+    pub(crate) token: Option<String>,
+    pub(crate) issuer: Option<String>,
+    except_session: Option<String>,
+    why: Option<String>,
+}
+
+impl From<UserRequest> for RevokeRequest {
+    fn from(request: UserRequest) -> Self {
+        Self {
+            subject: request.subject,
+            session: request.session,
+            token: request.token,
+            issuer: request.issuer,
+            except_session: request.except_session,
+            why: request.why,
+            ..Self::default()
+        }
+    }
+}
+
+pub(crate) fn parse_token(field: &str, input: &str) -> Result<String, Problem> {
+    text::token(input).map_err(|reason| Problem::new(problem::BODY, format!("`{field}` {reason}")))
+}
+
 pub(crate) struct ParsedTarget {
     pub(crate) target: Target,
     /// Set if the request must repeat the target in its field `confirm`.
@@ -171,7 +198,7 @@ struct BroadTarget {
 
 /// `values` has the kind and value of each target field that the request sets. `whole_issuer` has the kind `issuer`.
 fn parse_target(
-    app: &AdminState,
+    node: &SignOutService,
     values: &[(&'static str, &str)],
     issuer: Option<&str>,
     exact: bool,
@@ -189,7 +216,7 @@ fn parse_target(
         }
     };
     if let ("token", value) = first {
-        let (target, records) = app.node.resolve_token(&parse_token("token", value)?);
+        let (target, records) = node.resolve_token(&parse_token("token", value)?);
         return Ok(ParsedTarget {
             target,
             broad: None,
@@ -197,7 +224,7 @@ fn parse_target(
         });
     }
     let issuer = issuer
-        .or_else(|| app.default_issuer())
+        .or_else(|| node.default_issuer())
         .ok_or_else(|| {
             invalid("several issuers are configured: select one with `issuer`, or revoke a subject with `all_issuers`")
         })?
@@ -250,11 +277,16 @@ fn parse_target(
 }
 
 impl RevokeRequest {
-    pub(super) const fn has_all_issuers(&self) -> bool {
+    pub(crate) const fn has_all_issuers(&self) -> bool {
         self.all_issuers
     }
 
-    pub(super) const fn sets_wait(&self) -> bool {
+    /// The person or system that the request names as its author.
+    pub(crate) fn stated_author(&self) -> Option<String> {
+        self.by.clone()
+    }
+
+    pub(crate) const fn sets_wait(&self) -> bool {
         self.wait_for.is_some() || self.deadline_seconds.is_some()
     }
 
@@ -284,16 +316,19 @@ impl RevokeRequest {
         ids.find_map(|(field, id)| Some(format!("the {field} {}", check(id)?)))
     }
 
-    fn issuer<'a>(&'a self, app: &'a AdminState) -> Option<&'a str> {
-        self.issuer.as_deref().or_else(|| app.default_issuer())
+    fn issuer<'a>(&'a self, node: &'a SignOutService) -> Option<&'a str> {
+        self.issuer.as_deref().or_else(|| node.default_issuer())
     }
 
-    fn revokes_all_api_keys(&self, app: &AdminState) -> bool {
-        self.whole_issuer && self.issuer(app).is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
+    fn revokes_all_api_keys(&self, node: &SignOutService) -> bool {
+        self.whole_issuer
+            && self
+                .issuer(node)
+                .is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
     }
 
     /// The token records that the target covers. For a token that is given in full, [`ParsedTarget`] has them instead.
-    fn records(&self, app: &AdminState) -> Option<RecordSet> {
+    fn records(&self, node: &SignOutService) -> Option<RecordSet> {
         let select = |id: &Option<String>, selector: fn(String) -> RecordSelector| {
             Some(self.spellings(id.as_deref()?).into_iter().map(selector).collect())
         };
@@ -309,13 +344,12 @@ impl RevokeRequest {
             let filter = |within| RecordSelector::Filtered { within, by_client };
             selectors = selectors.into_iter().map(Box::new).map(filter).collect();
         }
-        let issuer = self.issuer(app).map(str::to_owned);
+        let issuer = self.issuer(node).map(str::to_owned);
         Some(RecordSet { issuer, selectors })
     }
 
     /// Returns whose sessions to terminate at the provider. There is no provider if authmesh itself is the issuer.
-    /// `sender` is the authenticated caller of the admin API.
-    async fn session_owner(&self, app: &AdminState, sender: &Sender) -> Option<SessionOwner> {
+    async fn session_owner(&self, node: &SignOutService, author: &str) -> Option<SessionOwner> {
         let ids = match (&self.subject, &self.session) {
             (Some(subject), _) => self.spellings(subject).into_iter().map(ProviderId::Subject).collect(),
             (None, session) => self
@@ -325,43 +359,43 @@ impl RevokeRequest {
                 .collect(),
         };
         let issuer = self
-            .issuer(app)
-            .filter(|issuer| self.provider != Some(false) && !app.node.is_own_issuer(issuer))
+            .issuer(node)
+            .filter(|issuer| self.provider != Some(false) && !node.is_own_issuer(issuer))
             .filter(|issuer| !issuer.ends_with(API_KEYS_SUFFIX))?;
         Some(SessionOwner {
             issuer: issuer.to_owned(),
             ids,
-            by: sender.author(self.by.clone()),
+            by: author.to_owned(),
             has_exception: self.except_session.is_some() || self.except_token.is_some(),
-            kept_session: self.kept_session(app).await,
+            kept_session: self.kept_session(node).await,
             has_condition: self.ids().count() + self.claims.len() > 1 || self.not_before.is_some(),
         })
     }
 
     /// The session that `except_session` or `except_token` excludes.
-    async fn kept_session(&self, app: &AdminState) -> Option<String> {
+    async fn kept_session(&self, node: &SignOutService) -> Option<String> {
         match &self.except_session {
             Some(session) if self.exact => return Some(session.clone()),
             Some(session) => return Some(id::cleaned(session)),
             None => {}
         }
         let token = parse_token("except_token", self.except_token.as_deref()?).ok()?;
-        let verdict = app.node.mesh.verifier().verify(token).await.ok()?;
+        let verdict = node.mesh.verifier().verify(token).await.ok()?;
         verdict.session().map(str::to_owned)
     }
 
-    /// Validates the request, and returns a sign-out for each of its issuers.
+    /// Validates the request, and returns a sign-out for each of its issuers. The audit trail names `author`.
     /// With `count_cached`, each sign-out also counts the cached tokens that it will evict.
-    pub(super) async fn into_sign_outs(
+    pub(crate) async fn into_sign_outs(
         self,
-        app: &AdminState,
-        sender: &Sender,
+        node: &SignOutService,
+        author: &str,
         entry_index: Option<usize>,
         count_cached: bool,
     ) -> Result<Vec<SignOutRequest>, Problem> {
         let mut sign_outs = Vec::new();
-        for request in self.split_by_issuer(app)? {
-            let sign_out = request.into_sign_out(app, sender, count_cached).await?;
+        for request in self.split_by_issuer(node)? {
+            let sign_out = request.into_sign_out(node, author, count_cached).await?;
             sign_outs.push(SignOutRequest {
                 entry_index,
                 ..sign_out
@@ -372,7 +406,7 @@ impl RevokeRequest {
         Ok(sign_outs)
     }
 
-    fn split_by_issuer(self, app: &AdminState) -> Result<Vec<Self>, Problem> {
+    fn split_by_issuer(self, node: &SignOutService) -> Result<Vec<Self>, Problem> {
         if !self.all_issuers {
             return Ok(vec![self]);
         }
@@ -380,7 +414,7 @@ impl RevokeRequest {
         if self.subject.is_none() || self.issuer.is_some() || self.except_token.is_some() {
             return invalid("`all_issuers` requires `subject`, and cannot be combined with `issuer` or `except_token`");
         }
-        let issuers = app.node.mesh.known_issuers();
+        let issuers = node.mesh.known_issuers();
         if !(1..=MAX_BATCH).contains(&issuers.len()) {
             return invalid("`all_issuers` requires that the node knows 1 to 1,000 issuers: select one with `issuer`");
         }
@@ -401,34 +435,34 @@ impl RevokeRequest {
 
     async fn into_sign_out(
         self,
-        app: &AdminState,
-        sender: &Sender,
+        node: &SignOutService,
+        author: &str,
         count_cached: bool,
     ) -> Result<SignOutRequest, Problem> {
-        let ParsedTarget { target, broad, records } = self.parse_target(app)?;
+        let ParsedTarget { target, broad, records } = self.parse_target(node)?;
         let is_confirmation = |name: &str, confirm: &str| confirm == name || confirm == id::cleaned(name);
         let confirm = self.confirm.as_deref();
         if let Some(broad) = broad
             && !confirm.is_some_and(|confirm| is_confirmation(&broad.confirmation, confirm))
         {
-            let (has_confirm, is_permanent) = (confirm.is_some(), self.revokes_all_api_keys(app));
-            let problem = broad.into_problem(&app.node.mesh, target, has_confirm, is_permanent);
+            let (has_confirm, is_permanent) = (confirm.is_some(), self.revokes_all_api_keys(node));
+            let problem = broad.into_problem(&node.mesh, target, has_confirm, is_permanent);
             return Err(problem.await);
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
         let warning = self
             .id_message(names::warning)
-            .or(self.revokes_all_api_keys(app).then(api_keys_warning));
+            .or(self.revokes_all_api_keys(node).then(api_keys_warning));
         // A *suspicion* says why the ID probably matches no token. A `warning` is only passed on to the receipt.
         let suspicion = self.id_message(names::suspicion).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&app.node.mesh, &target, suspicion, warning, count_cached).await;
-        let sessions = self.session_owner(app, sender).await;
-        let records = records.or_else(|| self.records(app));
-        let issuer = self.issuer(app).filter(|_| self.token.is_none()).map(str::to_owned);
+        let id_check = IdCheck::run(&node.mesh, &target, suspicion, warning, count_cached).await;
+        let sessions = self.session_owner(node, author).await;
+        let records = records.or_else(|| self.records(node));
+        let issuer = self.issuer(node).filter(|_| self.token.is_none()).map(str::to_owned);
         let has_one_target = self.ids().count() + self.claims.len() == 1;
         let subject = self.subject.as_deref().filter(|_| has_one_target);
         let subjects = subject.map(|subject| self.spellings(subject)).unwrap_or_default();
-        let mut order = RevocationOrder::new(target).by(sender.author(self.by));
+        let mut order = RevocationOrder::new(target).by(author);
         if let Some(reason) = self.why {
             order = order.why(reason);
         }

@@ -1,0 +1,73 @@
+//! The endpoints with which a follower verifies tokens and signs users out. `docs/reference/follower-api.md` describes
+//! them.
+
+pub(super) mod sign_out;
+pub(super) mod verify;
+
+use authmesh::Verifier;
+use axum::body::Bytes;
+use axum::extract::{FromRequest as _, Request};
+use axum::response::Response;
+use http::{HeaderMap, StatusCode};
+use serde::de::DeserializeOwned;
+use serde_json::error::Category;
+
+use super::clients::Follower;
+use super::{OAuthState, timed_out};
+use crate::serve::base::peer::PeerAddr;
+use crate::serve::base::replies::oauth_error;
+
+pub(super) const BODY_LIMIT: usize = 1 << 20;
+
+struct FollowerRequest<'a, T> {
+    follower: &'a Follower,
+    /// Accepts only tokens for the follower's audiences.
+    verifier: &'a Verifier,
+    headers: HeaderMap,
+    body: T,
+}
+
+impl OAuthState {
+    /// Authenticates the follower, and only then reads the body. The error is the response.
+    async fn read_follower_request<T: DeserializeOwned>(
+        &self,
+        path: &'static str,
+        mut request: Request,
+    ) -> Result<FollowerRequest<'_, T>, Response> {
+        let headers = std::mem::take(request.headers_mut());
+        let follower = self.clients.authenticate_follower(&headers);
+        let peer = request.extensions().get::<PeerAddr>();
+        let follower = follower.map_err(|error| error.to_response(&self.node.mesh, path, peer))?;
+        let Some(verifier) = &follower.verifier else {
+            let name = &follower.name;
+            return Err(forbidden(&format!(
+                "no issuer accepts the audience of this follower: in server.followers, write {name}=AUDIENCE with an \
+                 audience from issuers[].audience"
+            )));
+        };
+        let body = tokio::time::timeout(self.limits.request_timeout, Bytes::from_request(request, &())).await;
+        let body = body.map_err(|_| timed_out())?.map_err(|error| match error.status() {
+            StatusCode::PAYLOAD_TOO_LARGE => bad_request("the body is larger than 1 MiB"),
+            _ => bad_request("the body could not be read"),
+        })?;
+        // The message of serde_json can contain a value, such as a token.
+        let body = serde_json::from_slice(&body).map_err(|error| match error.classify() {
+            Category::Data => bad_request("the body has a missing or unknown field, or a field of the wrong type"),
+            _ => bad_request("the body is not valid JSON"),
+        })?;
+        Ok(FollowerRequest {
+            follower,
+            verifier,
+            headers,
+            body,
+        })
+    }
+}
+
+fn bad_request(description: &str) -> Response {
+    oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description)
+}
+
+fn forbidden(description: &str) -> Response {
+    oauth_error(StatusCode::FORBIDDEN, "unauthorized_client", description)
+}
