@@ -1,0 +1,81 @@
+package authmesh
+
+import (
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"strings"
+	"time"
+)
+
+const defaultCacheSize = 10_000
+
+// Config configures a [Mesh]. Nodes, Client and Secret are required.
+type Config struct {
+	// Nodes are the addresses of nodes or of a load balancer, such as "http://authmesh:8400".
+	Nodes []string
+	// Client is the service's name in the nodes' setting server.followers.
+	Client string
+	// Secret is the output of "authmesh client-secret NAME --follower".
+	Secret string
+	// WhenBlind applies to calls without the option [WhenBlind]. Default: [Serve].
+	WhenBlind BlindPolicy
+	// CacheSize is the maximum number of cached tokens. Default: 10,000.
+	CacheSize int
+	// TLS sets a private certificate authority or a client certificate for https addresses.
+	TLS *tls.Config
+	// Logger gets warnings about outages and mistakes in the configuration, never a token. Default: [slog.Default].
+	Logger *slog.Logger
+}
+
+func (c Config) parseNodes() ([]node, error) {
+	secret := strings.TrimSpace(c.Secret)
+	switch {
+	case len(c.Nodes) == 0:
+		return nil, errors.New("authmesh: Config.Nodes is empty")
+	case c.Client == "":
+		return nil, errors.New("authmesh: Config.Client must be a name from server.followers")
+	case secret == "":
+		return nil, fmt.Errorf("authmesh: Config.Secret is empty: run `authmesh client-secret %s --follower`", c.Client)
+	}
+	authorization := "Basic " + base64.StdEncoding.EncodeToString([]byte(c.Client+":"+secret))
+	nodes := make([]node, len(c.Nodes))
+	for i, address := range c.Nodes {
+		u, err := url.Parse(strings.TrimSpace(address))
+		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || strings.Contains(u.Host, ",") {
+			// The message omits the address, which could contain a password.
+			return nil, fmt.Errorf("authmesh: Config.Nodes[%d] must be one address like http://authmesh:8400", i)
+		}
+		if c.TLS != nil && u.Scheme != "https" {
+			return nil, fmt.Errorf("authmesh: Config.TLS is set, but Config.Nodes[%d] does not start with https://", i)
+		}
+		baseURL := u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/")
+		nodes[i] = node{baseURL: baseURL, host: u.Host, authorization: authorization}
+	}
+	return nodes, nil
+}
+
+// timing has the clock, and the timeouts that tests shorten.
+type timing struct {
+	now func() instant
+	// silence ends a stream without data.
+	silence time.Duration
+	// shortCall applies if another node or an overdue verdict is left, and longCall otherwise.
+	shortCall, longCall time.Duration
+	signOut             time.Duration
+	// firstRetry is the first pause of a watch that has got no verdict with a deadline.
+	firstRetry time.Duration
+}
+
+var defaultTiming = timing{
+	now:       systemNow,
+	silence:   3 * time.Second,
+	shortCall: 3 * time.Second,
+	// A node may wait 10 s for its provider.
+	longCall:   12 * time.Second,
+	signOut:    15 * time.Second,
+	firstRetry: time.Second,
+}

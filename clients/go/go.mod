@@ -1,0 +1,3 @@
+module authmesh.invalid/authmesh
+
+go 1.24

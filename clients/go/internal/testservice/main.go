@@ -1,0 +1,81 @@
+// Testservice is the service on which the behaviour tests of all packages run.
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+
+	"authmesh.invalid/authmesh"
+)
+
+func main() {
+	mesh, err := authmesh.Follow(authmesh.Config{
+		Nodes:  strings.Split(os.Getenv("AUTHMESH_URL"), ","),
+		Client: os.Getenv("AUTHMESH_CLIENT"),
+		Secret: os.Getenv("AUTHMESH_SECRET"),
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	protect := func(pattern string, handler http.HandlerFunc, options ...authmesh.Option) {
+		mux.Handle(pattern, authmesh.RequireToken(mesh, options...)(handler))
+	}
+	protect("GET /orders", sendClaims)
+	protect("GET /refunds", sendClaims, authmesh.Scopes("refunds"))
+	protect("GET /deny", sendClaims, authmesh.WhenBlind(authmesh.Deny()))
+	protect("GET /fresh", sendClaims, authmesh.MaxAge(0))
+	protect("GET /stream", func(w http.ResponseWriter, r *http.Request) {
+		ctx, stop := mesh.Watch(r.Context(), authmesh.BearerToken(r.Header.Get("Authorization")))
+		defer stop()
+		fmt.Fprintln(w, "open")
+		if http.NewResponseController(w).Flush() == nil {
+			<-ctx.Done()
+			fmt.Fprintln(w, "closed")
+		}
+	})
+	mux.HandleFunc("POST /sign-out", func(w http.ResponseWriter, r *http.Request) {
+		var request authmesh.SignOutRequest
+		var receipt authmesh.Receipt
+		err := json.NewDecoder(r.Body).Decode(&request)
+		if err == nil {
+			receipt, err = mesh.SignOut(r.Context(), request)
+		}
+		if err != nil {
+			sendJSON(w, http.StatusBadGateway, map[string]string{"error": err.Error()})
+			return
+		}
+		sendJSON(w, http.StatusOK, map[string]string{"state": receipt.State})
+	})
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+		sendJSON(w, http.StatusOK, struct {
+			PID int `json:"pid"`
+			authmesh.Status
+		}{os.Getpid(), mesh.Status()})
+	})
+
+	pid := strconv.Itoa(os.Getpid())
+	withPID := func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Pid", pid)
+		mux.ServeHTTP(w, r)
+	}
+	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(withPID)))
+}
+
+func sendClaims(w http.ResponseWriter, r *http.Request) {
+	claims, _ := authmesh.FromContext(r.Context())
+	sendJSON(w, http.StatusOK, claims)
+}
+
+func sendJSON(w http.ResponseWriter, status int, body any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	if err := json.NewEncoder(w).Encode(body); err != nil {
+		log.Print(err)
+	}
+}

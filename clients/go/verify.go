@@ -1,0 +1,133 @@
+package authmesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"authmesh.invalid/authmesh/internal/policy"
+)
+
+const (
+	maxTokenBytes = 256 << 10
+	// maxOverdue is for how long after its deadline a verdict may be served while no node responds.
+	maxOverdue = 5 * time.Minute
+	// maxAttempts bounds the calls of one lookup while new claim pointers keep arriving.
+	maxAttempts = 3
+)
+
+var errNotAToken = fmt.Errorf("%w: it is too long, or has characters that a bearer token cannot have", ErrInvalid)
+
+// Verify returns the claims of a valid token, from the cache or from a node. The token has no "Bearer " in front.
+//
+// The error wraps a [Reason]. If ctx ends while Verify waits for a node, the error wraps [ErrUnavailable] and the
+// context's error.
+func (m *Mesh) Verify(ctx context.Context, token string, options ...Option) (Claims, error) {
+	v, err := m.verify(ctx, token, policy.Resolve(m.maxBlind, options))
+	if err != nil {
+		return Claims{}, err
+	}
+	return v.claims, nil
+}
+
+func (m *Mesh) verify(ctx context.Context, token string, p policy.Policy) (*verdict, error) {
+	v, err := m.lookUp(ctx, token, p)
+	if err != nil {
+		return nil, err
+	}
+	for _, scope := range p.Scopes {
+		if !v.claims.HasScope(scope) {
+			return nil, fmt.Errorf("%w: %s", ErrScope, scope)
+		}
+	}
+	return v, nil
+}
+
+func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verdict, error) {
+	switch {
+	case token == "":
+		return nil, ErrMissing
+	case len(token) > maxTokenBytes:
+		return nil, errNotAToken
+	case m.isClosed():
+		return nil, errMeshClosed
+	}
+	key := cacheKey{digest: hashToken(token), maxAge: p.MaxAge}
+	if v := m.cache.get(key); v != nil {
+		if view, now := m.state.view.Load(), m.timing.now(); now.before(v.deadline) {
+			switch standing, blindTime := view.check(v), view.blindTime(now); {
+			case standing == revoked:
+				m.hits.increment()
+				return nil, ErrRevoked
+			case standing == current && p.MaxBlind.Allows(blindTime):
+				m.hits.increment()
+				if blindTime >= 0 {
+					m.stale.increment()
+				}
+				return v, nil
+			}
+		}
+	}
+	// Only tokens that pass this test are cached, so a hit does not need it.
+	if !isVisibleASCII(token) {
+		return nil, errNotAToken
+	}
+	m.misses.increment()
+	return m.lookUpAtNode(ctx, token, key, p.MaxBlind)
+}
+
+func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, maxBlind policy.Limit) (*verdict, error) {
+	for range maxAttempts {
+		request := callKey{cacheKey: key, maxBlind: maxBlind}
+		if !maxBlind.Allows(m.state.view.Load().blindTime(m.timing.now())) {
+			request.maxBlind = policy.AtMost(0)
+		}
+		overdue, _ := m.overdueVerdict(key, maxBlind)
+		v, err := m.awaitCall(ctx, token, request, overdue != nil)
+		if errors.Is(err, errNoResponse) {
+			overdue, reason := m.overdueVerdict(key, maxBlind)
+			switch {
+			case overdue != nil:
+				m.stale.increment()
+				return overdue, nil
+			case reason == ErrRevoked:
+				return nil, reason
+			case reason == ErrBlind:
+				return nil, fmt.Errorf("%w: %w", reason, errNoResponse)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		// Each caller checks for itself, because it may have joined the call after a sign-out had returned.
+		switch m.state.view.Load().check(v) {
+		case revoked:
+			return nil, ErrRevoked
+		case current, lacksTable:
+			if v.isStale {
+				m.stale.increment()
+			}
+			return v, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: tokens are being revoked by new claims", ErrUnavailable)
+}
+
+// overdueVerdict returns the cached verdict that may be served if no node responds, or the reason why there is none.
+func (m *Mesh) overdueVerdict(key cacheKey, maxBlind policy.Limit) (*verdict, Reason) {
+	v := m.cache.get(key)
+	if v == nil {
+		return nil, ErrUnavailable
+	}
+	view, now := m.state.view.Load(), m.timing.now()
+	switch standing, overdue := view.check(v), now.since(v.deadline); {
+	case standing == revoked:
+		return nil, ErrRevoked
+	case standing != current || key.maxAge.IsSet || overdue > maxOverdue || !now.before(v.expiry):
+		return nil, ErrUnavailable
+	case !maxBlind.Allows(max(overdue, view.blindTime(now))):
+		return nil, ErrBlind
+	}
+	return v, ""
+}

@@ -1,0 +1,163 @@
+package authmesh
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"authmesh.invalid/authmesh/internal/policy"
+)
+
+const (
+	maxRetryDelay = 30 * time.Second
+	// maxRefreshes leaves connections for requests when many watches are due at once.
+	maxRefreshes = maxConnections / 2
+)
+
+var errExpired = fmt.Errorf("%w: it has expired", ErrInvalid)
+
+// Watch verifies a token, and returns a context for a long-lived request such as a WebSocket. The context carries the
+// claims for [FromContext]. It is cancelled when the token is revoked or expires, when a node rejects the token on a
+// later check, or when the mesh is closed. An outage does not cancel it. [context.Cause] returns an error like those of
+// [Mesh.Verify].
+//
+// If the first verification fails, even because of an outage, the context is already cancelled when Watch returns.
+//
+// Call the returned function to release the watch. A watch needs no goroutine while it waits.
+func (m *Mesh) Watch(ctx context.Context, token string, options ...Option) (context.Context, context.CancelFunc) {
+	p := policy.Resolve(m.maxBlind, options)
+	v, err := m.verify(ctx, token, p)
+	ctx, cancel := context.WithCancelCause(ctx)
+	if err != nil {
+		cancel(err)
+		return ctx, func() {}
+	}
+	w := &watch{mesh: m, ctx: ctx, cancel: cancel, token: token, policy: p, retryDelay: m.timing.firstRetry}
+	m.watches.mu.Lock()
+	m.watches.all[w] = struct{}{}
+	w.adopt(v)
+	m.watches.mu.Unlock()
+	stop := context.AfterFunc(ctx, func() { w.lockAndEnd(nil) })
+	return NewContext(ctx, v.claims), func() {
+		stop()
+		w.lockAndEnd(nil)
+	}
+}
+
+type watchSet struct {
+	// refreshes has one element for each watch that is verifying its token.
+	refreshes chan struct{}
+
+	// mu also guards the fields of each watch.
+	mu  sync.Mutex
+	all map[*watch]struct{}
+}
+
+func newWatchSet() *watchSet {
+	return &watchSet{refreshes: make(chan struct{}, maxRefreshes), all: map[*watch]struct{}{}}
+}
+
+// checkWatches runs after each change of the revocations, and when the mesh is closed.
+func (m *Mesh) checkWatches() {
+	m.watches.mu.Lock()
+	defer m.watches.mu.Unlock()
+	for w := range m.watches.all {
+		// Stop fails if the refresh has started, and that checks its own result.
+		if standing := w.check(); (standing == lacksPointer || standing == lacksTable) && w.refreshTimer.Stop() {
+			w.refreshTimer.Reset(0)
+		}
+	}
+}
+
+type watch struct {
+	mesh   *Mesh
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	policy policy.Policy
+
+	token                     string
+	verdict                   *verdict
+	refreshTimer, expiryTimer *time.Timer
+	retryDelay                time.Duration
+}
+
+// check ends the watch if its token is revoked or the mesh is closed.
+func (w *watch) check() standing {
+	standing := w.mesh.state.view.Load().check(w.verdict)
+	if standing == revoked {
+		w.end(ErrRevoked)
+	} else if w.mesh.isClosed() {
+		w.end(errMeshClosed)
+	}
+	return standing
+}
+
+// adopt sets the timers for a new verdict.
+func (w *watch) adopt(v *verdict) {
+	w.verdict = v
+	now := w.mesh.timing.now()
+	if w.expiryTimer != nil {
+		w.expiryTimer.Stop()
+	}
+	w.expiryTimer = time.AfterFunc(-now.since(v.expiry), func() { w.lockAndEnd(errExpired) })
+	if now.before(v.deadline) {
+		w.retryDelay = w.mesh.timing.firstRetry
+		w.refreshTimer = time.AfterFunc(-now.since(v.deadline), w.refresh)
+	} else {
+		w.retryLater()
+	}
+	// The revocations may have changed since the lookup.
+	if w.check() == lacksPointer && w.refreshTimer.Stop() {
+		w.refreshTimer.Reset(0)
+	}
+}
+
+func (w *watch) retryLater() {
+	w.refreshTimer = time.AfterFunc(w.retryDelay, w.refresh)
+	w.retryDelay = min(2*w.retryDelay, maxRetryDelay)
+}
+
+func (w *watch) refresh() {
+	set := w.mesh.watches
+	select {
+	case set.refreshes <- struct{}{}:
+	case <-w.ctx.Done():
+		return
+	}
+	set.mu.Lock()
+	token := w.token
+	set.mu.Unlock()
+	v, err := w.mesh.verify(w.ctx, token, w.policy)
+	<-set.refreshes
+
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	switch {
+	case w.ctx.Err() != nil:
+		w.end(nil)
+	case err == nil:
+		w.adopt(v)
+	case !isOutage(err):
+		w.end(err)
+	case !w.mesh.timing.now().before(w.verdict.expiry):
+		// The expiry timer is late if the machine has slept.
+		w.end(errExpired)
+	default:
+		w.retryLater()
+	}
+}
+
+func (w *watch) end(cause error) {
+	w.cancel(cause)
+	w.refreshTimer.Stop()
+	w.expiryTimer.Stop()
+	w.token = ""
+	delete(w.mesh.watches.all, w)
+}
+
+func (w *watch) lockAndEnd(cause error) {
+	w.mesh.watches.mu.Lock()
+	defer w.mesh.watches.mu.Unlock()
+	w.end(cause)
+}
