@@ -3,6 +3,21 @@
 // Validates what users pass to the package.
 
 const { invalidArgument } = require('./errors.js');
+const { parseScopes } = require('./scopes.js');
+
+/** @import { Claims, SignOut, VerifyOptions, WatchOptions } from '../types/index.js' */
+
+/**
+ * The options of `verify`, with their defaults applied.
+ * @typedef {object} Policy
+ * @property {string[]} scopes
+ * @property {number | undefined} maxAge
+ * @property {number} maxBlindTime
+ * @property {((token: string) => Promise<Claims>) | undefined} fallback
+ */
+
+const VERIFY_OPTIONS = ['scopes', 'maxAge', 'whenBlind', 'fallback'];
+const SIGN_OUT_TARGETS = ['subject', 'session', 'token'];
 
 /** @type {Record<string, number>} */
 const UNITS = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
@@ -63,11 +78,67 @@ function parseBearer(header) {
  * @param {unknown} claims
  */
 function parseToken(token, claims) {
-  if (typeof token !== 'string') throw invalidArgument('the token must be a string');
   if (typeof claims !== 'object' || claims === null || claims instanceof Promise) {
     throw invalidArgument('the claims must be an object: the payload of the verified token');
   }
+  return stripBearer(token);
+}
+
+/** @param {string} token A token, or an `Authorization` header. */
+function stripBearer(token) {
+  if (typeof token !== 'string') throw invalidArgument('the token must be a string');
   return parseBearer(token) ?? token;
 }
 
-module.exports = { parseAddress, parseBearer, parseToken, parseWhenBlind, rejectUnknownOptions };
+/** @param {VerifyOptions} options */
+function parseVerifyOptions(options) {
+  rejectUnknownOptions(options, VERIFY_OPTIONS);
+  const { scopes, maxAge, whenBlind, fallback } = options;
+  if (maxAge !== undefined && !(Number.isSafeInteger(maxAge) && maxAge >= 0)) {
+    throw invalidArgument('maxAge must be a whole number of milliseconds');
+  }
+  if (fallback !== undefined && typeof fallback !== 'function') {
+    throw invalidArgument('fallback must be a function that returns the claims');
+  }
+  const maxBlindTime = whenBlind === undefined ? undefined : parseWhenBlind(whenBlind);
+  return { scopes: parseScopes(scopes), maxAge, whenBlind, maxBlindTime, fallback };
+}
+
+/** @param {WatchOptions} options */
+function parseWatchOptions(options) {
+  rejectUnknownOptions(options, ['signal']);
+  const { signal } = options;
+  if (signal !== undefined && typeof signal?.addEventListener !== 'function') {
+    throw invalidArgument('signal must be an AbortSignal');
+  }
+  return { signal };
+}
+
+/**
+ * @param {SignOut} target
+ * @returns {SignOut}
+ */
+function parseSignOut(target) {
+  rejectUnknownOptions(target, [...SIGN_OUT_TARGETS, 'exceptSession', 'issuer', 'why']);
+  const given = Object.entries(target).filter(([, value]) => value !== undefined);
+  for (const [name, value] of given) {
+    if (typeof value !== 'string') throw invalidArgument(`${name} must be a string`);
+  }
+  const targets = given.filter(([name]) => SIGN_OUT_TARGETS.includes(name));
+  if (targets.length !== 1 || !targets[0][1]) throw invalidArgument('pass exactly one of subject, session and token');
+  if (target.exceptSession !== undefined && !target.subject) throw invalidArgument('exceptSession needs a subject');
+  return target.token ? { ...target, token: stripBearer(target.token) } : { ...target };
+}
+
+module.exports = {
+  VERIFY_OPTIONS,
+  parseAddress,
+  parseBearer,
+  parseSignOut,
+  parseToken,
+  parseVerifyOptions,
+  parseWatchOptions,
+  parseWhenBlind,
+  rejectUnknownOptions,
+  stripBearer,
+};

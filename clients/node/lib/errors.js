@@ -1,6 +1,6 @@
 'use strict';
 
-/** @import { Reason } from '../types/index.js' */
+/** @import { Reason, Receipt } from '../types/index.js' */
 
 /** @type {Record<Reason, string>} */
 const DESCRIPTIONS = {
@@ -11,34 +11,40 @@ const DESCRIPTIONS = {
   missing: 'the request has no bearer token',
   blind: 'revocations may be missing',
   unavailable: 'the token cannot be verified at the moment',
+  insufficient_scope: 'the token lacks a required scope',
+  closed: 'the mesh is closed',
 };
+const MAX_QUOTE_LENGTH = 500;
 
 /** The rejection of a token, with the fields from which Express, Fastify, Koa and NestJS build a response. */
 class Refused extends Error {
   /**
    * @param {Reason} reason
-   * @param {{ detail?: string, cause?: unknown }} [options] `detail` is added to the message, but never to a header.
+   * @param {{ detail?: string, cause?: unknown, scopes?: readonly string[] }} [options] `detail` is added to the
+   *   message, but never to a header.
    */
   constructor(reason, options = {}) {
     const description = DESCRIPTIONS[reason];
     super(options.detail ? `${description}: ${options.detail}` : description, options);
-    const isOutage = reason === 'blind' || reason === 'unavailable';
+    const isOutage = reason === 'blind' || reason === 'unavailable' || reason === 'closed';
     this.name = 'Refused';
     this.reason = reason;
     this.code = `ERR_AUTHMESH_${reason.toUpperCase()}`;
-    this.status = isOutage ? 503 : 401;
+    this.status = isOutage ? 503 : reason === 'insufficient_scope' ? 403 : 401;
     this.statusCode = this.status;
     this.expose = !isOutage;
     /** @type {Record<string, string>} */
-    this.headers = isOutage ? { 'Retry-After': '1' } : { 'WWW-Authenticate': challenge(reason) };
+    this.headers = isOutage ? { 'Retry-After': '1' } : { 'WWW-Authenticate': challenge(reason, options.scopes) };
   }
 }
 
 /**
  * A request without a token gets no error code (RFC 6750, section 3.1).
  * @param {Reason} reason
+ * @param {readonly string[]} scopes
  */
-function challenge(reason) {
+function challenge(reason, scopes = []) {
+  if (reason === 'insufficient_scope') return `Bearer error="insufficient_scope", scope="${scopes.join(' ')}"`;
   return reason === 'missing' ? 'Bearer' : `Bearer error="invalid_token", error_description="${DESCRIPTIONS[reason]}"`;
 }
 
@@ -48,9 +54,32 @@ class SetupError extends Error {
   code = 'ERR_AUTHMESH_SETUP';
 }
 
+/** A sign-out has failed, or is not durable. */
+class SignOutError extends Error {
+  name = 'SignOutError';
+  code = 'ERR_AUTHMESH_SIGN_OUT';
+
+  /**
+   * @param {string} message
+   * @param {{ receipt?: Receipt }} [options]
+   */
+  constructor(message, options = {}) {
+    super(message);
+    this.receipt = options.receipt;
+  }
+}
+
+/**
+ * Makes text from elsewhere fit for one line of a log.
+ * @param {string} text
+ */
+function printable(text) {
+  return text.slice(0, MAX_QUOTE_LENGTH).replace(/[^ -~]/g, '?');
+}
+
 /** @param {string} message */
 function invalidArgument(message) {
   return Object.assign(new TypeError(message), { code: 'ERR_AUTHMESH_ARGUMENT' });
 }
 
-module.exports = { DESCRIPTIONS, Refused, SetupError, invalidArgument };
+module.exports = { DESCRIPTIONS, Refused, SetupError, SignOutError, invalidArgument, printable };

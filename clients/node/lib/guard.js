@@ -1,67 +1,76 @@
 'use strict';
 
-// Authenticates a request for the Express and Fastify adapters: verifies its token, and checks for a revocation.
+// Authenticates a request for the Express and Fastify adapters.
 
-const { parseBearer, parseWhenBlind, rejectUnknownOptions } = require('./arguments.js');
+const { VERIFY_OPTIONS, parseBearer, parseVerifyOptions, rejectUnknownOptions } = require('./arguments.js');
 const { DESCRIPTIONS, Refused, invalidArgument } = require('./errors.js');
+const { createLocalVerifier } = require('./local.js');
+const { INTERNALS } = require('./mesh.js');
 
 /** @import { Claims, GuardOptions, Mesh } from '../types/index.js' */
+/** @import { Internals } from './mesh.js' */
 /** @typedef {{ status: number, headers: Record<string, string>, body: string }} Rejection */
 
-/** The error codes of the `jose` library for a failed JWKS fetch. The generic one covers statuses such as 500. */
-const JOSE_OUTAGES = new Set(['ERR_JWKS_TIMEOUT', 'ERR_JWKS_INVALID', 'ERR_JOSE_GENERIC']);
-const MAX_CAUSE_DEPTH = 8;
-
 /**
- * Returns a function that takes an `Authorization` header, and resolves to the claims or to the response to send.
+ * Returns a middleware that sets `request.claims`. On a hit, it calls `next` before it returns.
+ *
+ * It is not an async function. Express 4 ignores a rejected promise, and Node.js then ends the process. After an async
+ * hook, Fastify could run the handler while a rejection is still being sent.
+ * @template Response
  * @param {Mesh} mesh
- * @param {GuardOptions} options
- * @returns {(header: string | undefined) => Promise<{ claims: Claims } | { rejection: Rejection }>}
+ * @param {GuardOptions | undefined} options
+ * @param {(response: Response, rejection: Rejection) => void} send
+ * @returns {(request: { headers: { authorization?: string }, claims?: Claims }, response: Response,
+ *   next: (error?: any) => void) => void}
  */
-function createGuard(mesh, options) {
-  if (typeof mesh?.check !== 'function') throw invalidArgument('the first argument must be the result of follow');
-  rejectUnknownOptions(options, ['verify', 'whenBlind']);
-  const { verify, whenBlind } = options;
-  if (typeof verify !== 'function') throw invalidArgument('verify must be a function that returns the claims');
-  if (whenBlind !== undefined) parseWhenBlind(whenBlind);
-  return async (header) => {
-    const token = parseBearer(header ?? '');
-    if (!token) return { rejection: toRejection(new Refused('missing')) };
+function createGuard(mesh, options, send) {
+  const authenticate = createAuthenticator(mesh, options);
+  /** @type {(error: unknown, response: Response, next: (error: unknown) => void) => void} */
+  const reject = (error, response, next) => {
+    if (error instanceof Refused) send(response, toRejection(error));
+    else next(error);
+  };
+  return (request, response, next) => {
+    let claims;
     try {
-      const claims = await verifyToken(verify, token);
-      mesh.check(token, claims, whenBlind);
-      return { claims: /** @type {Claims} */ (claims) };
+      const token = parseBearer(request.headers.authorization ?? '');
+      if (!token) throw new Refused('missing');
+      claims = authenticate(token);
     } catch (error) {
-      if (error instanceof Refused) return { rejection: toRejection(error) };
-      throw error;
+      reject(error, response, next);
+      return;
+    }
+    if (claims instanceof Promise) {
+      /** @param {Claims} verified */
+      const accept = (verified) => {
+        request.claims = verified;
+        next();
+      };
+      claims.then(accept, (error) => reject(error, response, next)).catch(next);
+    } else {
+      request.claims = claims;
+      next();
     }
   };
 }
 
 /**
- * @param {GuardOptions['verify']} verify
- * @param {string} token
+ * @param {Mesh & { [INTERNALS]?: Internals }} mesh A fake has only the public methods.
+ * @param {GuardOptions} options
+ * @returns {(token: string) => Claims | Promise<Claims>}
  */
-async function verifyToken(verify, token) {
-  try {
-    return await verify(token);
-  } catch (error) {
-    // No token can cause a ReferenceError. It is a bug, which a 401 would hide.
-    if (error instanceof Refused || error instanceof ReferenceError) throw error;
-    throw new Refused(isOutage(error) ? 'unavailable' : 'invalid', { cause: error });
+function createAuthenticator(mesh, options = {}) {
+  if (typeof mesh?.check !== 'function') throw invalidArgument('the first argument must be the result of follow');
+  rejectUnknownOptions(options, ['verify', ...VERIFY_OPTIONS]);
+  const { verify, ...verifyOptions } = options;
+  const { whenBlind, scopes, maxAge, fallback } = parseVerifyOptions(verifyOptions);
+  const internals = mesh[INTERNALS];
+  if (!('verify' in options)) {
+    return internals?.bind(verifyOptions) ?? (async (token) => mesh.verify(token, verifyOptions));
   }
-}
-
-/**
- * Whether verification failed because of the network. A 401 would make clients discard a valid token.
- * @param {any} error
- */
-function isOutage(error, depth = 0) {
-  if (!error || depth > MAX_CAUSE_DEPTH) return false;
-  const isNetworkError = error.syscall || error.code === 'ECONNRESET' || error.message === 'fetch failed';
-  if (isNetworkError || error.name === 'TimeoutError' || JOSE_OUTAGES.has(error.code)) return true;
-  // An AggregateError has one error for each IP address of the host.
-  return isOutage(error.cause ?? error.errors?.[0], depth + 1);
+  if (typeof verify !== 'function') throw invalidArgument('verify must be a function that returns the claims');
+  if (maxAge !== undefined || fallback) throw invalidArgument('maxAge and fallback cannot be combined with verify');
+  return createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter: internals?.reporter });
 }
 
 /**

@@ -1,9 +1,9 @@
 'use strict';
 
-const { Refused, SetupError } = require('./errors.js');
+const { Refused, SetupError, SignOutError } = require('./errors.js');
 const { Mesh } = require('./mesh.js');
 
 /** @type {typeof import('../types/index.js').follow} */
 const follow = (addresses, options) => new Mesh(addresses, options);
 
-module.exports = { Mesh, Refused, SetupError, follow };
+module.exports = { Mesh, Refused, SetupError, SignOutError, follow };

@@ -2,17 +2,47 @@
 
 const { setTimeout: sleep } = require('node:timers/promises');
 
-const { parseAddress, parseToken, parseWhenBlind, rejectUnknownOptions } = require('./arguments.js');
+const {
+  parseAddress,
+  parseSignOut,
+  parseToken,
+  parseVerifyOptions,
+  parseWatchOptions,
+  parseWhenBlind,
+  rejectUnknownOptions,
+  stripBearer,
+} = require('./arguments.js');
+const { Loader } = require('./cache/loader.js');
+const { Store } = require('./cache/store.js');
+const { Verifier } = require('./cache/verifier.js');
+const { Endpoint } = require('./calls/endpoint.js');
+const { Nodes } = require('./calls/nodes.js');
 const { Refused, SetupError, invalidArgument } = require('./errors.js');
+const { createLocalVerifier } = require('./local.js');
+const { signOut } = require('./sign-out.js');
+const { createStatus } = require('./status.js');
 const { Follower } = require('./stream/follower.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
+const { Watcher } = require('./watch/watcher.js');
 
-/** @import { Claims, Logger, Options, ReadyOptions, WhenBlind } from '../types/index.js' */
+/** @import { Claims, Logger, Options, ReadyOptions, SignOut } from '../types/index.js' */
+/** @import { VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
+/** @import { Policy } from './arguments.js' */
+
+/**
+ * What the adapters need beyond the public methods.
+ * @typedef {object} Internals
+ * @property {(options: VerifyOptions) => (token: string) => Claims | Promise<Claims>} bind A hit needs no promise.
+ * @property {Reporter} reporter
+ */
+const INTERNALS = Symbol('authmesh.internals');
 
 /** The default timeout of `ready`, and the time before `startBlind` applies. All times are in milliseconds. */
 const START_TIMEOUT = 10_000;
 const POLL_INTERVAL = 5;
+const SWEEP_INTERVAL = 60_000;
+const DEFAULT_CACHE_SIZE = 10_000;
 
 /** @type {Logger} */
 const PROCESS_WARNINGS = {
@@ -21,13 +51,19 @@ const PROCESS_WARNINGS = {
 };
 
 /**
- * A local copy of a cluster's revocations. It is "coherent" while it has proof that the copy is complete, and "blind"
- * otherwise. `types/index.d.ts` documents the methods.
+ * A token cache with a local copy of a cluster's revocations. It is "coherent" while it has proof that the copy is
+ * complete, and "blind" otherwise. `types/index.d.ts` documents the methods.
  */
 class Mesh {
-  #state = new State();
+  #state = new State(() => this.#watcher.onRevocations());
   #reporter;
   #follower;
+  #nodes;
+  #store;
+  #verifier;
+  /** @type {Watcher} */
+  #watcher;
+  #sweepTimer;
   #maxBlindTime;
   #startBlind;
 
@@ -36,8 +72,9 @@ class Mesh {
    * @param {Options} options
    */
   constructor(addresses, options) {
-    rejectUnknownOptions(options, ['client', 'secret', 'whenBlind', 'startBlind', 'logger', 'tls']);
+    rejectUnknownOptions(options, ['client', 'secret', 'whenBlind', 'startBlind', 'logger', 'tls', 'cacheSize']);
     const { client, secret, whenBlind = 'serve', startBlind = false, logger = PROCESS_WARNINGS, tls } = options;
+    const { cacheSize = DEFAULT_CACHE_SIZE } = options;
     const urls = [addresses].flat().map(parseAddress);
     if (urls.length === 0) throw invalidArgument('the list of addresses is empty');
     if (typeof client !== 'string' || !client) throw invalidArgument('client must be a name from server.followers');
@@ -51,10 +88,31 @@ class Mesh {
     if (tls && urls.some((url) => url.protocol !== 'https:')) {
       throw invalidArgument('tls is set, but an address does not start with https://');
     }
+    if (!Number.isSafeInteger(cacheSize) || cacheSize < 1) throw invalidArgument('cacheSize must be 1 or more');
     this.#maxBlindTime = parseWhenBlind(whenBlind);
     this.#startBlind = startBlind;
-    this.#reporter = new Reporter(this.#state, logger);
-    this.#follower = new Follower(urls, { auth: `${client}:${secret.trim()}`, tls }, this.#state, this.#reporter);
+
+    const [state, credentials] = [this.#state, { auth: `${client}:${secret.trim()}`, tls }];
+    const endpoints = urls.map((url) => new Endpoint(url, credentials));
+    this.#reporter = new Reporter(state, logger);
+    this.#nodes = new Nodes(endpoints, state);
+    this.#store = new Store(cacheSize);
+    const loader = new Loader(this.#nodes, this.#store, state, this.#reporter);
+    this.#verifier = new Verifier(this.#store, loader, state);
+    this.#watcher = new Watcher(this.#store, loader, state);
+    this.#sweepTimer = setInterval(() => this.#store.deleteDead(), SWEEP_INTERVAL).unref();
+    this.#follower = new Follower(urls, credentials, state, this.#reporter);
+  }
+
+  /** @returns {Internals} */
+  get [INTERNALS]() {
+    return {
+      bind: (options) => {
+        const policy = this.#toPolicy(options);
+        return (token) => this.#verifier.verify(token, policy);
+      },
+      reporter: this.#reporter,
+    };
   }
 
   get coherent() {
@@ -80,6 +138,31 @@ class Mesh {
 
   /**
    * @param {string} token
+   * @param {VerifyOptions} [options]
+   */
+  async verify(token, options = {}) {
+    const policy = this.#toPolicy(options);
+    // A request without an `Authorization` header is not a bug of the service.
+    if (token === undefined || token === null) throw new Refused('missing');
+    return this.#verifier.verify(stripBearer(token), policy);
+  }
+
+  /** @param {SignOut} target */
+  async signOut(target) {
+    return signOut(parseSignOut(target), this.#nodes, this.#state, this.#reporter);
+  }
+
+  /**
+   * @param {string} token
+   * @param {WatchOptions} [options]
+   */
+  watch(token, options = {}) {
+    const [bare, { signal }] = [stripBearer(token), parseWatchOptions(options)];
+    return signal?.aborted ? signal : this.#watcher.watch(bare, signal);
+  }
+
+  /**
+   * @param {string} token
    * @param {object} claims
    * @param {WhenBlind} [whenBlind]
    */
@@ -90,6 +173,7 @@ class Mesh {
     if (reason === 'issuer') throw new Refused(reason, { detail: this.#reporter.reportIssuer(payload.iss) });
     if (reason === 'invalid') throw new Refused(reason, { detail: 'it is not a JWT' });
     if (reason) throw new Refused(reason);
+    if (state.isSignedOutEarly(jwt, payload)) throw new Refused('revoked');
     const blindTime = state.blindTime();
     if (blindTime < 0) return;
     this.#reporter.reportState();
@@ -100,18 +184,33 @@ class Mesh {
 
   status() {
     const [state, coherent] = [this.#state, this.coherent];
-    return {
+    const { hits, misses, stale } = this.#verifier;
+    const health = {
       loaded: state.table !== undefined,
       coherent,
       cause: coherent ? null : state.cause(),
       blindSince: coherent ? null : state.blindSince(),
       revocations: state.table?.size ?? 0,
     };
+    return createStatus(health, { hits, misses, stale, cached: this.#store.size });
   }
 
   close() {
     this.#follower.stop();
+    this.#nodes.close();
+    this.#watcher.close();
+    clearInterval(this.#sweepTimer);
+  }
+
+  /**
+   * @param {VerifyOptions} options
+   * @returns {Policy}
+   */
+  #toPolicy(options) {
+    const { scopes, maxAge, whenBlind, maxBlindTime = this.#maxBlindTime, fallback } = parseVerifyOptions(options);
+    const local = fallback && createLocalVerifier(this, fallback, { whenBlind, scopes, reporter: this.#reporter });
+    return { scopes, maxAge, maxBlindTime, fallback: local };
   }
 }
 
-module.exports = { Mesh };
+module.exports = { INTERNALS, Mesh };

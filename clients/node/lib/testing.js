@@ -1,13 +1,41 @@
 'use strict';
 
-const { parseToken, parseWhenBlind, rejectUnknownOptions } = require('./arguments.js');
-const { Refused, invalidArgument } = require('./errors.js');
-const { claimValues } = require('./stream/names.js');
+const { randomUUID } = require('node:crypto');
 
-/** @import { Claims, WhenBlind } from '../types/index.js' */
+const {
+  parseSignOut,
+  parseToken,
+  parseVerifyOptions,
+  parseWatchOptions,
+  parseWhenBlind,
+  rejectUnknownOptions,
+  stripBearer,
+} = require('./arguments.js');
+const { deepFreeze } = require('./cache/entry.js');
+const { Refused, SignOutError, invalidArgument } = require('./errors.js');
+const { createLocalVerifier } = require('./local.js');
+const { requireScopes } = require('./scopes.js');
+const { createStatus } = require('./status.js');
+const { claimValues } = require('./stream/names.js');
+const { Listeners } = require('./watch/listeners.js');
+
+/** @import { Claims, SignOut, VerifyOptions, WatchOptions, WhenBlind } from '../types/index.js' */
+
+const OUTAGE = 'the outage is simulated';
+const MAX_TIMER_DELAY = 2 ** 31 - 1;
 
 /** A fake `Mesh` for unit tests. `types/testing.d.ts` documents it. "Blind" means that revocations may be missing. */
 class FakeMesh {
+  /** @type {SignOut[]} */
+  signOuts = [];
+  /** @type {Map<string, Claims>} */
+  #issued = new Map();
+  /** @type {Set<string>} The tokens that a real mesh would have cached. */
+  #cached = new Set();
+  #counters = { hits: 0, misses: 0, stale: 0 };
+  /** @type {Map<Listeners, string>} The watched tokens. */
+  #watched = new Map();
+  #isClosed = false;
   /** @type {((token: string, claims: Claims) => boolean)[]} Each returns whether a token is revoked. */
   #revocations = [];
   /** @type {Date | null} */
@@ -29,6 +57,64 @@ class FakeMesh {
   }
 
   /**
+   * @param {string} header
+   * @param {VerifyOptions} [options]
+   */
+  async verify(header, options = {}) {
+    const { scopes, maxAge, whenBlind, fallback } = parseVerifyOptions(options);
+    if (header === undefined || header === null) throw new Refused('missing');
+    const token = stripBearer(header);
+    const isHit = this.#cached.has(token) && (this.coherent ? maxAge !== 0 : maxAge === undefined);
+    this.#counters[isHit ? 'hits' : 'misses'] += 1;
+    if (!isHit && !this.coherent) {
+      if (fallback) return createLocalVerifier(this, fallback, { whenBlind, scopes })(token);
+      throw new Refused('unavailable', { detail: OUTAGE });
+    }
+    const claims = this.#issued.get(token);
+    if (!claims || timeLeft(claims) <= 0) throw new Refused('invalid');
+    this.check(token, claims, whenBlind);
+    this.#cached.add(token);
+    if (!this.coherent) this.#counters.stale += 1;
+    requireScopes(claims.scope ?? claims.scp, scopes);
+    return claims;
+  }
+
+  /** @param {SignOut} target */
+  async signOut(target) {
+    const parsed = parseSignOut(target);
+    if (!this.coherent) throw new SignOutError(`the sign-out failed: ${OUTAGE}`);
+    const { subject, session, token, exceptSession, issuer } = parsed;
+    this.signOuts.push(parsed);
+    if (token) this.revokeToken(token);
+    else {
+      this.#revokeUpToNow(({ sub, sid, iss = issuer }) => {
+        const isExempt = (issuer && iss !== issuer) || (exceptSession && sid === exceptSession);
+        return !isExempt && (subject ? sub === subject : sid === session);
+      });
+    }
+    return { state: /** @type {const} */ ('committed'), complete: true, effects: [] };
+  }
+
+  /**
+   * @param {string} header
+   * @param {WatchOptions} [options]
+   */
+  watch(header, options = {}) {
+    const [token, { signal }] = [stripBearer(header), parseWatchOptions(options)];
+    if (signal?.aborted) return signal;
+    const listeners = new Listeners(() => {
+      clearTimeout(timer);
+      this.#watched.delete(listeners);
+    });
+    const delay = timeLeft(this.#issued.get(token) ?? {});
+    const expire = () => listeners.abortAll(new Refused('invalid'));
+    const timer = delay <= MAX_TIMER_DELAY ? setTimeout(expire, Math.max(delay, 0)).unref() : undefined;
+    this.#watched.set(listeners, token);
+    queueMicrotask(() => this.#reviewWatches());
+    return listeners.add(signal);
+  }
+
+  /**
    * @param {string} token
    * @param {object} claims
    * @param {WhenBlind} [whenBlind]
@@ -36,37 +122,46 @@ class FakeMesh {
   check(token, claims, whenBlind) {
     const maxBlindTime = whenBlind === undefined ? this.#maxBlindTime : parseWhenBlind(whenBlind);
     const jwt = parseToken(token, claims);
-    if (this.#revocations.some((covers) => covers(jwt, /** @type {Claims} */ (claims)))) throw new Refused('revoked');
+    if (this.#isRevoked(jwt, /** @type {Claims} */ (claims))) throw new Refused('revoked');
     if (this.#blindSince && Date.now() - this.#blindSince.getTime() >= maxBlindTime) throw new Refused('blind');
   }
 
   status() {
-    return {
+    const health = {
       loaded: true,
       coherent: this.coherent,
-      cause: this.coherent ? null : 'the outage is simulated',
+      cause: this.coherent ? null : OUTAGE,
       blindSince: this.#blindSince,
       revocations: this.#revocations.length,
     };
+    return createStatus(health, { ...this.#counters, cached: this.#cached.size });
   }
 
-  close() {}
+  close() {
+    this.#isClosed = true;
+    this.#reviewWatches();
+  }
+
+  /** @param {Claims} claims */
+  issue(claims) {
+    if (typeof claims !== 'object' || !claims) throw invalidArgument("issue needs claims, such as { sub: 'alice' }");
+    const token = `fake-${randomUUID()}`;
+    this.#issued.set(token, deepFreeze(JSON.parse(JSON.stringify(claims))));
+    return token;
+  }
 
   /** @param {Claims} wanted */
   revoke(wanted) {
     const pairs = typeof wanted === 'object' ? Object.entries(wanted ?? {}) : [];
     if (pairs.length === 0) throw invalidArgument("revoke needs claims, such as { sub: 'alice' }");
-    const notBefore = Math.floor(Date.now() / 1000);
-    this.#revocations.push((_, claims) => {
-      const isNewer = typeof claims.iat === 'number' && Math.floor(claims.iat) > notBefore;
-      return !isNewer && pairs.every(([name, value]) => claimValues(claims[name]).includes(String(value)));
-    });
+    this.#revokeUpToNow((claims) => pairs.every(([name, value]) => claimValues(claims[name]).includes(String(value))));
   }
 
   /** @param {string} token */
   revokeToken(token) {
-    const revoked = parseToken(token, {});
+    const revoked = stripBearer(token);
     this.#revocations.push((jwt) => jwt === revoked);
+    this.#reviewWatches();
   }
 
   goBlind(milliseconds = 0) {
@@ -76,6 +171,41 @@ class FakeMesh {
   recover() {
     this.#blindSince = null;
   }
+
+  /** @param {(claims: Claims) => boolean} matches */
+  #revokeUpToNow(matches) {
+    const notBefore = Math.floor(Date.now() / 1000);
+    this.#revocations.push((_, claims) => {
+      const isNewer = typeof claims.iat === 'number' && Math.floor(claims.iat) > notBefore;
+      return !isNewer && matches(claims);
+    });
+    this.#reviewWatches();
+  }
+
+  /**
+   * @param {string} token
+   * @param {Claims} claims
+   */
+  #isRevoked(token, claims) {
+    return this.#revocations.some((covers) => covers(token, claims));
+  }
+
+  #reviewWatches() {
+    for (const [listeners, token] of [...this.#watched]) {
+      const claims = this.#issued.get(token);
+      if (this.#isClosed) listeners.abortAll(new Refused('closed'));
+      else if (this.#isRevoked(token, claims ?? {})) listeners.abortAll(new Refused('revoked'));
+      else if (!claims && this.coherent) listeners.abortAll(new Refused('invalid'));
+    }
+  }
+}
+
+/**
+ * The milliseconds until a token expires.
+ * @param {Claims} claims
+ */
+function timeLeft({ exp }) {
+  return typeof exp === 'number' ? exp * 1000 - Date.now() : Infinity;
 }
 
 module.exports = { FakeMesh };

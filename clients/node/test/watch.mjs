@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs';
 
-import { Refused, follow } from 'authmesh';
+import { follow, Refused } from 'authmesh';
 
 const [url, secret, token, ca] = process.argv.slice(2);
 const claims = JSON.parse(Buffer.from(token.split('.')[1], 'base64url'));

@@ -16,5 +16,5 @@ export type Middleware = (
   next: (error?: unknown) => void,
 ) => void;
 
-/** Middleware for Express 4 and 5 and for NestJS. It sets `request.claims`, or responds with 401 or 503. */
-export function requireToken(mesh: Mesh, options: GuardOptions): Middleware;
+/** Middleware for Express 4 and 5 and for NestJS. It sets `request.claims`, or responds with 401, 403 or 503. */
+export function requireToken(mesh: Mesh, options?: GuardOptions): Middleware;

@@ -20,5 +20,5 @@ export type Hook = (
   done: (error?: Error) => void,
 ) => void;
 
-/** An `onRequest` hook for Fastify. It sets `request.claims`, or responds with 401 or 503. */
-export function requireToken(mesh: Mesh, options: GuardOptions): Hook;
+/** An `onRequest` hook for Fastify. It sets `request.claims`, or responds with 401, 403 or 503. */
+export function requireToken(mesh: Mesh, options?: GuardOptions): Hook;

@@ -1,11 +1,12 @@
 /** The claims of a verified token. */
 export type Claims = Record<string, unknown>;
 
-/** What `check` does while revocations may be missing: accept tokens, accept them for some time, or reject them. */
+/** What happens while revocations may be missing: accept tokens, accept them for some time, or reject them. */
 export type WhenBlind = 'serve' | 'deny' | `serve ${number}${'ms' | 's' | 'm' | 'h'}`;
 
-/** Why a token was rejected. Only the Express and Fastify adapters use `missing` and `unavailable`. */
-export type Reason = 'revoked' | 'issuer' | 'lifetime' | 'invalid' | 'missing' | 'blind' | 'unavailable';
+/** Why a token was rejected. `closed` only ends a watch. */
+export type Reason =
+  'revoked' | 'issuer' | 'lifetime' | 'invalid' | 'missing' | 'insufficient_scope' | 'blind' | 'unavailable' | 'closed';
 
 /** The part of `console`, pino or winston that the package uses. */
 export interface Logger {
@@ -42,6 +43,59 @@ export interface Options {
   logger?: Logger;
   /** For `https://` addresses. */
   tls?: TlsOptions;
+  /** The maximum number of cached tokens. Default: 10,000. */
+  cacheSize?: number;
+}
+
+/** Verifies the signature, expiry, issuer and audience. Returns the claims, and throws if the token is invalid. */
+export type Verify = (token: string) => object | Promise<object>;
+
+export interface VerifyOptions {
+  /** The OAuth scopes that the token must all have. */
+  scopes?: readonly string[];
+  /** The maximum age of the node's verdict, in milliseconds. With 0, every call goes to a node. */
+  maxAge?: number;
+  /** Overrides `whenBlind` of `follow`. */
+  whenBlind?: WhenBlind;
+  /** Runs if no node responds and the cache cannot serve the token. Its result goes through `check`. */
+  fallback?: Verify;
+}
+
+export interface WatchOptions {
+  /** Ends the watch. Abort it when the stream closes. */
+  signal?: AbortSignal;
+}
+
+/** Whom to sign out. It must have exactly one of `subject`, `session` and `token`. */
+export interface SignOut {
+  /** A user's `sub`. */
+  subject?: string;
+  /** A session ID. */
+  session?: string;
+  /** One token, or an `Authorization` header. */
+  token?: string;
+  /** A session of the subject that stays valid. */
+  exceptSession?: string;
+  /** The issuer of the subject or session. Required if several issuers accept this service's audience. */
+  issuer?: string;
+  /** The reason, for the audit trail. */
+  why?: string;
+}
+
+/** One result of a sign-out, in words. */
+export interface Effect {
+  name: string;
+  text: string;
+  status: 'done' | 'info' | 'warning' | 'failed';
+}
+
+/** The result of a sign-out. It also has the other fields of the admin API's receipt, under the same names. */
+export interface Receipt {
+  state: 'committed' | 'unconfirmed';
+  /** Whether no effect has the status `warning` or `failed`. */
+  complete: boolean;
+  effects: Effect[];
+  [field: string]: unknown;
 }
 
 export interface ReadyOptions {
@@ -49,7 +103,7 @@ export interface ReadyOptions {
   timeout?: number;
 }
 
-/** The state of a mesh, for health checks. */
+/** The state of a mesh, for health checks. `JSON.stringify` includes the cache's counters, but a spread does not. */
 export interface Status {
   /** Whether the revocations have arrived. They stay in memory during an outage. */
   loaded: boolean;
@@ -61,9 +115,17 @@ export interface Status {
   blindSince: Date | null;
   /** The number of revocations in memory. */
   revocations: number;
+  /** The number of lookups that the cache has decided without a call. */
+  readonly hits: number;
+  /** The number of all other lookups. */
+  readonly misses: number;
+  /** How many of the hits and misses were served while the mesh or the node was blind, or from an overdue result. */
+  readonly stale: number;
+  /** The number of tokens in the cache. */
+  readonly cached: number;
 }
 
-/** A copy of a cluster's revocations, which `follow` creates. The mesh is "blind" while it is not `coherent`. */
+/** A token cache with a copy of a cluster's revocations. The mesh is "blind" while it is not `coherent`. */
 export class Mesh {
   private constructor();
   /** Whether every revocation that is older than 3 s is known. */
@@ -73,20 +135,32 @@ export class Mesh {
    * Rejects with `SetupError` if they have not arrived because the address or the secret is wrong.
    */
   ready(options?: ReadyOptions): Promise<boolean>;
+  /**
+   * Resolves to the claims of a token or an `Authorization` header, from the cache or from a node. The claims of a node
+   * are frozen. Rejects with `Refused`.
+   */
+  verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
+  /** Revokes tokens. This process rejects them as soon as the call has resolved. Rejects with `SignOutError`. */
+  signOut(target: SignOut): Promise<Receipt>;
+  /**
+   * Returns a signal that is aborted with `Refused` when the token is revoked, expires or becomes invalid, or when the
+   * mesh is closed. An outage does not abort it. `options.signal` aborts it too, with its own reason.
+   */
+  watch(token: string, options?: WatchOptions): AbortSignal;
   /** Throws `Refused` if a verified token is revoked, or if that cannot be known. */
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
   status(): Status;
-  /** Closes the connection. The mesh becomes blind within 3 s. */
+  /** Closes the connections, and ends running calls and watches. The mesh becomes blind within 3 s. */
   close(): void;
 }
 
 /** The token must not be accepted. The error handlers of Express, Fastify, Koa and NestJS use its status. */
 export class Refused extends Error {
-  constructor(reason: Reason, options?: { detail?: string; cause?: unknown });
+  constructor(reason: Reason, options?: { detail?: string; cause?: unknown; scopes?: readonly string[] });
   readonly reason: Reason;
   readonly code: `ERR_AUTHMESH_${Uppercase<Reason>}`;
-  readonly status: 401 | 503;
-  readonly statusCode: 401 | 503;
+  readonly status: 401 | 403 | 503;
+  readonly statusCode: 401 | 403 | 503;
   /** `WWW-Authenticate` or `Retry-After`. */
   readonly headers: Record<string, string>;
   /** Whether the message may be sent to the caller, as in the package http-errors. */
@@ -98,12 +172,18 @@ export class SetupError extends Error {
   readonly code: 'ERR_AUTHMESH_SETUP';
 }
 
+/** No node has responded, a node has refused the sign-out, or the revocation is not committed. Repeating it is safe. */
+export class SignOutError extends Error {
+  constructor(message: string, options?: { receipt?: Receipt });
+  readonly code: 'ERR_AUTHMESH_SIGN_OUT';
+  /** Set if a node has applied the revocation, but could not commit it in time. */
+  readonly receipt: Receipt | undefined;
+}
+
 /** Options of the adapters for Express and Fastify. */
-export interface GuardOptions {
-  /** Verifies the signature, expiry, issuer and audience. Returns the claims, and throws if the token is invalid. */
-  verify(token: string): object | Promise<object>;
-  /** Overrides `whenBlind` of `follow` for these routes. */
-  whenBlind?: WhenBlind;
+export interface GuardOptions extends VerifyOptions {
+  /** Verifies every token in this process, instead of a node and the cache. It excludes `maxAge` and `fallback`. */
+  verify?: Verify;
 }
 
 /** Follows the revocations of a cluster, at the address of a node or a load balancer, or at a list of addresses. */

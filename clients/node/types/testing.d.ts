@@ -1,18 +1,35 @@
-import type { Claims, Mesh, ReadyOptions, Status, WhenBlind } from './index.js';
+import type {
+  Claims,
+  Mesh,
+  ReadyOptions,
+  Receipt,
+  SignOut,
+  Status,
+  VerifyOptions,
+  WatchOptions,
+  WhenBlind,
+} from './index.js';
 
-/** A mesh for unit tests. It needs no node, and accepts any string as a token until you revoke it. */
+/** A mesh for unit tests. It needs no node. `verify` accepts the tokens of `issue`, and `check` any string. */
 export class FakeMesh implements Mesh {
   constructor(options?: { whenBlind?: WhenBlind });
   readonly coherent: boolean;
+  /** The arguments of the successful calls of `signOut`. */
+  readonly signOuts: readonly SignOut[];
   ready(options?: ReadyOptions): Promise<boolean>;
+  verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
+  signOut(target: SignOut): Promise<Receipt>;
+  watch(token: string, options?: WatchOptions): AbortSignal;
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
   status(): Status;
   close(): void;
+  /** Returns a new token with these claims. It expires only if they include `exp`. */
+  issue(claims: Claims): string;
   /** Revokes the tokens that have all of these claims and were issued up to now, for example `{ sub: 'alice' }`. */
   revoke(claims: Claims): void;
   /** Revokes one token. */
   revokeToken(token: string): void;
-  /** Simulates an outage that began `milliseconds` ago. Default: 0. */
+  /** Simulates an outage that began `milliseconds` ago. Default: 0. Tokens count as cached once verified. */
   goBlind(milliseconds?: number): void;
   /** Ends the outage. */
   recover(): void;

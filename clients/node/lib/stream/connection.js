@@ -5,7 +5,7 @@
 const http = require('node:http');
 const https = require('node:https');
 
-const { SetupError } = require('../errors.js');
+const { SetupError, printable } = require('../errors.js');
 const { Instant } = require('./instant.js');
 
 /** @import { TlsOptions } from '../../types/index.js' */
@@ -148,7 +148,7 @@ function explainResponse({ statusCode: status = 0, headers }, body) {
  */
 function parseDescription(body) {
   try {
-    return JSON.parse(body).error_description.replace(/[^ -~]/g, '?');
+    return printable(JSON.parse(body).error_description);
   } catch {
     return undefined;
   }

@@ -122,7 +122,7 @@ class Session {
       this.#table = message.key === state.table?.key ? state.table : new Table(message.key);
       state.clearFailure(this.#host);
     }
-    this.#table.apply(message);
+    state.apply(this.#table, message);
     const { until } = message;
     if (until === undefined) return;
     this.hasTable = true;

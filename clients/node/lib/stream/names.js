@@ -22,10 +22,10 @@ const NAME_BYTES = 16;
  * @param {Iterable<string>} pointers JSON pointers to the claims by which tokens have been revoked.
  * @param {string} token
  * @param {Claims} claims
- * @returns {Set<string> | undefined} `undefined` if the token is not a JWT.
+ * @returns {string[] | undefined} `undefined` if the token is not a JWT.
  */
 function scopeNames(key, rule, pointers, token, claims) {
-  const header = parseHeader(token);
+  const header = parseJwtPart(token, 0);
   if (!header) return undefined;
   const signedPart = token.slice(0, token.lastIndexOf('.'));
   /** @type {[number, string | Buffer][]} */
@@ -56,19 +56,21 @@ function scopeNames(key, rule, pointers, token, claims) {
       names.add(mac.digest().toString('base64url', 0, NAME_BYTES));
     }
   }
-  return names;
+  return [...names];
 }
 
 /**
+ * Decodes the header or the payload of a JWT, without verifying it.
  * @param {string} token
- * @returns {{ kid?: unknown } | undefined}
+ * @param {0 | 1} index
+ * @returns {Claims | undefined}
  */
-function parseHeader(token) {
-  const end = token.indexOf('.');
-  if (end < 0) return undefined;
+function parseJwtPart(token, index) {
+  const parts = token.split('.', index + 2);
+  if (parts.length < index + 2) return undefined;
   try {
-    const header = JSON.parse(Buffer.from(token.slice(0, end), 'base64url').toString());
-    return isObject(header) && !Array.isArray(header) ? header : undefined;
+    const part = JSON.parse(Buffer.from(parts[index], 'base64url').toString());
+    return isObject(part) ? part : undefined;
   } catch {
     return undefined;
   }
@@ -126,4 +128,4 @@ function frame(...parts) {
   return Buffer.concat(buffers);
 }
 
-module.exports = { claimValues, scopeNames };
+module.exports = { claimValues, parseJwtPart, scopeNames };

@@ -12,8 +12,9 @@ const NEW_CAUSE_INTERVAL = 5000;
 const STARTUP_GRACE = 10_000;
 const MAX_REPORTED_ISSUERS = 16;
 const MAX_ISSUER_LENGTH = 200;
+const MAX_TOPICS = 64;
 
-/** Logs when revocations may be missing (the mesh is "blind"), for as long as that lasts, and on recovery. */
+/** Writes the package's log, and limits its rate. The mesh is "blind" while revocations may be missing. */
 class Reporter {
   #state;
   #logger;
@@ -21,6 +22,8 @@ class Reporter {
   #warning;
   /** @type {Set<string>} */
   #reportedIssuers = new Set();
+  /** @type {Map<string, number>} The time of the last warning about each topic, oldest first. */
+  #warnedAt = new Map();
 
   /**
    * @param {State} state
@@ -59,6 +62,27 @@ class Reporter {
       this.#log('warn', `tokens of the issuer ${name} are rejected, because it is not in the nodes' [[issuers]]`);
     }
     return name;
+  }
+
+  /** @param {string} message */
+  warn(message) {
+    this.#log('warn', message);
+  }
+
+  /**
+   * For warnings that any request can cause.
+   * @param {string} topic
+   * @param {string} message
+   */
+  warnRarely(topic, message) {
+    const now = performance.now();
+    for (const [known, at] of this.#warnedAt) {
+      if (now - at < REMINDER_INTERVAL) break;
+      this.#warnedAt.delete(known);
+    }
+    if (this.#warnedAt.has(topic) || this.#warnedAt.size >= MAX_TOPICS) return;
+    this.#warnedAt.set(topic, now);
+    this.warn(message);
   }
 
   /**

@@ -1,8 +1,16 @@
 'use strict';
 
+const { EarlyMarks } = require('./early-marks.js');
 const { Instant } = require('./instant.js');
 
-/** @import { Table } from './table.js' */
+/** @import { Claims } from '../../types/index.js' */
+/** @import { Mark, Message, Revocable, Table } from './table.js' */
+
+/**
+ * How a token's names compare with the revocations. They are "outdated" if they lack a claim pointer of the table, and
+ * "foreign" if no table with their key has been loaded.
+ * @typedef {'current' | 'revoked' | 'outdated' | 'foreign'} Standing
+ */
 
 /** During an outage, failures are at most this many milliseconds apart. A longer gap means that the process was paused. */
 const MAX_FAILURE_GAP = 7000;
@@ -25,6 +33,69 @@ class State {
   #failures = new Map();
   /** @type {{ start: Instant, lastFailure: Instant } | undefined} */
   #outage;
+  /** @type {EarlyMarks | undefined} */
+  #earlyMarks;
+  /** Increases whenever the standing of a token may have changed. */
+  #version = 0;
+  #onChange;
+
+  /** @param {() => void} onChange Called whenever the standing of a token may have changed. */
+  constructor(onChange) {
+    this.#onChange = onChange;
+  }
+
+  /**
+   * @param {Revocable} token
+   * @returns {Standing}
+   */
+  assess(token) {
+    if (token.checkedVersion === this.#version) return 'current';
+    const table = this.#tableFor(token.key);
+    if (table?.isRevoked(token.names, token.issuedAt)) return 'revoked';
+    if (!table || table !== this.table) return 'foreign';
+    if (!table.pointers.every((pointer) => token.pointers.includes(pointer))) return 'outdated';
+    token.checkedVersion = this.#version;
+    return 'current';
+  }
+
+  /**
+   * Computes the names of a JWT that no node has verified.
+   * @param {string} token
+   * @param {Claims} claims
+   */
+  describe(token, claims) {
+    return (this.table ?? this.#earlyMarks?.table)?.describe(token, claims);
+  }
+
+  /**
+   * Whether a JWT is covered by a sign-out of this process that is not in the table.
+   * @param {string} token
+   * @param {Claims} claims
+   */
+  isSignedOutEarly(token, claims) {
+    const revocable = this.#earlyMarks?.table.describe(token, claims);
+    return revocable !== undefined && this.assess(revocable) === 'revoked';
+  }
+
+  /**
+   * @param {Table} table The current table, or one that is still loading.
+   * @param {Message} message
+   */
+  apply(table, message) {
+    table.apply(message);
+    if (table === this.table && (message.marks || message.claims || message.withdrawn)) this.#recordChange();
+  }
+
+  /**
+   * Applies the revocations of a sign-out that this process has requested.
+   * @param {string} key
+   * @param {Mark[]} marks
+   */
+  addOwnMarks(key, marks) {
+    if (key === this.table?.key) this.table.apply({ marks });
+    else this.#earlyMarks = new EarlyMarks(key, marks, this.#earlyMarks);
+    this.#recordChange();
+  }
 
   /** For how many milliseconds revocations may have been missing. Negative while the lease lasts. */
   blindTime() {
@@ -41,9 +112,7 @@ class State {
    * @param {Instant | undefined} lease `undefined` if the node is blind.
    */
   confirm(table, lease) {
-    // A different table means a different cluster, so the old lease ends now.
-    if (table !== this.table && this.blindTime() < 0) this.#leaseEnd = new Instant();
-    this.table = table;
+    if (table !== this.table) this.#replaceTable(table);
     this.#lastLeaseAt = new Instant();
     if (!lease || lease.elapsed() >= 0) return;
     if (lease.elapsed() < this.blindTime()) this.#leaseEnd = lease;
@@ -90,6 +159,29 @@ class State {
     if (!this.#lastLeaseAt) return 'the revocations are still loading';
     if (this.#lastLeaseAt.elapsed() < MAX_LEASE_GAP) return 'the node responds, but has not renewed its lease';
     return 'no lease has arrived in time: the node or the network is slow, or this process was busy or paused';
+  }
+
+  /** @param {Table} table */
+  #replaceTable(table) {
+    // A different table means a different cluster, so the old lease ends now.
+    if (this.blindTime() < 0) this.#leaseEnd = new Instant();
+    this.table = table;
+    if (this.#earlyMarks?.key === table.key) {
+      table.apply({ marks: this.#earlyMarks.marks });
+      this.#earlyMarks = undefined;
+    }
+    this.#recordChange();
+  }
+
+  /** @param {string} key */
+  #tableFor(key) {
+    if (key === this.table?.key) return this.table;
+    return key === this.#earlyMarks?.key ? this.#earlyMarks.table : undefined;
+  }
+
+  #recordChange() {
+    this.#version += 1;
+    this.#onChange();
   }
 
   #currentOutage() {

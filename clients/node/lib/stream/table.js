@@ -1,5 +1,6 @@
 'use strict';
 
+const { digestOf } = require('../digest.js');
 const { scopeNames } = require('./names.js');
 
 /** @import { Claims, Reason } from '../../types/index.js' */
@@ -11,7 +12,7 @@ const { scopeNames } = require('./names.js');
  * @property {string} [key]
  * @property {[pattern: string, extraClaims: [number, string][], ignoresSlash?: boolean][]} [issuers]
  * @property {number} [past]
- * @property {[name: string, notBefore: number | null, expires: number, condition?: string][]} [marks]
+ * @property {Mark[]} [marks]
  * @property {string[]} [claims]
  * @property {string[]} [withdrawn]
  * @property {[since: number, seconds: number][]} [lifetimes]
@@ -20,12 +21,21 @@ const { scopeNames } = require('./names.js');
  */
 
 /** @typedef {{ notBefore: number, expires: number }} Revocation Revokes tokens with `iat <= notBefore`. */
-/** @typedef {{ token: string, names: Set<string>, version: number }} CacheEntry */
+/** @typedef {[name: string, notBefore: number | null, expires: number, condition?: string]} Mark */
+/** @typedef {{ names: string[], version: number }} CacheEntry */
+
+/**
+ * What it takes to compare a token with the revocations.
+ * @typedef {object} Revocable
+ * @property {string[]} names
+ * @property {number} issuedAt
+ * @property {string} key The key of the names.
+ * @property {readonly string[]} pointers The claim pointers that the names cover.
+ * @property {number} checkedVersion The last version of the state in which the token was found to be "current".
+ */
 
 /** Accepted tokens are cached in two maps of this size. When the newer one is full, it replaces the older one. */
 const CACHE_SIZE = 5000;
-/** The cache key is the end of the signature, because hashing a whole token would cost more than the check. */
-const CACHE_KEY_LENGTH = 43;
 
 /** The revocations of one cluster, by "scope name": the keyed hash of a revoked subject, session or other ID. */
 class Table {
@@ -33,16 +43,16 @@ class Table {
   size = 0;
   /** @type {string | undefined} Tells a node which revocations this table already has. */
   cursor;
+  /** @type {readonly string[]} JSON pointers to the claims by which tokens have been revoked. Never modified. */
+  pointers = [];
   #secret;
   /** @type {IssuerRule[]} */
   #issuers = [];
-  /** @type {Set<string>} JSON pointers to the claims by which tokens have been revoked. */
-  #pointers = new Set();
   /** @type {[since: number, seconds: number][]} A token issued at or after `since` may live for `seconds`. */
   #lifetimes = [];
   /** @type {Map<string, Revocation>} By scope name. */
   #unconditional = new Map();
-  /** @type {Map<string, Map<string, Revocation>>} By scope name, then by condition (see `#isRevoked`). */
+  /** @type {Map<string, Map<string, Revocation>>} By scope name, then by condition (see `isRevoked`). */
   #conditional = new Map();
   /** @type {Set<string>} The scope names of revoked signing keys that are no longer in the JWKS. */
   #withdrawnKeys = new Set();
@@ -75,7 +85,7 @@ class Table {
       });
     }
     if (past && past > this.#prunedUntil) this.#prune(past);
-    for (const pointer of claims ?? []) this.#pointers.add(pointer);
+    if (claims) this.pointers = [...new Set([...this.pointers, ...claims])];
     for (const [name, notBefore, expires, condition] of marks ?? []) {
       this.#add(name, condition, { notBefore: notBefore ?? Infinity, expires });
     }
@@ -91,41 +101,57 @@ class Table {
    * @returns {Reason | undefined}
    */
   judge(token, claims) {
-    const cacheKey = token.slice(-CACHE_KEY_LENGTH);
-    const entry = this.#newerCache.get(cacheKey) ?? this.#olderCache.get(cacheKey);
-    const cached = entry?.token === token ? entry : undefined;
+    const digest = digestOf(token);
+    const cached = this.#newerCache.get(digest) ?? this.#olderCache.get(digest);
     if (cached?.version === this.#version) return undefined;
 
     const { iss, iat, exp } = claims;
-    const rule = this.#issuers.find(({ pattern }) => typeof iss === 'string' && pattern.test(iss));
+    const rule = this.#ruleFor(iss);
     if (!rule) return 'issuer';
-    const names = cached?.names ?? scopeNames(this.#secret, rule, this.#pointers, token, claims);
+    const names = cached?.names ?? scopeNames(this.#secret, rule, this.pointers, token, claims);
     if (!names) return 'invalid';
     const [issuedAt, expiresAt] = [toSeconds(iat), toSeconds(exp)];
     const [, maxLifetime = 0] = this.#lifetimes.findLast(([since]) => since <= Math.max(issuedAt ?? 0, 0)) ?? [];
     const start = issuedAt ?? Math.floor(Date.now() / 1000);
     if (expiresAt === undefined || expiresAt - start > maxLifetime) return 'lifetime';
-    if (this.#isRevoked(names, issuedAt ?? 0)) return 'revoked';
+    if (this.isRevoked(names, issuedAt ?? 0)) return 'revoked';
 
     if (this.#newerCache.size >= CACHE_SIZE) [this.#olderCache, this.#newerCache] = [this.#newerCache, new Map()];
-    this.#newerCache.set(cacheKey, { token, names, version: this.#version });
+    this.#newerCache.set(digest, { names, version: this.#version });
     return undefined;
   }
 
   /**
-   * @param {Set<string>} names
+   * @param {string} token
+   * @param {Claims} claims
+   * @returns {Revocable | undefined} `undefined` unless the token is a JWT of a known issuer.
+   */
+  describe(token, claims) {
+    const { key, pointers } = this;
+    const rule = this.#ruleFor(claims.iss);
+    const names = rule && scopeNames(this.#secret, rule, pointers, token, claims);
+    return names && { names, issuedAt: toSeconds(claims.iat) ?? 0, key, pointers, checkedVersion: -1 };
+  }
+
+  /**
+   * @param {string[]} names
    * @param {number} issuedAt
    */
-  #isRevoked(names, issuedAt) {
+  isRevoked(names, issuedAt) {
     for (const name of names) {
       if (this.#withdrawnKeys.has(name)) return true;
       if (issuedAt <= (this.#unconditional.get(name)?.notBefore ?? -Infinity)) return true;
       for (const [condition, { notBefore }] of this.#conditional.get(name) ?? []) {
         // "+NAME" requires the token to have that scope name, and "-NAME" exempts a token that has it.
-        if (issuedAt <= notBefore && names.has(condition.slice(1)) === condition.startsWith('+')) return true;
+        if (issuedAt <= notBefore && names.includes(condition.slice(1)) === condition.startsWith('+')) return true;
       }
     }
     return false;
+  }
+
+  /** @param {unknown} issuer */
+  #ruleFor(issuer) {
+    return this.#issuers.find(({ pattern }) => typeof issuer === 'string' && pattern.test(issuer));
   }
 
   /**

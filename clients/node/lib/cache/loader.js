@@ -1,0 +1,116 @@
+'use strict';
+
+const { printable } = require('../errors.js');
+const { Entry } = require('./entry.js');
+
+/** @import { Reason } from '../../types/index.js' */
+/** @import { Nodes } from '../calls/nodes.js' */
+/** @import { Failure } from '../calls/responses.js' */
+/** @import { Reporter } from '../stream/reporter.js' */
+/** @import { State } from '../stream/state.js' */
+/** @import { Store } from './store.js' */
+
+/** @typedef {{ reason: Reason, detail?: string }} Rejection */
+/** @typedef {Entry | Rejection | Failure} Outcome */
+/** @typedef {{ maxAge?: number, maxBlindTime: number, canServeStale: boolean }} Query */
+
+const MAX_TOKEN_LENGTH = 256 * 1024;
+/** A call is repeated if a claim pointer arrives while it runs. */
+const MAX_CALLS = 4;
+/** @type {Map<string, Reason>} */
+const REASONS = new Map([
+  ['revoked', 'revoked'],
+  ['inactive', 'revoked'],
+  ['wrong_issuer', 'issuer'],
+  ['lifetime_too_long', 'lifetime'],
+]);
+const SETUP_MISTAKES = new Set(['wrong_audience', 'wrong_issuer', 'bound']);
+
+/** Has a node verify a token, and updates the store. Concurrent loads of one token share a call. */
+class Loader {
+  /** @type {Map<string, Promise<Outcome>>} */
+  #running = new Map();
+  #nodes;
+  #store;
+  #state;
+  #reporter;
+
+  /**
+   * @param {Nodes} nodes
+   * @param {Store} store
+   * @param {State} state
+   * @param {Reporter} reporter
+   */
+  constructor(nodes, store, state, reporter) {
+    this.#nodes = nodes;
+    this.#store = store;
+    this.#state = state;
+    this.#reporter = reporter;
+  }
+
+  /**
+   * The caller must check an entry against the revocations.
+   * @param {string} token
+   * @param {string} digest
+   * @param {Query} query
+   * @returns {Outcome | Promise<Outcome>}
+   */
+  load(token, digest, query) {
+    if (token.length > MAX_TOKEN_LENGTH || !/^[!-~]+$/.test(token)) {
+      return { reason: 'invalid', detail: 'it is not a bearer token' };
+    }
+    if (query.maxAge === 0) return this.#call(token, digest, query);
+    const key = `${query.maxAge} ${query.maxBlindTime} ${digest}`;
+    const running = this.#running.get(key);
+    if (running) return this.#nodes.outage() ?? running;
+    const outcome = this.#call(token, digest, query).finally(() => this.#running.delete(key));
+    this.#running.set(key, outcome);
+    return outcome;
+  }
+
+  /**
+   * @param {string} token
+   * @param {string} digest
+   * @param {Query} query
+   * @returns {Promise<Outcome>}
+   */
+  async #call(token, digest, { maxAge, maxBlindTime, canServeStale }) {
+    const limits = { max_age_ms: maxAge, max_blind_ms: Number.isSafeInteger(maxBlindTime) ? maxBlindTime : undefined };
+    const isKnown = this.#store.latest(digest) !== undefined;
+    for (let calls = 0; calls < MAX_CALLS; calls++) {
+      const pointers = this.#state.table?.pointers ?? [];
+      const request = { token, claim_pointers: pointers, ...limits };
+      const response = await this.#nodes.verify(request, { isKnown, canServeStale });
+      if ('failure' in response) return this.#report(response);
+      if (!response.body.active) {
+        this.#store.delete(digest);
+        return this.#toRejection(response.body);
+      }
+      const entry = new Entry(response, pointers, maxAge);
+      const standing = this.#state.assess(entry);
+      if (standing === 'current' && entry.isCacheable) this.#store.set(digest, entry);
+      if (standing !== 'outdated') return entry;
+    }
+    return this.#report({ failure: 'undecided', cause: 'revocations by new claims keep arriving' });
+  }
+
+  /** @param {Failure} failure */
+  #report(failure) {
+    if (failure.failure !== 'closed') {
+      this.#reporter.warnRarely(failure.failure, `a token could not be verified: ${failure.cause}`);
+    }
+    return failure;
+  }
+
+  /**
+   * @param {{ reason: string, description?: string }} body
+   * @returns {Rejection}
+   */
+  #toRejection({ reason, description }) {
+    const detail = printable(String(description ?? reason));
+    if (SETUP_MISTAKES.has(reason)) this.#reporter.warnRarely(reason, `a token was rejected (${reason}): ${detail}`);
+    return { reason: REASONS.get(reason) ?? 'invalid', detail };
+  }
+}
+
+module.exports = { Loader };
