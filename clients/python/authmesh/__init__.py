@@ -1,9 +1,25 @@
-"""Rejects revoked tokens in services that verify tokens themselves.
+"""Caches verified tokens inside a service, and rejects them as soon as they are revoked.
 
 The adapters are in `authmesh.fastapi`, `authmesh.asgi` and `authmesh.wsgi`, and a fake is in `authmesh.testing`.
 """
 
+from ._calls.sign_out import Effect, Receipt, SignOutError
+from ._calls.watch import Watch
+from ._claims import Claims
 from ._errors import AuthmeshError, Reason, Refused, SetupError
 from ._mesh import Mesh, Status, follow
 
-__all__ = ["AuthmeshError", "Mesh", "Reason", "Refused", "SetupError", "Status", "follow"]
+__all__ = [
+    "AuthmeshError",
+    "Claims",
+    "Effect",
+    "Mesh",
+    "Reason",
+    "Receipt",
+    "Refused",
+    "SetupError",
+    "SignOutError",
+    "Status",
+    "Watch",
+    "follow",
+]

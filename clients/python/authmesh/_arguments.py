@@ -4,11 +4,41 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import lru_cache
+from typing import NamedTuple
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 _BEARER = re.compile(r"bearer +(\S+) *", re.IGNORECASE)
+#: RFC 6749, section 3.3.
+_SCOPE = re.compile(r"[!#-\[\]-~]+")
+_VISIBLE_ASCII = re.compile("[!-~]+")
+_MAX_TOKEN_BYTES = 256 * 1024
+
+
+class Policy(NamedTuple):
+    """How fresh a result must be."""
+
+    #: In seconds.
+    max_blind_time: float
+    max_age_ms: int | None
+
+
+@lru_cache(maxsize=64)
+def parse_policy(when_blind: str, max_age: float | None) -> Policy:
+    if max_age is not None and not 0 <= max_age < math.inf:
+        raise ValueError("max_age must be a number of seconds")
+    return Policy(parse_when_blind(when_blind), None if max_age is None else int(max_age * 1000))
+
+
+def parse_scopes(scopes: Collection[str]) -> tuple[str, ...]:
+    if isinstance(scopes, str):
+        raise TypeError('scopes must be a list, such as ["refunds"]')
+    names = tuple(scopes)
+    for name in names:
+        if not _SCOPE.fullmatch(name):
+            raise ValueError(f"{name!r} is not a scope: use visible ASCII without spaces, quotes and backslashes")
+    return names
 
 
 @lru_cache(maxsize=64)
@@ -28,11 +58,19 @@ def parse_bearer(header: str) -> str | None:
     return found[1] if found else None
 
 
-def parse_token(token: str | bytes, claims: object) -> str:
-    """Checks the arguments of `check`, and returns the token without a leading "Bearer "."""
+def parse_token(token: str | bytes) -> str:
+    """Returns the token without a leading "Bearer "."""
     text = token.decode("latin-1") if isinstance(token, bytes) else token
     if not isinstance(text, str):
         raise TypeError("the token must be str or bytes")
+    # Searching for a space is many times faster than the regular expression.
+    return (parse_bearer(text) or text) if " " in text else text
+
+
+def check_claims(claims: object) -> None:
     if not isinstance(claims, (dict, Mapping)):
         raise TypeError("the claims must be a mapping: the payload of the verified token")
-    return parse_bearer(text) or text
+
+
+def is_bearer_token(token: str) -> bool:
+    return len(token) <= _MAX_TOKEN_BYTES and _VISIBLE_ASCII.fullmatch(token) is not None

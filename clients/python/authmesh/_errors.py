@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Sequence
 
 
 class Reason(str, enum.Enum):
@@ -15,6 +16,8 @@ class Reason(str, enum.Enum):
     MISSING = "missing"
     BLIND = "blind"
     UNAVAILABLE = "unavailable"
+    INSUFFICIENT_SCOPE = "insufficient_scope"
+    CLOSED = "closed"
 
     def __str__(self) -> str:
         return self.value
@@ -33,6 +36,8 @@ _DESCRIPTIONS = {
     Reason.MISSING: "the request has no bearer token",
     Reason.BLIND: "revocations may be missing",
     Reason.UNAVAILABLE: "the token cannot be verified at the moment",
+    Reason.INSUFFICIENT_SCOPE: "the token lacks a required scope",
+    Reason.CLOSED: "the service has closed its connection to authmesh",
 }
 
 
@@ -51,14 +56,17 @@ class Refused(AuthmeshError):
     status: int
     headers: dict[str, str]
 
-    def __init__(self, reason: Reason | str, detail: str = "") -> None:
-        """`detail` is added to the message, but never to a header."""
+    def __init__(self, reason: Reason | str, detail: str = "", *, scopes: Sequence[str] = ()) -> None:
+        """`detail` is added to the message, but never to a header. `scopes` are those that the route requires."""
         self.reason = Reason(reason)
         self._detail = detail
         # pickle and Celery rebuild an exception from its `args`.
         super().__init__(self.reason.value, detail)
-        if self.reason in (Reason.BLIND, Reason.UNAVAILABLE):
+        if self.reason in (Reason.BLIND, Reason.UNAVAILABLE, Reason.CLOSED):
             self.status, self.headers = 503, {"Retry-After": "1"}
+        elif self.reason is Reason.INSUFFICIENT_SCOPE:
+            challenge = f'Bearer error="insufficient_scope", scope="{" ".join(scopes)}"'
+            self.status, self.headers = 403, {"WWW-Authenticate": challenge}
         elif self.reason is Reason.MISSING:
             # A request without a token gets no error code (RFC 6750, section 3.1).
             self.status, self.headers = 401, {"WWW-Authenticate": "Bearer"}

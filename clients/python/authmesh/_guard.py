@@ -1,65 +1,91 @@
-"""Authenticates a request for the framework adapters: verifies its token, and checks for a revocation."""
+"""Authenticates a request for the framework adapters."""
 
 from __future__ import annotations
 
 import asyncio
-import inspect
 import json
-import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
-from typing import Any, Union
+from collections.abc import Collection, Iterable
 
-from ._arguments import parse_bearer, parse_when_blind
+from ._arguments import parse_bearer, parse_policy, parse_scopes
+from ._claims import Claims, granted_scopes
 from ._errors import Reason, Refused
 from ._mesh import Mesh
-
-Claims = Mapping[str, Any]
-#: Verifies the signature, expiry, issuer and audience. Returns the claims, and raises if the token is invalid.
-Verify = Callable[[str], Claims]
-#: Like `Verify`, but it may also be a coroutine function.
-AsyncVerify = Callable[[str], Union[Claims, Awaitable[Claims]]]
+from ._own_verify import AsyncVerify, OwnVerify
+from ._stream.reporter import Reporter
 
 #: The key of the claims in an ASGI scope or a WSGI environment.
 CLAIMS_KEY = "authmesh.claims"
-_MAX_CAUSE_DEPTH = 8
-
-_logger = logging.getLogger("authmesh")
 
 
 class Guard:
     """Turns an `Authorization` header into claims, or raises `Refused`."""
 
-    def __init__(self, mesh: Mesh, verify: AsyncVerify, when_blind: str | None) -> None:
-        if not callable(verify):
-            raise TypeError("verify must be a function that returns the claims")
-        if when_blind is not None:
-            parse_when_blind(when_blind)
+    def __init__(
+        self,
+        mesh: Mesh,
+        verify: AsyncVerify | None,
+        *,
+        scopes: Collection[str],
+        max_age: float | None,
+        when_blind: str | None,
+        fallback: AsyncVerify | None,
+    ) -> None:
+        for name, function in (("verify", verify), ("fallback", fallback)):
+            if function is not None and not callable(function):
+                raise TypeError(f"{name} must be a function that returns the claims")
+        if verify is not None and (fallback is not None or max_age is not None):
+            raise TypeError("fallback and max_age apply only if a node verifies the tokens: omit verify")
+        parse_policy("serve" if when_blind is None else when_blind, max_age)
         self._mesh = mesh
-        self._verify = verify
+        self._own_verify = None if verify is None else OwnVerify(verify, Reporter())
+        self._scopes = parse_scopes(scopes)
+        self._max_age = max_age
         self._when_blind = when_blind
+        self._fallback = fallback
 
     def authenticate(self, header: str) -> Claims:
         token = _find_token(header)
-        with _translate_errors():
-            claims = self._verify(token)
-        if inspect.isawaitable(claims):
-            raise TypeError("WSGI cannot wait for a coroutine: verify must be an ordinary function")
-        self._mesh.check(token, claims, self._when_blind)
+        if self._own_verify:
+            claims = self._own_verify.call(token)
+            self._mesh.check(token, claims, self._when_blind)
+        else:
+            claims = self._mesh.verify(
+                token,
+                max_age=self._max_age,
+                when_blind=self._when_blind,
+                fallback=self._fallback,  # type: ignore[arg-type]  # WSGI passes an ordinary function.
+            )
+        if self._scopes:
+            self._check_scopes(claims)
         return claims
 
     async def authenticate_async(self, header: str) -> Claims:
         token = _find_token(header)
-        result: Claims | Awaitable[Claims]
-        with _translate_errors():
-            if inspect.iscoroutinefunction(self._verify):
-                result = self._verify(token)
-            else:
-                # `verify` may fetch the JWKS, which would block the event loop.
-                result = await asyncio.to_thread(self._verify, token)
-            claims: Claims = await result if inspect.isawaitable(result) else result
-        self._mesh.check(token, claims, self._when_blind)
+        if self._own_verify:
+            claims = await self._own_verify.call_async(token, asyncio.to_thread)
+            self._mesh.check(token, claims, self._when_blind)
+        else:
+            claims = await self._mesh.verify_async(
+                token, max_age=self._max_age, when_blind=self._when_blind, fallback=self._fallback
+            )
+        if self._scopes:
+            self._check_scopes(claims)
         return claims
+
+    def _check_scopes(self, claims: Claims) -> None:
+        granted = granted_scopes(claims)
+        for scope in self._scopes:
+            if scope not in granted:
+                raise Refused(Reason.INSUFFICIENT_SCOPE, scope, scopes=self._scopes)
+
+
+def find_authorization(headers: Iterable[tuple[bytes, bytes]]) -> str:
+    """The `Authorization` headers of an ASGI request, joined as WSGI servers do, so that two tokens are rejected."""
+    found = None
+    for name, value in headers:
+        if len(name) == 13 and name.lower() == b"authorization":
+            found = value if found is None else found + b", " + value
+    return "" if found is None else found.decode("latin-1")
 
 
 def parse_public_paths(paths: Collection[str]) -> frozenset[str]:
@@ -75,32 +101,10 @@ def render(error: Refused) -> tuple[list[tuple[str, str]], bytes]:
 
 
 def _find_token(header: str) -> str:
-    token = parse_bearer(header)
-    if token is None:
+    scheme, _, token = header.partition(" ")
+    # For the usual spelling, this spares the regular expression, which would cost as much as the rest of a cache hit.
+    if scheme == "Bearer" and token and " " not in token and "\t" not in token:
+        return token
+    if (found := parse_bearer(header)) is None:
         raise Refused(Reason.MISSING)
-    return token
-
-
-@contextmanager
-def _translate_errors() -> Iterator[None]:
-    try:
-        yield
-    except (Refused, NameError, ImportError):
-        # No token can cause a NameError or an ImportError. They are bugs, which a 401 would hide.
-        raise
-    except Exception as error:
-        # Only the type, because the message could contain a claim.
-        _logger.debug("verify raised %s", type(error).__name__)
-        raise Refused(Reason.UNAVAILABLE if _is_outage(error) else Reason.INVALID) from error
-
-
-def _is_outage(error: BaseException) -> bool:
-    """Whether verification failed because of the network. A 401 would make clients discard a valid token."""
-    for _ in range(_MAX_CAUSE_DEPTH):
-        if isinstance(error, (OSError, asyncio.TimeoutError)):
-            return True
-        cause = error.__cause__ or error.__context__
-        if cause is None:
-            break
-        error = cause
-    return False
+    return found

@@ -1,4 +1,4 @@
-"""A local copy of a cluster's revocations: "coherent" while it is provably complete, and "blind" otherwise."""
+"""The package's entry point. A mesh is "coherent" while it provably has all revocations, and "blind" otherwise."""
 
 from __future__ import annotations
 
@@ -12,11 +12,17 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, TypeVar
 
-from ._arguments import parse_token, parse_when_blind
+from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
+from ._calls.client import Client
+from ._calls.sign_out import Receipt, SignOutRequest
+from ._calls.verifier import NoResponse
+from ._calls.watch import Watch
+from ._claims import Claims
 from ._errors import Reason, Refused, SetupError
-from ._stream.connection import Endpoint
+from ._own_verify import AsyncVerify, OwnVerify, Verify
 from ._stream.follower import Follower
 from ._stream.state import State
+from ._transport import Endpoint
 
 # All times are in seconds.
 #: The default timeout of `ready`, and the time before `start_blind` applies.
@@ -27,6 +33,7 @@ _CATCH_UP_TIMEOUT = 3.0
 _CATCH_UP_MAX_OUTAGE = 0.5
 #: Unlike a lock or an event, polling works across forks, event loops and gevent's monkey patches.
 _POLL_INTERVAL = 0.005
+_DEFAULT_CACHE_SIZE = 10_000
 
 _MeshT = TypeVar("_MeshT", bound="Mesh")
 
@@ -45,6 +52,14 @@ class Status:
     blind_since: datetime | None
     #: The number of revocations in memory.
     revocations: int
+    #: How often `verify` has found a usable result in this process's cache.
+    hits: int = 0
+    #: How often it has not.
+    misses: int = 0
+    #: How many of the hits and misses accepted a token although a revocation may have been missing.
+    stale: int = 0
+    #: The number of tokens in the cache.
+    cached: int = 0
 
 
 def follow(
@@ -55,6 +70,7 @@ def follow(
     *,
     start_blind: bool = False,
     ssl_context: ssl.SSLContext | None = None,
+    cache_size: int = _DEFAULT_CACHE_SIZE,
 ) -> Mesh:
     """Follows the revocations of a cluster in a background thread.
 
@@ -62,17 +78,21 @@ def follow(
         url: The address of a node or a load balancer, or a list of addresses.
         client: The name of this service in `server.followers`.
         secret: The output of `authmesh client-secret NAME --follower`.
-        when_blind: What `check` does while revocations may be missing: "serve", "serve 5m" or "deny".
-        start_blind: Applies `when_blind` if no node was reachable in the first 10 s, instead of rejecting every token.
+        when_blind: What `verify` and `check` do while revocations may be missing: "serve", "serve 5m" or "deny".
+        start_blind: Lets `check` apply `when_blind` if no node was reachable in the first 10 s, instead of rejecting
+            every token.
         ssl_context: For `https://` addresses.
+        cache_size: How many tokens `verify` caches in each process.
     """
-    return Mesh(url, client, secret, when_blind, start_blind=start_blind, ssl_context=ssl_context)
+    return Mesh(
+        url, client, secret, when_blind, start_blind=start_blind, ssl_context=ssl_context, cache_size=cache_size
+    )
 
 
 class Mesh:
-    """The revocations of a cluster. Threads, event loops and forked workers can share it. `follow` creates it.
+    """A token cache and a cluster's revocations. Threads, event loops and forked workers can share it.
 
-    As a context manager, it closes itself at the end of the block.
+    `follow` creates it. As a context manager, it closes itself at the end of the block.
     """
 
     def __init__(
@@ -84,6 +104,7 @@ class Mesh:
         *,
         start_blind: bool = False,
         ssl_context: ssl.SSLContext | None = None,
+        cache_size: int = _DEFAULT_CACHE_SIZE,
     ) -> None:
         if not client:
             raise ValueError("client must be a name from server.followers")
@@ -91,16 +112,21 @@ class Mesh:
             raise ValueError(f"secret is empty: `authmesh client-secret {client} --follower` prints it")
         if not isinstance(start_blind, bool):
             raise TypeError("start_blind must be True or False")
+        if not isinstance(cache_size, int) or cache_size < 0:
+            raise ValueError("cache_size must be a number of tokens")
         urls = [url] if isinstance(url, str) else url
         self._endpoints = [Endpoint(each, f"{client}:{secret.strip()}", ssl_context) for each in urls]
         if not self._endpoints:
             raise ValueError("the list of addresses is empty")
         self._max_blind_time = parse_when_blind(when_blind)
+        self._when_blind = when_blind
         self._start_blind = start_blind
-        self._state = State()
+        self._cache_size = cache_size
+        self._state = State(self._wake_watches)
         # The background threads, by process ID. A fork does not copy threads, so each process starts its own.
         # A fork hook would not do, because uWSGI does not run it.
         self._followers: dict[int, Follower] = {}
+        self._clients: dict[int, Client] = {}
         self._catch_up_deadline = 0.0
         if not _is_uwsgi_master():
             self._start_follower()
@@ -130,14 +156,118 @@ class Mesh:
             await asyncio.sleep(delay)
         return self._state.table is not None
 
+    def verify(
+        self,
+        token: str | bytes,
+        *,
+        max_age: float | None = None,
+        when_blind: str | None = None,
+        fallback: Verify | None = None,
+    ) -> Claims:
+        """Returns the read-only claims of a valid token, from the cache or from a node.
+
+        Args:
+            token: The token, or the whole `Authorization` header.
+            max_age: The maximum age of the result, in seconds. With 0, every call goes to a node.
+            when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
+            fallback: Verifies a JWT if no node responds. Its result goes through `check`.
+
+        Raises:
+            Refused: The token is invalid, or that cannot be decided.
+        """
+        text, verifier = parse_token(token), self._client().verifier
+        policy = parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
+        if (claims := verifier.find(text, policy)) is not None:
+            return claims
+        try:
+            return verifier.fetch(text, policy)
+        except NoResponse as outage:
+            if fallback is None or not outage.allows_fallback:
+                raise outage.refusal from None
+        claims = OwnVerify(fallback, self._state.reporter, is_fallback=True).call(text)
+        self.check(text, claims, when_blind)
+        return claims
+
+    async def verify_async(
+        self,
+        token: str | bytes,
+        *,
+        max_age: float | None = None,
+        when_blind: str | None = None,
+        fallback: AsyncVerify | None = None,
+    ) -> Claims:
+        """Like `verify`, without blocking the event loop. `fallback` may be a coroutine function."""
+        text, client = parse_token(token), self._client()
+        policy = parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
+        if (claims := client.verifier.find(text, policy)) is not None:
+            return claims
+        try:
+            return await client.verifier.fetch_async(text, policy)
+        except NoResponse as outage:
+            if fallback is None or not outage.allows_fallback:
+                raise outage.refusal from None
+        claims = await OwnVerify(fallback, self._state.reporter, is_fallback=True).call_async(text, client.to_thread)
+        self.check(text, claims, when_blind)
+        return claims
+
+    def sign_out(
+        self,
+        *,
+        subject: str | None = None,
+        session: str | None = None,
+        token: str | bytes | None = None,
+        except_session: str | None = None,
+        issuer: str | None = None,
+        why: str | None = None,
+    ) -> Receipt:
+        """Revokes the tokens of a subject or a session, or one token. This process rejects them at once.
+
+        Args:
+            except_session: A session of the subject that stays valid.
+            issuer: Required for a subject or a session if several issuers accept this service's audience.
+            why: The reason, for the audit trail.
+
+        Raises:
+            SignOutError: The revocation may not be durable. Repeating the call is safe.
+        """
+        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        return self._client().sign_outs.submit(request).result()
+
+    async def sign_out_async(
+        self,
+        *,
+        subject: str | None = None,
+        session: str | None = None,
+        token: str | bytes | None = None,
+        except_session: str | None = None,
+        issuer: str | None = None,
+        why: str | None = None,
+    ) -> Receipt:
+        """Like `sign_out`, without blocking the event loop. The sign-out continues if the caller is cancelled."""
+        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        return await asyncio.wrap_future(self._client().sign_outs.submit(request))
+
+    def watch(self, token: str | bytes) -> Watch:
+        """Watches the token of a stream until it is revoked, expires or is rejected. Use it in a `with` block.
+
+        An outage does not end a watch, so authenticate the request first.
+        """
+        return self._client().watcher.add(parse_token(token))
+
+    async def until_revoked(self, token: str | bytes) -> Reason:
+        """Waits until a `watch` on the token ends, and returns the reason."""
+        with self.watch(token) as watch:
+            return await watch.wait_async()
+
     def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None:
         """Raises `Refused` if a verified token is revoked, or if that cannot be known."""
         max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
-        jwt, state = parse_token(token, claims), self._state
+        jwt, state = parse_token(token), self._state
+        check_claims(claims)
         # Coherence is checked first. A table that is read earlier could lack revocations that arrived in between.
         blind_time = self._blind_time()
         table = state.table
-        reason = table.judge(jwt, claims) if table else None
+        reason = state.judge(jwt, claims)
         if reason is Reason.ISSUER:
             raise Refused(reason, state.reporter.report_issuer(claims.get("iss")))
         if reason:
@@ -153,19 +283,24 @@ class Mesh:
 
     def status(self) -> Status:
         """The current state."""
-        coherent, state = self.coherent, self._state
+        coherent, state, verifier = self.coherent, self._state, self._client().verifier
         return Status(
             loaded=state.table is not None,
             coherent=coherent,
             cause=None if coherent else state.cause(),
             blind_since=None if coherent else state.blind_since(),
             revocations=state.table.size if state.table else 0,
+            hits=verifier.hits,
+            misses=verifier.misses,
+            stale=verifier.stale,
+            cached=len(verifier.cache),
         )
 
     def close(self) -> None:
-        """Closes the connection. The mesh becomes blind within 3 s."""
+        """Closes the connections, empties the cache and ends all watches. The mesh becomes blind within 3 s."""
         self._state.is_closed = True
         self._stop_follower()
+        self._client().close()
 
     def __enter__(self: _MeshT) -> _MeshT:
         return self
@@ -178,6 +313,21 @@ class Mesh:
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
+
+    def _client(self) -> Client:
+        """The client of this process. That of a parent has no threads here, and its locks may be held forever."""
+        pid = os.getpid()
+        client = self._clients.get(pid)
+        if client is None:
+            self._start_follower()
+            client = Client(self._endpoints, self._state, self._cache_size, _are_threads_starved())
+            client = self._clients.setdefault(pid, client)
+            self._clients = {pid: client}
+        return client
+
+    def _wake_watches(self) -> None:
+        if client := self._clients.get(os.getpid()):
+            client.watcher.wake()
 
     def _blind_time(self) -> float:
         """For how long revocations may have been missing, after this process has had a chance to catch up."""

@@ -2,53 +2,87 @@
 
 from __future__ import annotations
 
+import asyncio
+import math
+import secrets
+import threading
 import time
 from collections.abc import Callable, Mapping
 from datetime import datetime, timezone
 from typing import Any
 
-from ._arguments import parse_token, parse_when_blind
+from ._arguments import Policy, check_claims, parse_policy, parse_token, parse_when_blind
+from ._calls.sign_out import Receipt, SignOutError, SignOutRequest
+from ._calls.watch import Watch
+from ._claims import Claims, freeze
 from ._errors import Reason, Refused
 from ._mesh import Mesh, Status
+from ._own_verify import AsyncVerify, OwnVerify, Verify
 from ._stream.names import claim_values
+from ._stream.reporter import Reporter
 
 __all__ = ["FakeMesh"]
 
 
 class FakeMesh(Mesh):
-    """A mesh that needs no node. It accepts any string as a token until you revoke it."""
+    """A mesh that needs no node. `verify` accepts the tokens from `issue`, and `check` accepts any string."""
 
     def __init__(self, when_blind: str = "serve") -> None:
         # The base class is not initialized, because it would connect. This class overrides all of its methods.
-        self._max_blind_time = parse_when_blind(when_blind)
+        parse_when_blind(when_blind)
+        #: The arguments of each successful sign-out.
+        self.sign_outs: list[dict[str, str]] = []
+        self._when_blind = when_blind
         # One predicate for each revocation, which returns whether it covers a token.
         self._revocations: list[Callable[[str, Mapping[str, Any]], bool]] = []
         self._blind_since: float | None = None
+        self._issued: dict[str, Claims] = {}
+        self._cached: set[str] = set()
+        self._hits = self._misses = self._stale = 0
+        #: The token of each watch, and the timer for its expiry.
+        self._watches: dict[Watch, tuple[str, threading.Timer | None]] = {}
+        self._is_closed = False
+
+    def issue(self, **claims: Any) -> str:
+        """Returns a new token with these claims, for example `sub="alice", scope="refunds"`."""
+        token = f"fake-{secrets.token_urlsafe()}"
+        self._issued[token] = freeze({"iat": int(time.time()), **claims})
+        return token
 
     def revoke(self, **wanted: str | int) -> None:
         """Revokes the tokens that have all of these claims and were issued up to now, for example `sub="alice"`."""
         if not wanted:
             raise TypeError('revoke needs claims, such as sub="alice"')
+        self._revoke_claims(wanted)
+
+    def _revoke_claims(self, wanted: Mapping[str, str | int], except_session: str | None = None) -> None:
         cutoff = int(time.time()) + 1
 
         def covers(_: str, claims: Mapping[str, Any]) -> bool:
             matches = (set(claim_values(value)) & set(claim_values(claims.get(name))) for name, value in wanted.items())
-            return all(matches) and bool(claims.get("iat", 0) < cutoff)
+            is_exempt = except_session is not None and claims.get("sid") == except_session
+            return all(matches) and not is_exempt and bool(claims.get("iat", 0) < cutoff)
 
         self._revocations.append(covers)
+        self._review_watches()
 
     def revoke_token(self, token: str | bytes) -> None:
         """Revokes one token."""
-        revoked = parse_token(token, {})
+        revoked = parse_token(token)
         self._revocations.append(lambda jwt, _: jwt == revoked)
+        self._review_watches()
 
     def go_blind(self, seconds: float = 0) -> None:
-        """Simulates an outage that began `seconds` ago. The mesh is then "blind": revocations may be missing."""
+        """Simulates an outage that began `seconds` ago. The mesh is then "blind": revocations may be missing.
+
+        No node responds, so `sign_out` fails, and `verify` knows only the tokens that it has accepted before.
+        """
         self._blind_since = time.time() - seconds
 
     def recover(self) -> None:
         """Ends the outage."""
         self._blind_since = None
+        self._review_watches()
 
     @property
     def coherent(self) -> bool:
@@ -60,10 +94,77 @@ class FakeMesh(Mesh):
     async def ready_async(self, timeout: float | None = None) -> bool:
         return True
 
+    def verify(
+        self,
+        token: str | bytes,
+        *,
+        max_age: float | None = None,
+        when_blind: str | None = None,
+        fallback: Verify | None = None,
+    ) -> Claims:
+        text = parse_token(token)
+        if (claims := self._look_up(text, self._policy(when_blind, max_age))) is None:
+            claims = _own_verify(fallback).call(text)
+        self.check(text, claims, when_blind)
+        self._stale += not self.coherent
+        return claims
+
+    async def verify_async(
+        self,
+        token: str | bytes,
+        *,
+        max_age: float | None = None,
+        when_blind: str | None = None,
+        fallback: AsyncVerify | None = None,
+    ) -> Claims:
+        text = parse_token(token)
+        if (claims := self._look_up(text, self._policy(when_blind, max_age))) is None:
+            claims = await _own_verify(fallback).call_async(text, asyncio.to_thread)
+        self.check(text, claims, when_blind)
+        self._stale += not self.coherent
+        return claims
+
+    def sign_out(
+        self,
+        *,
+        subject: str | None = None,
+        session: str | None = None,
+        token: str | bytes | None = None,
+        except_session: str | None = None,
+        issuer: str | None = None,
+        why: str | None = None,
+    ) -> Receipt:
+        request = SignOutRequest.parse(subject, session, token, except_session, issuer, why)
+        if not self.coherent:
+            raise SignOutError("the sign-out has failed: the outage is simulated")
+        if token is None:
+            wanted = {"sub": subject, "sid": session, "iss": issuer}
+            self._revoke_claims({name: value for name, value in wanted.items() if value is not None}, except_session)
+        else:
+            self.revoke_token(token)
+        self.sign_outs.append(request.to_json())
+        return Receipt("committed")
+
+    async def sign_out_async(self, **arguments: Any) -> Receipt:
+        return self.sign_out(**arguments)
+
+    def watch(self, token: str | bytes) -> Watch:
+        watch, text, timer = Watch(self._forget_watch), parse_token(token), None
+        if (expires_at := self._issued.get(text, {}).get("exp")) is not None:
+            timer = threading.Timer(min(expires_at - time.time(), threading.TIMEOUT_MAX), watch._end, [Reason.INVALID])
+            timer.daemon = True
+            timer.start()
+        self._watches[watch] = (text, timer)
+        self._review_watches()
+        return watch
+
+    async def until_revoked(self, token: str | bytes) -> Reason:
+        return await super().until_revoked(token)
+
     def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None:
-        max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
-        jwt = parse_token(token, claims)
-        if any(covers(jwt, claims) for covers in self._revocations):
+        max_blind_time = self._policy(when_blind, None).max_blind_time
+        check_claims(claims)
+        if self._is_revoked(parse_token(token), claims):
             raise Refused(Reason.REVOKED)
         if self._blind_since is not None and time.time() - self._blind_since >= max_blind_time:
             raise Refused(Reason.BLIND)
@@ -76,7 +177,53 @@ class FakeMesh(Mesh):
             cause=None if since is None else "the outage is simulated",
             blind_since=None if since is None else datetime.fromtimestamp(since, timezone.utc),
             revocations=len(self._revocations),
+            hits=self._hits,
+            misses=self._misses,
+            stale=self._stale,
+            cached=len(self._cached),
         )
 
     def close(self) -> None:
-        pass
+        self._is_closed = True
+        self._review_watches()
+
+    def _policy(self, when_blind: str | None, max_age: float | None) -> Policy:
+        return parse_policy(self._when_blind if when_blind is None else when_blind, max_age)
+
+    def _is_revoked(self, token: str, claims: Claims) -> bool:
+        return any(covers(token, claims) for covers in self._revocations)
+
+    def _look_up(self, token: str, policy: Policy) -> Claims | None:
+        """The claims of a token from `issue`, or `None` if the outage hides them."""
+        claims = self._issued.get(token)
+        is_valid = claims is not None and claims.get("exp", math.inf) > time.time()
+        if is_valid and token in self._cached and policy.max_age_ms is None:
+            self._hits += 1
+            return claims
+        self._misses += 1
+        if not self.coherent:
+            return None
+        if not is_valid:
+            raise Refused(Reason.INVALID, "it has expired, or is not from FakeMesh.issue")
+        self._cached.add(token)
+        return claims
+
+    def _review_watches(self) -> None:
+        for watch, (token, _) in self._watches.copy().items():
+            if self._is_closed:
+                watch.close()
+            elif self._is_revoked(token, self._issued.get(token, {})):
+                watch._end(Reason.REVOKED)
+            elif token not in self._issued and self.coherent:
+                watch._end(Reason.INVALID)
+
+    def _forget_watch(self, watch: Watch) -> None:
+        _, timer = self._watches.pop(watch, ("", None))
+        if timer:
+            timer.cancel()
+
+
+def _own_verify(fallback: AsyncVerify | None) -> OwnVerify:
+    if fallback is None:
+        raise Refused(Reason.UNAVAILABLE, "the outage is simulated")
+    return OwnVerify(fallback, Reporter(), is_fallback=True)

@@ -29,7 +29,9 @@ def issue(subject):
 
 def revoke(subject):
     headers = {"Authorization": f"Bearer {os.environ['ADMIN_TOKEN']}"}
-    urlopen(Request(f"{os.environ['ADMIN']}/v1/revocations", json.dumps({"subject": subject}).encode(), headers)).close()
+    urlopen(
+        Request(f"{os.environ['ADMIN']}/v1/revocations", json.dumps({"subject": subject}).encode(), headers)
+    ).close()
 
 
 def judge(mesh, *arguments):

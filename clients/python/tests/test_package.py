@@ -14,11 +14,12 @@ from pathlib import Path
 from unittest import TestCase, mock
 
 import jwt
+from support import NODES, Relay, eventually, issue, judge, revoke, serve, start
+
 from authmesh import Mesh, Reason, Refused, SetupError, asgi, wsgi
 from authmesh._stream.reporter import Reporter
 from authmesh._stream.table import Table
 from authmesh.testing import FakeMesh
-from support import NODES, Relay, eventually, issue, judge, revoke, serve, start
 
 
 class StartTest(TestCase):
@@ -79,7 +80,9 @@ class StreamTest(TestCase):
         with start(relay.url) as mesh, self.assertLogs("authmesh") as log:
             self.assertTrue(mesh.ready(60))
             status = mesh.status()
-            self.assertEqual((status.loaded, status.coherent, status.cause, status.blind_since), (True, True, None, None))
+            self.assertEqual(
+                (status.loaded, status.coherent, status.cause, status.blind_since), (True, True, None, None)
+            )
             self.assertGreaterEqual(status.revocations, 2000)
 
             relay.target = None
@@ -117,7 +120,7 @@ class ForkTest(TestCase):
         token = issue("python-fork")
         with start(NODES[0]) as mesh:
             self.assertTrue(mesh.ready(60))
-            # As in uWSGI, Python's fork hooks do not run. The long interval keeps other threads from asking for the GIL.
+            # As in uWSGI, Python's fork hooks do not run. The long interval keeps other threads from taking the GIL.
             sys.setswitchinterval(100)
             time.sleep(0.05)
             if (child := ctypes.PyDLL(None).fork()) == 0:
@@ -155,7 +158,7 @@ class OfflineTest(TestCase):
         for url in (Relay(None).url, serve(500)):
             self.assertEqual(call(jwt.PyJWKClient(url).get_signing_key_from_jwt), "503")
         self.assertEqual([call(jwt.decode, path) for path in ("/", "/open", "/open/more")], ["401", "200", "401"])
-        self.assertRaises(NameError, call, lambda _: undefined_name)
+        self.assertRaises(NameError, call, lambda _: undefined_name)  # noqa: F821
         self.assertRaises(TypeError, call, lambda _: None)
 
     def test_asgi_awaits_verify_and_guards_websockets(self):
@@ -164,7 +167,11 @@ class OfflineTest(TestCase):
 
         def call(protocol, *tokens, path="/"):
             app, send = mock.AsyncMock(), mock.AsyncMock()
-            scope = {"type": protocol, "path": path, "headers": [(b"authorization", b"Bearer " + one) for one in tokens]}
+            scope = {
+                "type": protocol,
+                "path": path,
+                "headers": [(b"authorization", b"Bearer " + one) for one in tokens],
+            }
             asyncio.run(asgi.AuthmeshMiddleware(app, mesh, verify, public_paths=["/open"])(scope, None, send))
             return app.call_args[0][0].get("authmesh.claims") if app.called else send.call_args_list[0][0][0]
 
@@ -196,7 +203,7 @@ class OfflineTest(TestCase):
         reporter = Reporter()
         with self.assertLogs("authmesh") as log:
             for now, cause in [(0, "a"), (1, "b"), (59, "a"), (60, "a"), (65, "b")]:
-                with mock.patch("authmesh._stream.reporter.time", monotonic=lambda: now):
+                with mock.patch("authmesh._stream.reporter.time", monotonic=lambda: now):  # noqa: B023
                     reporter.report_blind(cause, now)
         endings = [line.partition("missing")[2] for line in log.output]
         self.assertEqual(endings, [": a", " (blind for 60 s): a", " (blind for 65 s): b"])

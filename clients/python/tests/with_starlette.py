@@ -4,11 +4,12 @@ import os
 from contextlib import asynccontextmanager
 
 import jwt
-from authmesh import follow
-from authmesh.asgi import AuthmeshMiddleware
 from starlette.applications import Starlette
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
+
+from authmesh import follow
+from authmesh.asgi import AuthmeshMiddleware
 
 ISSUER = os.environ["ISSUER"]
 keys = jwt.PyJWKClient(f"{ISSUER}/jwks")

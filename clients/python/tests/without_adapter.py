@@ -5,11 +5,12 @@ import os
 import urllib.request
 
 from authlib.jose import JsonWebKey, jwt
-from authmesh import Refused, follow
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpResponse
 from django.urls import path
+
+from authmesh import Refused, follow
 
 with urllib.request.urlopen(f"{os.environ['ISSUER']}/jwks") as answer:
     keys = JsonWebKey.import_key_set(json.load(answer))
@@ -39,6 +40,8 @@ def orders(request):
 
 
 urlpatterns = [path("orders", orders)]
-settings.configure(SECRET_KEY="only-for-this-test", ALLOWED_HOSTS=["*"], ROOT_URLCONF=__name__, MIDDLEWARE=[f"{__name__}.Answer"])
+settings.configure(
+    SECRET_KEY="only-for-this-test", ALLOWED_HOSTS=["*"], ROOT_URLCONF=__name__, MIDDLEWARE=[f"{__name__}.Answer"]
+)
 application = get_wsgi_application()
 mesh.ready()

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import random
-import threading
 import time
 from collections.abc import Sequence
 from typing import Any
 
 from .._errors import SetupError
-from .connection import Connection, Endpoint
+from .._threads import create_thread
+from .._transport import Endpoint
+from .connection import Connection
 from .instant import Instant
 from .state import State
 from .table import Table
@@ -41,7 +42,7 @@ class Follower:
         self._pid = os.getpid()
         self._is_stopped = False
         self._connection: Connection | None = None
-        self._thread = threading.Thread(target=self._run, name="authmesh", daemon=True)
+        self._thread = create_thread("authmesh", self._follow)
 
     def start(self) -> None:
         self._thread.start()
@@ -56,12 +57,6 @@ class Follower:
     def _is_active(self) -> bool:
         # Under gevent, a copy of this thread continues in a forked child.
         return not self._is_stopped and not self._state.is_closed and os.getpid() == self._pid
-
-    def _run(self) -> None:
-        self._follow()
-        if os.getpid() != self._pid:
-            # `threading` has forgotten this thread in the fork, and would print a traceback if it ended.
-            threading.Event().wait()
 
     def _follow(self) -> None:
         count = len(self._endpoints)
@@ -130,9 +125,10 @@ class _Session:
             if not isinstance(key, str):
                 raise SetupError("the stream is not from authmesh")
             # Another key means another cluster. The old table stays in use until the new one is complete.
-            self._table = state.table if state.table and state.table.key == key else Table(key)
+            self._table = state.table if state.table and state.table.key == key else Table(key, state.sign_outs)
             state.clear_failure(self._host)
-        self._table.apply(message)
+        if self._table.apply(message):
+            state.announce_change()
         if (until := message.get("until")) is None:
             return
         self.has_table = True

@@ -13,6 +13,7 @@ _REMINDER_INTERVAL = 60.0
 _NEW_CAUSE_INTERVAL = 5.0
 _MAX_REPORTED_ISSUERS = 16
 _MAX_ISSUER_LENGTH = 200
+_MAX_TOPICS = 64
 
 _logger = logging.getLogger("authmesh")
 
@@ -24,6 +25,16 @@ class Reporter:
         #: The cause and the time of the last warning, unless the mesh has recovered since.
         self._warning: tuple[str, float] | None = None
         self._reported_issuers: set[str] = set()
+        #: When each topic was last logged.
+        self._topics: dict[str, float] = {}
+
+    def warn(self, topic: str, message: str) -> None:
+        """Logs a warning, at most once a minute for each topic."""
+        now = time.monotonic()
+        recent = {other: at for other, at in self._topics.items() if now - at < _REMINDER_INTERVAL}
+        if topic not in recent and len(recent) < _MAX_TOPICS:
+            self._topics = {**recent, topic: now}
+            _logger.warning("%s", message)
 
     def report_blind(self, cause: str, blind_time: float) -> None:
         last, now = self._warning, time.monotonic()

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Collection, Mapping
 from datetime import datetime, timezone
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from .._errors import Reason
 from .instant import Instant
+from .names import IssuerRule, decode_base64url, scope_names
 from .reporter import Reporter
-from .table import Table
+from .revocations import SignOuts
+from .table import Table, to_seconds
 
 # All times are in seconds.
 #: During an outage, failures are at most this far apart. A longer gap means that the process was paused.
@@ -33,9 +37,13 @@ class _Outage(NamedTuple):
 class State:
     """The follower's thread writes, and any thread reads. Values are replaced as a whole, so there is no lock."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_change: Callable[[], None]) -> None:
         #: Set once a node has sent all revocations.
         self.table: Table | None = None
+        self.sign_outs = SignOuts()
+        #: Replaced after every change that can affect a token. Unlike with a counter, two writers cannot lose a change.
+        self.version = object()
+        self._on_change = on_change
         self.is_closed = False
         self.reporter = Reporter()
         #: Until when a node guarantees that the table is complete (the lease). At first, the time of creation.
@@ -46,6 +54,24 @@ class State:
         self._failures: dict[str, _Failure] = {}
         self._outage: _Outage | None = None
 
+    def announce_change(self) -> None:
+        self.version = object()
+        self._on_change()
+
+    def covers(self, names: Collection[str], issued_at: int) -> bool:
+        """Whether a token with these scope names is revoked."""
+        return (self.table or self.sign_outs).covers(names, issued_at)
+
+    def judge(self, token: str, claims: Mapping[str, Any]) -> Reason | None:
+        """Why a verified JWT must be rejected, or `None` if nothing is known against it."""
+        if table := self.table:
+            return table.judge(token, claims)
+        if (key := self.sign_outs.key) and isinstance(claims.get("iss"), str):
+            names = scope_names(decode_base64url(key), IssuerRule("", ()), (), token, claims)
+            if names and self.sign_outs.covers(names, to_seconds(claims.get("iat")) or 0):
+                return Reason.REVOKED
+        return None
+
     def blind_time(self) -> float:
         """For how long revocations may have been missing (the follower is "blind"). Negative while the lease lasts."""
         return self._lease_end.elapsed()
@@ -55,10 +81,12 @@ class State:
 
     def confirm(self, table: Table, lease: Instant | None) -> None:
         """Records that a node has sent its whole table. `lease` is `None` if the node is blind."""
-        if table is not self.table and self.blind_time() < 0:
-            # A different table means a different cluster, so the old lease ends now.
-            self._lease_end = Instant.now()
-        self.table = table
+        if table is not self.table:
+            if self.blind_time() < 0:
+                # A different table means a different cluster, so the old lease ends now.
+                self._lease_end = Instant.now()
+            self.table = table
+            self.announce_change()
         self._last_lease_at = Instant.now()
         if lease and lease.elapsed() < 0:
             self._lease_end = min(self._lease_end, lease, key=Instant.elapsed)

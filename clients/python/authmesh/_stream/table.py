@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
+import hashlib
 import math
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from .._errors import Reason
 from .names import IssuerRule, decode_base64url, scope_names
+from .revocations import Revocations, SignOuts
 
 #: Accepted tokens are cached in two dicts of this size. When the newer one is full, it replaces the older one.
 _CACHE_SIZE = 5_000
-
-#: The latest revoked `iat`, and when the revocation expires. A plain tuple costs the garbage collector nothing.
-_Revocation = tuple[float, int]
 
 
 class _Rules(NamedTuple):
@@ -39,7 +38,7 @@ class Table:
     `apply` replaces as a whole, or over copies.
     """
 
-    def __init__(self, key: str) -> None:
+    def __init__(self, key: str, sign_outs: SignOuts | None = None) -> None:
         #: The HMAC key from which the cluster derives scope names.
         self.key = key
         #: Tells a node which revocations this table already has.
@@ -48,25 +47,28 @@ class Table:
         self._rules = _Rules((), frozenset())
         #: Limits on the lifetime of tokens: the first `iat` that each applies to, and the limit in seconds.
         self._lifetimes: list[tuple[int, int]] = []
-        #: By scope name.
-        self._unconditional: dict[str, _Revocation] = {}
-        #: By scope name, then by condition (see `_is_revoked`).
-        self._conditional: dict[str, dict[str, _Revocation]] = {}
+        self._revocations = Revocations()
+        self._sign_outs = sign_outs or SignOuts()
         #: The scope names of revoked signing keys that are no longer in the JWKS.
         self._withdrawn_keys: frozenset[str] = frozenset()
         self._pruned_until = 0
         #: Increases with every change that can affect an accepted token.
         self._version = 0
-        self._newer_cache: dict[str, _CacheEntry] = {}
-        self._older_cache: dict[str, _CacheEntry] = {}
+        self._newer_cache: dict[bytes, _CacheEntry] = {}
+        self._older_cache: dict[bytes, _CacheEntry] = {}
 
     @property
     def size(self) -> int:
         """The number of revocations."""
-        return len(self._unconditional) + sum(map(len, self._conditional.copy().values()))
+        return self._revocations.size
 
-    def apply(self, message: Mapping[str, Any]) -> None:
-        """Applies a message of the stream, whose `marks` are revocations. See docs/reference/stream.md."""
+    @property
+    def pointers(self) -> frozenset[str]:
+        """JSON pointers to the claims by which tokens have been revoked."""
+        return self._rules.pointers
+
+    def apply(self, message: Mapping[str, Any]) -> bool:
+        """Applies a message of the stream (docs/reference/stream.md). Returns whether it can affect a token."""
         issuers, pointers = self._rules
         if "issuers" in message:
             issuers = tuple(IssuerRule(*row[: len(IssuerRule._fields)]) for row in message["issuers"])
@@ -74,25 +76,24 @@ class Table:
         if rules != self._rules:
             self._rules = rules
         if message.get("past", 0) > self._pruned_until:
-            self._prune(message["past"])
-        for name, not_before, expires, *rest in message.get("marks", ()):
-            revocations, key = (
-                (self._conditional.setdefault(name, {}), rest[0]) if rest else (self._unconditional, name)
-            )
-            known = revocations.get(key, (0, 0))
-            revocations[key] = (max(math.inf if not_before is None else not_before, known[0]), max(expires, known[1]))
+            self._revocations.prune(message["past"])
+            self._pruned_until = message["past"]
+        self._revocations.add(message.get("marks", ()))
         if "withdrawn" in message:
             self._withdrawn_keys = frozenset(message["withdrawn"])
         self._lifetimes = message.get("lifetimes", self._lifetimes)
         # The version increases last, so that a token that another thread accepted during the changes is judged again.
-        if message.keys() & {"marks", "withdrawn", "lifetimes"}:
+        has_changed = not message.keys().isdisjoint(("marks", "claims", "withdrawn", "lifetimes"))
+        if has_changed:
             self._version += 1
         self.cursor = message.get("cursor", self.cursor)
+        return has_changed
 
     def judge(self, token: str, claims: Mapping[str, Any]) -> Reason | None:
         """Why a verified token must be rejected, or `None` if it is acceptable."""
-        version, rules = self._version, self._rules
-        cached = self._newer_cache.get(token) or self._older_cache.get(token)
+        version, rules = self._version + self._sign_outs.version, self._rules
+        digest = hashlib.sha256(token.encode(errors="surrogatepass")).digest()
+        cached = self._newer_cache.get(digest) or self._older_cache.get(digest)
         if cached and cached.rules is rules:
             if cached.version == version:
                 return None
@@ -105,42 +106,28 @@ class Table:
             names = scope_names(self._secret, rule, rules.pointers, token, claims)
         if names is None:
             return Reason.INVALID
-        issued_at, expires_at = _to_seconds(claims.get("iat")), _to_seconds(claims.get("exp"))
+        issued_at, expires_at = to_seconds(claims.get("iat")), to_seconds(claims.get("exp"))
         limits = (limit for since, limit in reversed(self._lifetimes) if since <= max(issued_at or 0, 0))
         start = int(time.time()) if issued_at is None else issued_at
         if expires_at is None or expires_at - start > next(limits, 0):
             return Reason.LIFETIME
-        if self._is_revoked(names, issued_at or 0):
+        if self.covers(names, issued_at or 0):
             return Reason.REVOKED
         if len(self._newer_cache) >= _CACHE_SIZE:
             self._older_cache, self._newer_cache = self._newer_cache, {}
-        self._newer_cache[token] = _CacheEntry(rules, names, version)
+        self._newer_cache[digest] = _CacheEntry(rules, names, version)
         return None
 
-    def _is_revoked(self, names: frozenset[str], issued_at: int) -> bool:
-        if not names.isdisjoint(self._withdrawn_keys):
-            return True
-        for name in names:
-            if (revocation := self._unconditional.get(name)) and issued_at <= revocation[0]:
-                return True
-            for condition, (not_before, _) in self._conditional.get(name, {}).copy().items():
-                # "+NAME" requires the token to have that scope name, and "-NAME" exempts a token that has it.
-                if issued_at <= not_before and (condition[1:] in names) == condition.startswith("+"):
-                    return True
-        return False
-
-    def _prune(self, past: int) -> None:
-        """Deletes the revocations that expired up to this Unix time."""
-
-        def unexpired(revocations: dict[str, _Revocation]) -> dict[str, _Revocation]:
-            return {key: revocation for key, revocation in revocations.items() if revocation[1] > past}
-
-        self._unconditional = unexpired(self._unconditional)
-        self._conditional = {name: kept for name, old in self._conditional.items() if (kept := unexpired(old))}
-        self._pruned_until = past
+    def covers(self, names: Collection[str], issued_at: int) -> bool:
+        """Whether a token with these scope names is revoked."""
+        return (
+            not self._withdrawn_keys.isdisjoint(names)
+            or self._revocations.covers(names, issued_at)
+            or self._sign_outs.covers(names, issued_at)
+        )
 
 
-def _to_seconds(value: object) -> int | None:
+def to_seconds(value: object) -> int | None:
     if isinstance(value, float):
         return math.floor(value) if math.isfinite(value) else None
     return value if isinstance(value, int) and not isinstance(value, bool) else None

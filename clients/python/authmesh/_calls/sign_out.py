@@ -1,0 +1,137 @@
+"""Sends a sign-out to a node, and applies its revocations to this process."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Mapping
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from .._arguments import parse_token
+from .._errors import AuthmeshError
+from .._stream.instant import Instant
+from .._stream.state import State
+from .._threads import PoolFull, ThreadPool
+from .nodes import Failure, Nodes, printable
+
+#: For each node, in seconds.
+_TIMEOUT = 15.0
+_MAX_CONNECTIONS = 4
+_MAX_WAITING_CALLS = 10_000
+
+_logger = logging.getLogger("authmesh")
+
+
+@dataclass(frozen=True)
+class Effect:
+    """One result of a sign-out, in words."""
+
+    name: str
+    #: "done", "info", "warning" or "failed".
+    status: str
+    text: str
+
+
+@dataclass(frozen=True)
+class Receipt:
+    """What a sign-out has achieved."""
+
+    #: "committed" if the revocation is durable.
+    state: str
+    effects: tuple[Effect, ...] = ()
+    #: The whole receipt, as in the admin API.
+    fields: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    @property
+    def complete(self) -> bool:
+        """Whether no effect is a warning or has failed."""
+        return not _problems(self)
+
+
+class SignOutError(AuthmeshError):
+    """The sign-out has failed, or may not be durable. Repeating it is safe."""
+
+    def __init__(self, message: str, receipt: Receipt | None = None) -> None:
+        super().__init__(message)
+        #: Set if a node has accepted the sign-out, but has not committed it yet.
+        self.receipt = receipt
+
+
+class SignOutRequest(NamedTuple):
+    subject: str | None
+    session: str | None
+    token: str | None
+    except_session: str | None
+    issuer: str | None
+    why: str | None
+
+    @classmethod
+    def parse(
+        cls,
+        subject: str | None,
+        session: str | None,
+        token: str | bytes | None,
+        except_session: str | None,
+        issuer: str | None,
+        why: str | None,
+    ) -> SignOutRequest:
+        request = cls(subject, session, None if token is None else parse_token(token), except_session, issuer, why)
+        for name, value in request.to_json().items():
+            if not isinstance(value, str):
+                raise TypeError(f"{name} must be a string")
+        if [subject, session, token].count(None) != 2:
+            raise TypeError("sign_out needs exactly one of subject, session and token")
+        if except_session is not None and subject is None:
+            raise TypeError("except_session needs subject")
+        return request
+
+    def to_json(self) -> dict[str, str]:
+        return {name: value for name, value in self._asdict().items() if value is not None}
+
+
+class SignOutSender:
+    """It has its own threads, so that a flood of misses cannot delay a sign-out."""
+
+    def __init__(self, nodes: Nodes, state: State) -> None:
+        self._nodes = nodes
+        self._state = state
+        self._pool = ThreadPool("authmesh-sign-out", _MAX_CONNECTIONS, _MAX_WAITING_CALLS)
+        self._lock = threading.Lock()
+
+    def submit(self, request: SignOutRequest) -> Future[Receipt]:
+        if self._state.is_closed:
+            raise SignOutError("the mesh is closed")
+        try:
+            return self._pool.submit(lambda: self._send(request))
+        except PoolFull:
+            raise SignOutError("too many sign-outs are waiting for a node") from None
+
+    def close(self) -> None:
+        self._pool.close()
+
+    def _send(self, request: SignOutRequest) -> Receipt:
+        receipt = self._nodes.post("/sign-out", request.to_json(), self._apply, _TIMEOUT, _TIMEOUT)
+        if isinstance(receipt, Failure):
+            message = f"the sign-out has failed: {receipt.message}"
+            # A caller that was cancelled does not see the exception.
+            self._state.reporter.warn("sign-out", message)
+            raise SignOutError(message)
+        if problems := _problems(receipt):
+            _logger.warning("a sign-out is incomplete: %s", "; ".join(problems))
+        if receipt.state != "committed":
+            raise SignOutError(f"the sign-out is {printable(receipt.state)}, and may not reach every node", receipt)
+        return receipt
+
+    def _apply(self, response: Mapping[str, Any], _sent_at: Instant) -> Receipt:
+        with self._lock:
+            self._state.sign_outs.add(response["key"], response["marks"])
+        self._state.announce_change()
+        fields = response["receipt"]
+        effects = tuple(Effect(effect["name"], effect["status"], effect["text"]) for effect in fields["effects"])
+        return Receipt(fields["state"], effects, fields)
+
+
+def _problems(receipt: Receipt) -> list[str]:
+    return [printable(f"{each.name}: {each.text}") for each in receipt.effects if each.status in ("warning", "failed")]

@@ -1,0 +1,210 @@
+"""Ends the watches of a process, from one thread that sleeps until a revocation arrives or a timer is due."""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import partial
+
+from .._claims import unverified_claims
+from .._errors import Reason
+from .._stream.instant import Instant
+from .._stream.state import State
+from .._stream.table import to_seconds
+from .._threads import create_thread
+from .cache import Entry, TokenCache, hash_token
+from .verify_calls import Outcome, Query, Rejection, VerifyCalls
+from .watch import Watch
+
+# All times are in seconds.
+_MIN_RETRY_DELAY = 1.0
+_MAX_RETRY_DELAY = 30.0
+#: Bounds a wait, which the operating system limits, and which does not advance while a machine sleeps.
+_MAX_SLEEP = 60.0
+#: A new claim pointer makes all watches due at once. They must leave connections for the service's requests.
+_MAX_CALLS = 8
+
+
+class _Stream:
+    """What is known about the token of a watch."""
+
+    def __init__(self, watch: Watch, token: str) -> None:
+        self.watch = watch
+        self.token = token
+        self.digest = hash_token(token)
+        self.entry: Entry | None = None
+        #: When to verify the token again. `None` while it waits for a call.
+        self.due: Instant | None = Instant.now()
+        self.retry_delay = _MIN_RETRY_DELAY
+        self.timer: int | None = None
+
+    def adopt(self, entry: Entry) -> None:
+        self.entry = entry
+        if entry.deadline.elapsed() < 0:
+            self.due, self.retry_delay = entry.deadline, _MIN_RETRY_DELAY
+
+    def back_off(self) -> None:
+        self.due = Instant.now().plus(self.retry_delay)
+        self.retry_delay = min(self.retry_delay * 2, _MAX_RETRY_DELAY)
+
+    def time_left(self) -> float:
+        if self.entry:
+            return -self.entry.expiry.elapsed()
+        expires_at = to_seconds((unverified_claims(self.token) or {}).get("exp"))
+        return math.inf if expires_at is None else max(0, min(expires_at, 1 << 53)) - time.time()
+
+    def is_revoked(self, state: State) -> bool:
+        if self.entry and self.entry.is_acceptable(state):
+            return False
+        if self.entry and self.entry.is_revoked(state):
+            return True
+        # No node has supplied current scope names, as after a fallback. Those of a JWT can be computed here.
+        claims = unverified_claims(self.token)
+        return claims is not None and state.judge(self.token, claims) is Reason.REVOKED
+
+
+class Watcher:
+    """Only its thread touches the streams and timers. Other threads send it tasks."""
+
+    def __init__(self, calls: VerifyCalls, state: State, cache: TokenCache) -> None:
+        self._calls = calls
+        self._state = state
+        self._cache = cache
+        self._pid = os.getpid()
+        self._lock = threading.Lock()
+        self._is_running = False
+        self._tasks: deque[Callable[[], None]] = deque()
+        self._wakeup = threading.Event()
+
+        self._streams: dict[Watch, _Stream] = {}
+        self._version = state.version
+        #: A heap of monotonic times and timer IDs. A timer is cancelled by deleting it from `_timers`.
+        self._schedule: list[tuple[float, int]] = []
+        self._timers: dict[int, _Stream] = {}
+        self._timer_ids = itertools.count()
+        #: The streams that wait for one of the calls, in order.
+        self._backlog: dict[Watch, _Stream] = {}
+        self._running_calls = 0
+
+    def add(self, token: str) -> Watch:
+        watch = Watch(lambda watch: self._post(partial(self._remove, watch)))
+        with self._lock:
+            if self._state.is_closed:
+                watch._end(Reason.CLOSED)
+                return watch
+            if not self._is_running:
+                create_thread("authmesh-watch", self._run).start()
+                self._is_running = True
+            self._post(partial(self._insert, _Stream(watch, token)))
+        return watch
+
+    def wake(self) -> None:
+        """Call this after the revocations have changed, or the mesh was closed."""
+        self._wakeup.set()
+
+    def _post(self, task: Callable[[], None]) -> None:
+        if os.getpid() == self._pid:
+            self._tasks.append(task)
+            self._wakeup.set()
+
+    def _run(self) -> None:
+        while os.getpid() == self._pid:
+            self._wakeup.clear()
+            if self._state.is_closed:
+                self._end_all()
+                return
+            self._work()
+            delay = self._schedule[0][0] - time.monotonic() if self._schedule else _MAX_SLEEP
+            self._wakeup.wait(max(0, min(delay, _MAX_SLEEP)))
+
+    def _work(self) -> None:
+        for _ in range(len(self._tasks)):
+            self._tasks.popleft()()
+        if self._version is not self._state.version:
+            self._version = self._state.version
+            for stream in list(self._streams.values()):
+                if not (stream.entry and stream.entry.is_acceptable(self._state)):
+                    self._review(stream)
+        now = time.monotonic()
+        while self._schedule and self._schedule[0][0] <= now:
+            if timed := self._timers.get(heapq.heappop(self._schedule)[1]):
+                self._review(timed)
+        while self._backlog and self._running_calls < _MAX_CALLS:
+            self._verify(self._backlog.pop(next(iter(self._backlog))))
+        if len(self._schedule) > 2 * len(self._timers):
+            self._schedule = sorted(timer for timer in self._schedule if timer[1] in self._timers)
+
+    def _end_all(self) -> None:
+        # Once this thread has held the lock, `add` posts no more streams.
+        with self._lock:
+            while self._tasks:
+                self._tasks.popleft()()
+        for watch in list(self._streams):
+            self._end(watch, Reason.CLOSED)
+
+    def _insert(self, stream: _Stream) -> None:
+        self._streams[stream.watch] = stream
+        if entry := self._cache.get(stream.digest, None):
+            stream.adopt(entry)
+        self._review(stream)
+
+    def _review(self, stream: _Stream, may_hurry: bool = True) -> None:
+        """Ends the watch, or sets its timer."""
+        if stream.is_revoked(self._state):
+            return self._end(stream.watch, Reason.REVOKED)
+        if (delay := stream.time_left()) <= 0:
+            return self._end(stream.watch, Reason.INVALID)
+        if stream.due:
+            is_outdated = may_hurry and stream.entry is not None and stream.entry.lacks_pointer(self._state)
+            if is_outdated or stream.due.elapsed() >= 0:
+                stream.due, self._backlog[stream.watch] = None, stream
+            else:
+                delay = min(delay, -stream.due.elapsed())
+        self._cancel_timer(stream)
+        stream.timer = next(self._timer_ids)
+        self._timers[stream.timer] = stream
+        heapq.heappush(self._schedule, (time.monotonic() + delay, stream.timer))
+
+    def _verify(self, stream: _Stream) -> None:
+        # A request or another watch may have renewed the entry.
+        entry = self._cache.get(stream.digest, None)
+        if entry and entry.deadline.elapsed() < 0 and entry.is_acceptable(self._state):
+            return self._apply(stream, entry)
+        self._running_calls += 1
+        call = self._calls.start(stream.token, Query(stream.digest, None, math.inf))
+        call.add_done_callback(lambda call: self._post(partial(self._finish_call, stream, call)))
+
+    def _finish_call(self, stream: _Stream, call: Future[Outcome]) -> None:
+        self._running_calls -= 1
+        if stream.watch in self._streams:
+            self._apply(stream, None if call.exception() else call.result())
+
+    def _apply(self, stream: _Stream, outcome: Outcome | None) -> None:
+        if isinstance(outcome, Rejection):
+            return self._end(stream.watch, outcome.reason)
+        if isinstance(outcome, Entry):
+            stream.adopt(outcome)
+        if stream.due is None:
+            stream.back_off()
+        # After a failure, a missing claim pointer must not cause the next call at once.
+        self._review(stream, may_hurry=isinstance(outcome, Entry))
+
+    def _end(self, watch: Watch, reason: Reason) -> None:
+        self._remove(watch)
+        watch._end(reason)
+
+    def _remove(self, watch: Watch) -> None:
+        if stream := self._streams.pop(watch, None):
+            self._backlog.pop(watch, None)
+            self._cancel_timer(stream)
+
+    def _cancel_timer(self, stream: _Stream) -> None:
+        if stream.timer is not None:
+            del self._timers[stream.timer]

@@ -1,0 +1,33 @@
+"""The service for the behavior tests, with FastAPI and the dependency."""
+
+from typing import Annotated
+
+from fastapi import Depends, FastAPI, Request
+from fastapi.responses import JSONResponse, StreamingResponse
+from service_common import ROUTES, lines, mesh, status, with_pid
+
+from authmesh import Claims, SignOutError
+from authmesh.fastapi import require_token
+
+app = FastAPI()
+app.add_middleware(with_pid)
+app.get("/status")(status)
+
+for path, options in ROUTES.items():
+
+    @app.get(path)
+    async def show_claims(claims: Annotated[Claims, Depends(require_token(mesh, **options))]):
+        return claims
+
+
+@app.get("/stream", dependencies=[Depends(require_token(mesh))])
+async def stream(request: Request):
+    return StreamingResponse(lines(request.headers["authorization"]), media_type="text/plain")
+
+
+@app.post("/sign-out")
+async def sign_out(request: Request):
+    try:
+        return {"state": (await mesh.sign_out_async(**await request.json())).state}
+    except (SignOutError, TypeError) as error:
+        return JSONResponse({"error": str(error)}, 502)

@@ -1,0 +1,49 @@
+"""The service for the behavior tests, with Flask and the WSGI middleware."""
+
+import os
+
+from flask import Flask, Response, request
+from service_common import ROUTES, mesh, status
+
+from authmesh import SignOutError
+from authmesh.wsgi import AuthmeshMiddleware
+
+flask = Flask(__name__)
+flask.get("/status")(status)
+
+
+def show_claims():
+    return request.environ["authmesh.claims"]
+
+
+for path in ROUTES:
+    flask.get(path)(show_claims)
+
+
+@flask.get("/stream")
+def stream():
+    def lines(token):
+        with mesh.watch(token) as watch:
+            yield "open\n"
+            watch.wait()
+        yield "closed\n"
+
+    return Response(lines(request.headers["Authorization"]), mimetype="text/plain")
+
+
+@flask.post("/sign-out")
+def sign_out():
+    try:
+        return {"state": mesh.sign_out(**request.get_json(force=True)).state}
+    except (SignOutError, TypeError) as error:
+        return {"error": str(error)}, 502
+
+
+protected = {path: AuthmeshMiddleware(flask, mesh, **options) for path, options in {**ROUTES, "/stream": {}}.items()}
+
+
+def app(environ, start_response):
+    def start_with_pid(status, headers, *rest):
+        return start_response(status, [*headers, ("X-Pid", str(os.getpid()))], *rest)
+
+    return protected.get(environ["PATH_INFO"], flask)(environ, start_with_pid)
