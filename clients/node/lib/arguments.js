@@ -69,6 +69,9 @@ function parseWhenBlind(whenBlind) {
  * @param {string} header
  */
 function parseBearer(header) {
+  // The regular expression would be a quarter of the cost of a hit.
+  const rest = header.slice('Bearer '.length);
+  if (header.startsWith('Bearer ') && rest && !rest.includes(' ') && !rest.includes('\t')) return rest;
   return /^bearer +(\S+) *$/i.exec(header)?.[1];
 }
 

@@ -114,6 +114,7 @@ function limitConnectTime(socket) {
     if (socket.connecting) socket.destroy(new Error(`no connection within ${CONNECT_TIMEOUT / 1000} s`));
   });
   socket.once('lookup', () => timer.refresh());
+  socket.once('connect', () => clearTimeout(timer));
 }
 
 /**
