@@ -14,6 +14,8 @@ import (
 const (
 	// maxWaiting bounds the callers that wait for a node. It also bounds the calls, which can outlive their callers.
 	maxWaiting = 1000
+	// reservedForCached is added for tokens that were valid before, so that a flood of others cannot lock them out.
+	reservedForCached = 250
 	// probeInterval is the pause between calls while no node responds.
 	probeInterval = time.Second
 )
@@ -80,6 +82,10 @@ func (m *Mesh) joinCall(token string, key callKey, hasOverdueVerdict bool) (*cal
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := g.shared[key]
+	limit := maxWaiting
+	if m.cache.get(key.cacheKey) != nil {
+		limit += reservedForCached
+	}
 	// During an outage, only the caller that starts a probe waits for it.
 	isProbe := m.isCutOff()
 	switch now := m.timing.now(); {
@@ -87,7 +93,7 @@ func (m *Mesh) joinCall(token string, key callKey, hasOverdueVerdict bool) (*cal
 		return nil, errMeshClosed
 	case isProbe && (c != nil || now.before(g.nextProbe)):
 		return nil, errStillDown
-	case g.waiting == maxWaiting || (c == nil && g.running == maxWaiting):
+	case g.waiting >= limit || (c == nil && g.running >= limit):
 		return nil, errOverloaded
 	case isProbe:
 		g.nextProbe = now.add(probeInterval)

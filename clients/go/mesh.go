@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,6 +49,8 @@ func follow(config Config, timing timing) (*Mesh, error) {
 		return nil, errors.New("authmesh: Config.CacheSize is negative")
 	}
 	preferred := new(atomic.Int32)
+	// A random start spreads the followers over the nodes.
+	preferred.Store(rand.Int32N(int32(len(nodes))))
 	newEndpoint := func(path string) *endpoint {
 		return &endpoint{path: path, nodes: nodes, transport: newTransport(config.TLS), preferred: preferred}
 	}

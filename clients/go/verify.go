@@ -80,22 +80,12 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verd
 func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, maxBlind policy.Limit) (*verdict, error) {
 	for range maxAttempts {
 		request := callKey{cacheKey: key, maxBlind: maxBlind}
-		if !maxBlind.Allows(m.state.view.Load().blindTime(m.timing.now())) {
+		if m.isTooBlind(maxBlind) {
 			request.maxBlind = policy.AtMost(0)
 		}
-		overdue, _ := m.overdueVerdict(key, maxBlind)
-		v, err := m.awaitCall(ctx, token, request, overdue != nil)
-		if errors.Is(err, errNoResponse) {
-			overdue, reason := m.overdueVerdict(key, maxBlind)
-			switch {
-			case overdue != nil:
-				m.stale.increment()
-				return overdue, nil
-			case reason == ErrRevoked:
-				return nil, reason
-			case reason == ErrBlind:
-				return nil, fmt.Errorf("%w: %w", reason, errNoResponse)
-			}
+		v, err := m.awaitCall(ctx, token, request, m.overdueVerdict(key, maxBlind) != nil)
+		if isOutage(err) {
+			return m.lookUpAfterFailure(key, maxBlind, err)
 		}
 		if err != nil {
 			return nil, err
@@ -111,23 +101,44 @@ func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, max
 			return v, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: tokens are being revoked by new claims", ErrUnavailable)
+	return nil, fmt.Errorf("%w: revocations by new claims keep arriving", ErrUnavailable)
 }
 
-// overdueVerdict returns the cached verdict that may be served if no node responds, or the reason why there is none.
-func (m *Mesh) overdueVerdict(key cacheKey, maxBlind policy.Limit) (*verdict, Reason) {
+func (m *Mesh) lookUpAfterFailure(key cacheKey, maxBlind policy.Limit, failure error) (*verdict, error) {
+	view := m.state.view.Load()
+	for _, v := range m.cache.load(key.digest) {
+		if v.cacheKey.digest == key.digest && view.check(v) == revoked {
+			return nil, ErrRevoked
+		}
+	}
+	if !errors.Is(failure, errNoResponse) {
+		return nil, failure
+	}
+	if v := m.overdueVerdict(key, maxBlind); v != nil {
+		m.stale.increment()
+		return v, nil
+	}
+	if m.isTooBlind(maxBlind) {
+		return nil, fmt.Errorf("%w: %w", ErrBlind, errNoResponse)
+	}
+	return nil, failure
+}
+
+func (m *Mesh) isTooBlind(maxBlind policy.Limit) bool {
+	return !maxBlind.Allows(m.state.view.Load().blindTime(m.timing.now()))
+}
+
+// overdueVerdict returns the cached verdict that may be served if no node responds, or nil.
+func (m *Mesh) overdueVerdict(key cacheKey, maxBlind policy.Limit) *verdict {
 	v := m.cache.get(key)
-	if v == nil {
-		return nil, ErrUnavailable
+	if v == nil || key.maxAge.IsSet {
+		return nil
 	}
 	view, now := m.state.view.Load(), m.timing.now()
-	switch standing, overdue := view.check(v), now.since(v.deadline); {
-	case standing == revoked:
-		return nil, ErrRevoked
-	case standing != current || key.maxAge.IsSet || overdue > maxOverdue || !now.before(v.expiry):
-		return nil, ErrUnavailable
-	case !maxBlind.Allows(max(overdue, view.blindTime(now))):
-		return nil, ErrBlind
+	overdue := now.since(v.deadline)
+	isRecent := overdue <= maxOverdue && now.before(v.expiry) && maxBlind.Allows(max(overdue, view.blindTime(now)))
+	if !isRecent || view.check(v) != current {
+		return nil
 	}
-	return v, ""
+	return v
 }

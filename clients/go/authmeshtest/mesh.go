@@ -1,0 +1,261 @@
+// Package authmeshtest provides a fake of [authmesh.Mesh] for unit tests. It needs no node and no network.
+//
+// To use it, let your code accept an [authmesh.Verifier], or your own interface with the methods that it calls.
+package authmeshtest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"authmesh.invalid/authmesh"
+	"authmesh.invalid/authmesh/internal/policy"
+)
+
+var errClosed = fmt.Errorf("%w: %w", authmesh.ErrUnavailable, authmesh.ErrClosed)
+
+// A Mesh accepts the tokens that it has issued, until they are revoked or expire. It is safe for concurrent use.
+// The zero value is ready to use.
+type Mesh struct {
+	// WhenBlind is like the field of [authmesh.Config]. Set it before the first call.
+	WhenBlind authmesh.BlindPolicy
+
+	mu         sync.Mutex
+	tokens     map[string]*issuedToken
+	signOuts   []authmesh.SignOutRequest
+	blindSince time.Time
+	isClosed   bool
+	counts     authmesh.Status
+}
+
+type issuedToken struct {
+	claims              authmesh.Claims
+	expiry              time.Time
+	isRevoked, isCached bool
+	watches             map[context.Context]context.CancelCauseFunc
+}
+
+// Issue returns a new token with the given claims, such as "sub", "sid" and "scope". The token expires only if it has
+// the claim "exp". Issue panics if the claims cannot be encoded as JSON.
+func (m *Mesh) Issue(claims map[string]any) string {
+	t := &issuedToken{claims: toClaims(claims), watches: map[context.Context]context.CancelCauseFunc{}}
+	if exp, ok := t.claims.Get("exp").(json.Number); ok {
+		seconds, _ := exp.Float64()
+		t.expiry = time.UnixMilli(int64(seconds * 1000))
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.tokens == nil {
+		m.tokens = map[string]*issuedToken{}
+	}
+	token := fmt.Sprintf("test-token-%d", len(m.tokens)+1)
+	m.tokens[token] = t
+	return token
+}
+
+// Verify is like [authmesh.Mesh.Verify]. It ignores [authmesh.MaxAge] unless an outage is simulated.
+func (m *Mesh) Verify(_ context.Context, token string, options ...authmesh.Option) (authmesh.Claims, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	t, err := m.verify(token, options)
+	if err != nil {
+		return authmesh.Claims{}, err
+	}
+	return t.claims, nil
+}
+
+func (m *Mesh) verify(token string, options []authmesh.Option) (*issuedToken, error) {
+	p := policy.Resolve(policy.Limit(m.WhenBlind), options)
+	t, isBlind := m.tokens[token], !m.blindSince.IsZero()
+	switch {
+	case token == "":
+		return nil, authmesh.ErrMissing
+	case m.isClosed:
+		return nil, errClosed
+	case t != nil && t.isCached:
+		m.counts.Hits++
+	default:
+		m.counts.Misses++
+	}
+	switch {
+	case t == nil, !t.expiry.IsZero() && !time.Now().Before(t.expiry):
+		return nil, authmesh.ErrInvalid
+	case t.isRevoked:
+		return nil, authmesh.ErrRevoked
+	case isBlind && !p.MaxBlind.Allows(time.Since(m.blindSince)):
+		return nil, authmesh.ErrBlind
+	case isBlind && !p.MaxAge.Allows(time.Since(m.blindSince)):
+		return nil, authmesh.ErrUnavailable
+	case isBlind:
+		m.counts.Stale++
+	}
+	if !t.isCached {
+		t.isCached = true
+		m.counts.Cached++
+	}
+	for _, scope := range p.Scopes {
+		if !t.claims.HasScope(scope) {
+			return nil, fmt.Errorf("%w: %s", authmesh.ErrScope, scope)
+		}
+	}
+	return t, nil
+}
+
+// Watch is like [authmesh.Mesh.Watch].
+func (m *Mesh) Watch(
+	ctx context.Context, token string, options ...authmesh.Option,
+) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	t, err := m.verify(token, options)
+	if err != nil {
+		cancel(err)
+		return ctx, func() {}
+	}
+	t.watches[ctx] = cancel
+	var expiry *time.Timer
+	if !t.expiry.IsZero() {
+		expiry = time.AfterFunc(time.Until(t.expiry), func() { cancel(authmesh.ErrInvalid) })
+	}
+	context.AfterFunc(ctx, func() {
+		if expiry != nil {
+			expiry.Stop()
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(t.watches, ctx)
+	})
+	return authmesh.NewContext(ctx, t.claims), func() { cancel(nil) }
+}
+
+// SignOut is like [authmesh.Mesh.SignOut]. It finds a session in the claim "sid". It fails during a simulated outage.
+func (m *Mesh) SignOut(_ context.Context, request authmesh.SignOutRequest) (authmesh.Receipt, error) {
+	if err := request.Validate(); err != nil {
+		return authmesh.Receipt{}, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case m.isClosed:
+		return authmesh.Receipt{}, errClosed
+	case !m.blindSince.IsZero():
+		return authmesh.Receipt{}, authmesh.ErrUnavailable
+	}
+	m.signOuts = append(m.signOuts, request)
+	m.revokeFunc(func(token string, claims authmesh.Claims) bool {
+		session := claims.GetString("sid")
+		switch {
+		case request.Token != "":
+			return token == request.Token
+		case request.Issuer != "" && claims.Issuer() != "" && claims.Issuer() != request.Issuer:
+			return false
+		case request.Session != "":
+			return session == request.Session
+		}
+		return claims.Subject() == request.Subject && (session == "" || session != request.ExceptSession)
+	})
+	raw := json.RawMessage(`{"state":"committed","effects":[]}`)
+	return authmesh.Receipt{State: "committed", Complete: true, Raw: raw}, nil
+}
+
+// SignOuts returns the requests of all successful calls of [Mesh.SignOut].
+func (m *Mesh) SignOuts() []authmesh.SignOutRequest {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.signOuts)
+}
+
+// Revoke acts like an operator: it revokes the tokens issued so far whose claim is the value, or is a list with it.
+func (m *Mesh) Revoke(claim, value string) {
+	isValue := func(v any) bool { return v != nil && fmt.Sprint(v) == value }
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.revokeFunc(func(_ string, claims authmesh.Claims) bool {
+		if list, ok := claims.Get(claim).([]any); ok {
+			return slices.ContainsFunc(list, isValue)
+		}
+		return isValue(claims.Get(claim))
+	})
+}
+
+// RevokeToken revokes one token.
+func (m *Mesh) RevokeToken(token string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.revokeFunc(func(other string, _ authmesh.Claims) bool { return other == token })
+}
+
+func (m *Mesh) revokeFunc(covers func(token string, claims authmesh.Claims) bool) {
+	m.counts.Revocations++
+	for token, t := range m.tokens {
+		if covers(token, t.claims) {
+			t.isRevoked = true
+			t.cancelWatches(authmesh.ErrRevoked)
+		}
+	}
+}
+
+// GoBlind simulates an outage of all nodes that has already lasted for d. All issued tokens count as cached, so the
+// [authmesh.BlindPolicy] decides about them.
+func (m *Mesh) GoBlind(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.blindSince = time.Now().Add(-d)
+}
+
+// Recover ends the outage.
+func (m *Mesh) Recover() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.blindSince = time.Time{}
+}
+
+// Status is like [authmesh.Mesh.Status].
+func (m *Mesh) Status() authmesh.Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	status := m.counts
+	status.Loaded, status.BlindSince = true, m.blindSince
+	switch {
+	case m.isClosed:
+		status.Cause = authmesh.ErrClosed.Error()
+	case !m.blindSince.IsZero():
+		status.Cause = "the outage is simulated"
+	default:
+		status.Coherent = true
+	}
+	return status
+}
+
+// Close is like [authmesh.Mesh.Close].
+func (m *Mesh) Close() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.isClosed = true
+	for _, t := range m.tokens {
+		t.cancelWatches(errClosed)
+	}
+	return nil
+}
+
+func (t *issuedToken) cancelWatches(cause error) {
+	for _, cancel := range t.watches {
+		cancel(cause)
+	}
+}
+
+func toClaims(values map[string]any) authmesh.Claims {
+	var claims authmesh.Claims
+	data, err := json.Marshal(values)
+	if err == nil {
+		err = json.Unmarshal(data, &claims)
+	}
+	if err != nil {
+		panic(fmt.Sprintf("authmeshtest: the claims cannot be encoded: %v", err))
+	}
+	return claims
+}

@@ -1,0 +1,103 @@
+package authmeshtest_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"authmesh.invalid/authmesh"
+	"authmesh.invalid/authmesh/authmeshtest"
+)
+
+// The fake must keep the signatures of the real mesh.
+var _ = []interface {
+	authmesh.Verifier
+	Watch(context.Context, string, ...authmesh.Option) (context.Context, context.CancelFunc)
+	SignOut(context.Context, authmesh.SignOutRequest) (authmesh.Receipt, error)
+	Status() authmesh.Status
+	Close() error
+}{(*authmesh.Mesh)(nil), (*authmeshtest.Mesh)(nil)}
+
+func expect(t *testing.T, mesh *authmeshtest.Mesh, token string, want error, options ...authmesh.Option) {
+	t.Helper()
+	if _, err := mesh.Verify(t.Context(), token, options...); !errors.Is(err, want) {
+		t.Errorf("Verify(%q) = %v, want %v", token, err, want)
+	}
+}
+
+func TestVerifyAcceptsOnlyIssuedTokens(t *testing.T) {
+	mesh := new(authmeshtest.Mesh)
+	token := mesh.Issue(map[string]any{"sub": "alice", "scope": "read write"})
+	expect(t, mesh, token, nil, authmesh.Scopes("write"))
+	expect(t, mesh, token, authmesh.ErrScope, authmesh.Scopes("refunds"))
+	expect(t, mesh, "", authmesh.ErrMissing)
+	expect(t, mesh, "forged", authmesh.ErrInvalid)
+	expect(t, mesh, mesh.Issue(map[string]any{"exp": time.Now().Unix() - 1}), authmesh.ErrInvalid)
+	want := authmesh.Status{Loaded: true, Coherent: true, Hits: 1, Misses: 3, Cached: 1}
+	if got := mesh.Status(); got != want {
+		t.Errorf("Status() = %+v, want %+v", got, want)
+	}
+}
+
+func TestRevocationsCoverTheirTargetOnly(t *testing.T) {
+	signOut := func(request authmesh.SignOutRequest) func(*authmeshtest.Mesh, string) {
+		return func(mesh *authmeshtest.Mesh, _ string) {
+			if _, err := mesh.SignOut(t.Context(), request); err != nil || !slices.Contains(mesh.SignOuts(), request) {
+				t.Errorf("SignOut(%+v) = %v, and recorded %+v", request, err, mesh.SignOuts())
+			}
+		}
+	}
+	for name, revoke := range map[string]func(mesh *authmeshtest.Mesh, token string){
+		"token":          (*authmeshtest.Mesh).RevokeToken,
+		"claim":          func(mesh *authmeshtest.Mesh, _ string) { mesh.Revoke("teams", "7") },
+		"session":        signOut(authmesh.SignOutRequest{Session: "phone"}),
+		"except session": signOut(authmesh.SignOutRequest{Subject: "alice", ExceptSession: "laptop"}),
+		"issuer":         signOut(authmesh.SignOutRequest{Subject: "alice", Issuer: "a"}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			mesh := new(authmeshtest.Mesh)
+			claims := map[string]any{"sub": "alice", "iss": "a", "sid": "phone", "teams": []int{7}}
+			phone := mesh.Issue(claims)
+			laptop := mesh.Issue(map[string]any{"sub": "alice", "iss": "b", "sid": "laptop"})
+			revoke(mesh, phone)
+			expect(t, mesh, phone, authmesh.ErrRevoked)
+			expect(t, mesh, laptop, nil)
+			expect(t, mesh, mesh.Issue(claims), nil)
+		})
+	}
+}
+
+func TestAnOutageFollowsThePolicy(t *testing.T) {
+	mesh := &authmeshtest.Mesh{WhenBlind: authmesh.ServeFor(time.Minute)}
+	token := mesh.Issue(nil)
+	mesh.GoBlind(time.Hour)
+	expect(t, mesh, token, authmesh.ErrBlind)
+	expect(t, mesh, token, nil, authmesh.WhenBlind(authmesh.Serve()))
+	expect(t, mesh, token, authmesh.ErrUnavailable, authmesh.WhenBlind(authmesh.Serve()), authmesh.MaxAge(0))
+	_, err := mesh.SignOut(t.Context(), authmesh.SignOutRequest{Token: token})
+	if err == nil || mesh.Status().Coherent {
+		t.Errorf("SignOut() = %v with the status %+v, want an error during the outage", err, mesh.Status())
+	}
+	mesh.Recover()
+	expect(t, mesh, token, nil)
+}
+
+func TestWatchesEndWithExpiryAndClose(t *testing.T) {
+	mesh := new(authmeshtest.Mesh)
+	exp := float64(time.Now().UnixMilli()+20) / 1000
+	expiring, stop := mesh.Watch(t.Context(), mesh.Issue(map[string]any{"exp": exp}))
+	defer stop()
+	lasting, stop := mesh.Watch(t.Context(), mesh.Issue(nil))
+	defer stop()
+	select {
+	case <-expiring.Done():
+	case <-time.After(time.Minute):
+	}
+	mesh.Close()
+	if first, second := context.Cause(expiring), context.Cause(lasting); !errors.Is(first, authmesh.ErrInvalid) ||
+		!errors.Is(second, authmesh.ErrClosed) {
+		t.Errorf("the causes are %v and %v, want ErrInvalid and ErrClosed", first, second)
+	}
+}

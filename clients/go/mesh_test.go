@@ -1,0 +1,137 @@
+package authmesh
+
+import (
+	"crypto/tls"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+// goroutines returns the stack of each goroutine by its ID.
+func goroutines() map[string]string {
+	buffer := make([]byte, 1<<20)
+	stacks := map[string]string{}
+	for stack := range strings.SplitSeq(string(buffer[:runtime.Stack(buffer, true)]), "\n\n") {
+		stacks[strings.Fields(stack)[1]] = stack
+	}
+	return stacks
+}
+
+// The node stays up, so its goroutines end only if the mesh closes every connection.
+func TestCloseEndsAllWorkAndLeaksNoGoroutine(t *testing.T) {
+	node := newNode(t)
+	before := goroutines()
+	f := followNode(t, node)
+	watch := f.watch("alice")
+	f.signOut(SignOutRequest{Subject: "bob"})
+
+	// Of two connections to each endpoint, one hangs and one is idle.
+	node.setVerify(hang)
+	running := f.begin(t.Context(), "carol")
+	node.awaitCalls(t, 2)
+	hasArrived, signingOut := make(chan struct{}), make(chan error, 1)
+	node.setSignOut(func(_ http.ResponseWriter, r *http.Request, _ object) {
+		close(hasArrived)
+		<-r.Context().Done()
+	})
+	go func() {
+		_, err := f.SignOut(t.Context(), SignOutRequest{Subject: "dave"})
+		signingOut <- err
+	}()
+	<-hasArrived
+	node.setVerify(replyWith(nil))
+	node.setSignOut(replyWith(nil))
+	f.expect("erin", nil)
+	f.signOut(SignOutRequest{Subject: "bob"})
+
+	f.Close()
+	expectEnd(t, watch, ErrClosed)
+	expectResult(t, running, ErrClosed)
+	expectResult(t, signingOut, ErrClosed)
+	f.expect("alice", ErrClosed)
+	expectEqual(t, "cause", f.Status().Cause, "the mesh is closed")
+	var leaked string
+	defer func() {
+		if t.Failed() {
+			t.Log(leaked)
+		}
+	}()
+	eventually(t, "no goroutine is left", func() bool {
+		leaked = ""
+		for id, stack := range goroutines() {
+			if before[id] == "" {
+				leaked += stack + "\n\n"
+			}
+		}
+		return leaked == ""
+	})
+}
+
+func TestFollowRejectsAnInvalidConfig(t *testing.T) {
+	for _, test := range []struct {
+		want  string
+		spoil func(*Config)
+	}{
+		{"Nodes is empty", func(c *Config) { c.Nodes = nil }},
+		{"Nodes[0]", func(c *Config) { c.Nodes = []string{"user:password@127.0.0.1:8400"} }},
+		{"Nodes[0]", func(c *Config) { c.Nodes = []string{c.Nodes[0] + "," + c.Nodes[0]} }},
+		{"Client", func(c *Config) { c.Client = "" }},
+		{"Secret", func(c *Config) { c.Secret = "\n" }},
+		{"CacheSize", func(c *Config) { c.CacheSize = -1 }},
+		{"https://", func(c *Config) { c.TLS = &tls.Config{} }},
+	} {
+		config := Config{Nodes: []string{newNode(t).URL}, Client: "dev", Secret: "secret"}
+		test.spoil(&config)
+		_, err := Follow(config)
+		expectContains(t, err, test.want)
+		expectEqual(t, "the error has the password", strings.Contains(err.Error(), "password"), false)
+	}
+}
+
+func TestTheMiddlewareRespondsAsInRFC6750(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	for _, test := range []struct {
+		authorization, scope string
+		script               script
+		status               int
+		header, value, body  string
+	}{
+		{"bearer  alice ", "write", replyWith(nil), 200, "WWW-Authenticate", "", "alice"},
+		{"", "write", hangUp, 401, "WWW-Authenticate", "Bearer", `"error":"missing"`},
+		{"Basic alice", "write", hangUp, 401, "WWW-Authenticate", "Bearer", `"error":"missing"`},
+		{
+			"Bearer alice", "writ", hangUp, 403,
+			"WWW-Authenticate", `Bearer error="insufficient_scope", scope="read writ"`, `"error":"scope"`,
+		},
+		{
+			"Bearer bob", "write", inactive("revoked"), 401,
+			"WWW-Authenticate", `Bearer error="invalid_token", error_description="the token is revoked"`,
+			`{"error":"revoked","error_description":"the token is revoked"}`,
+		},
+		{"Bearer bob", "write", respond(401, ""), 503, "Retry-After", "1", `"error":"unavailable"`},
+	} {
+		node.setVerify(test.script)
+		request, response := httptest.NewRequest("GET", "/", nil), httptest.NewRecorder()
+		request.Header.Set("Authorization", test.authorization)
+		authenticate := RequireToken(f, Scopes("read"), Scopes(test.scope))
+		authenticate(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			claims, _ := FromContext(r.Context())
+			w.Write([]byte(claims.Subject()))
+		})).ServeHTTP(response, request)
+		expectEqual(t, "status", response.Code, test.status)
+		expectEqual(t, test.header, response.Header().Get(test.header), test.value)
+		expectContains(t, response.Body, test.body)
+	}
+}
+
+func TestTheMiddlewareRejectsInvalidScopeNames(t *testing.T) {
+	for _, scope := range []string{"", "read write", `"`, "\r\n"} {
+		func() {
+			defer func() { expectContains(t, recover(), "is not a scope") }()
+			RequireToken(nil, Scopes(scope))
+		}()
+	}
+}

@@ -1,0 +1,90 @@
+package authmesh
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+)
+
+func TestASignOutAppliesBeforeTheStreamDeliversIt(t *testing.T) {
+	t.Parallel()
+	for name, stream := range map[string]script{"with a table": nil, "without a table": respond(503, "")} {
+		t.Run(name, func(t *testing.T) {
+			node := newNode(t, withStream(stream))
+			f := startMesh(t, []string{node.URL})
+			if stream == nil {
+				f.awaitTable()
+			}
+			watch := f.watch("alice.1")
+			held, release := hold()
+			node.setVerify(held)
+			running := f.begin(t.Context(), "alice.2")
+			node.awaitCalls(t, 2)
+
+			f.signOut(SignOutRequest{Subject: "alice"})
+			expectEqual(t, "the watch has ended", watch.Err() != nil, true)
+			release()
+			expectResult(t, running, ErrRevoked)
+			node.locked(func() { node.onStream = nil })
+			f.awaitTable()
+			f.expect("alice.1", ErrRevoked)
+			f.expect("bob", nil)
+		})
+	}
+}
+
+func TestSignOutsOutsideTheTableAreBoundedAndExpire(t *testing.T) {
+	s := newState(new(clock).now, func() {})
+	marks := make([]mark, maxEarlyMarks+1)
+	for i := range marks {
+		marks[i] = mark{name: fmt.Sprint(i), expires: int64(i + 1)}
+	}
+	s.applySignOut("key", marks)
+	early := s.view.Load().early
+	expectEqual(t, "size", early.size, maxEarlyMarks*9/10)
+	s.apply(s.tableFor("key"), &message{Past: maxEarlyMarks}, instant{})
+	expectEqual(t, "size", early.size, 1)
+}
+
+func TestAReceiptSaysWhatIsMissing(t *testing.T) {
+	node := newNode(t)
+	f := followNode(t, node)
+	receipt, err := f.SignOut(t.Context(), SignOutRequest{Subject: "alice"})
+	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "true <nil> 0")
+
+	effects := []Effect{{Name: "provider", Status: "failed"}}
+	node.setSignOut(replyWith(object{"receipt": object{"state": "committed", "effects": effects, "missing": 1}}))
+	receipt, err = f.SignOut(t.Context(), SignOutRequest{Subject: "bob"})
+	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "false <nil> 1")
+	expectContains(t, string(receipt.Raw), "missing")
+
+	node.setSignOut(replyWith(object{"receipt": object{"state": "unconfirmed"}}))
+	receipt, err = f.SignOut(t.Context(), SignOutRequest{Subject: "carol"})
+	expectEqual(t, "is unconfirmed", errors.Is(err, ErrUnconfirmed), true)
+	expectEqual(t, "state", receipt.State, "unconfirmed")
+	f.expect("carol", ErrRevoked)
+}
+
+func TestASignOutTriesTheNextNodeAndReportsFailure(t *testing.T) {
+	first, second := newNode(t), newNode(t)
+	first.setSignOut(hangUp)
+	startMesh(t, []string{first.URL, second.URL}).signOut(SignOutRequest{Subject: "alice"})
+
+	second.setSignOut(hang)
+	f := startMesh(t, []string{first.URL, second.URL}, func(_ *Config, t *timing) { t.signOut = time.Millisecond })
+	_, err := f.SignOut(t.Context(), SignOutRequest{Subject: "alice"})
+	expectEqual(t, "is unavailable", errors.Is(err, ErrUnavailable), true)
+	expectContains(t, err, "the sign-out failed: no node responds")
+}
+
+func TestASignOutNeedsOneTarget(t *testing.T) {
+	f := followNode(t, newNode(t))
+	for _, request := range []SignOutRequest{
+		{Why: "no target"}, {Subject: "a", Token: "b"}, {Session: "a", ExceptSession: "b"}, {Subject: "\xff"},
+	} {
+		if _, err := f.SignOut(t.Context(), request); err == nil {
+			t.Errorf("SignOut(%+v) succeeded", request)
+		}
+	}
+}
