@@ -35,13 +35,25 @@ class Guard:
                 raise TypeError(f"{name} must be a function that returns the claims")
         if verify is not None and (fallback is not None or max_age is not None):
             raise TypeError("fallback and max_age apply only if a node verifies the tokens: omit verify")
-        parse_policy("serve" if when_blind is None else when_blind, max_age)
+        self._max_age_ms = parse_policy("serve" if when_blind is None else when_blind, max_age).max_age_ms
         self._mesh = mesh
         self._own_verify = None if verify is None else OwnVerify(verify, Reporter())
         self._scopes = parse_scopes(scopes)
         self._max_age = max_age
         self._when_blind = when_blind
         self._fallback = fallback
+        # A subclass, such as the fake, may have its own `verify`.
+        self._has_shortcut = verify is None and type(mesh) is Mesh
+
+    def find_cached(self, header: bytes) -> Claims | None:
+        """A shortcut for a cache hit, without parsing and coroutines. After `None`, call `authenticate`."""
+        # Only valid tokens are in the cache, so a hit proves that the rest of the header is well-formed.
+        if self._has_shortcut and header[:7] == b"Bearer " and (verifier := self._mesh._latest_verifier):
+            claims = verifier.find_unchanged(header[7:], self._max_age_ms)
+            if self._scopes and claims is not None:
+                self._check_scopes(claims)
+            return claims
+        return None
 
     def authenticate(self, header: str) -> Claims:
         token = _find_token(header)
@@ -79,13 +91,13 @@ class Guard:
                 raise Refused(Reason.INSUFFICIENT_SCOPE, scope, scopes=self._scopes)
 
 
-def find_authorization(headers: Iterable[tuple[bytes, bytes]]) -> str:
+def find_authorization(headers: Iterable[tuple[bytes, bytes]]) -> bytes:
     """The `Authorization` headers of an ASGI request, joined as WSGI servers do, so that two tokens are rejected."""
     found = None
     for name, value in headers:
         if len(name) == 13 and name.lower() == b"authorization":
             found = value if found is None else found + b", " + value
-    return "" if found is None else found.decode("latin-1")
+    return found or b""
 
 
 def parse_public_paths(paths: Collection[str]) -> frozenset[str]:
@@ -101,10 +113,7 @@ def render(error: Refused) -> tuple[list[tuple[str, str]], bytes]:
 
 
 def _find_token(header: str) -> str:
-    scheme, _, token = header.partition(" ")
-    # For the usual spelling, this spares the regular expression, which would cost as much as the rest of a cache hit.
-    if scheme == "Bearer" and token and " " not in token and "\t" not in token:
-        return token
-    if (found := parse_bearer(header)) is None:
+    token = parse_bearer(header)
+    if token is None:
         raise Refused(Reason.MISSING)
-    return found
+    return token

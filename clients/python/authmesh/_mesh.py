@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from ._arguments import check_claims, parse_policy, parse_token, parse_when_blind
 from ._calls.client import Client
 from ._calls.sign_out import Receipt, SignOutRequest
-from ._calls.verifier import NoResponse
+from ._calls.verifier import NoResponse, Verifier
 from ._calls.watch import Watch
 from ._claims import Claims
 from ._errors import Reason, Refused, SetupError
@@ -127,6 +127,9 @@ class Mesh:
         # A fork hook would not do, because uWSGI does not run it.
         self._followers: dict[int, Follower] = {}
         self._clients: dict[int, Client] = {}
+        # For the adapters' shortcut, which spares the system call for the process ID. A new worker may use its parent's
+        # verifier there, because a hit takes no lock, and the inherited lease is as good as in the parent.
+        self._latest_verifier: Verifier | None = None
         self._catch_up_deadline = 0.0
         if not _is_uwsgi_master():
             self._start_follower()
@@ -267,7 +270,9 @@ class Mesh:
         # Coherence is checked first. A table that is read earlier could lack revocations that arrived in between.
         blind_time = self._blind_time()
         table = state.table
-        reason = state.judge(jwt, claims)
+        if not table and state.covers_jwt(jwt, claims):
+            raise Refused(Reason.REVOKED)
+        reason = table.judge(jwt, claims) if table else None
         if reason is Reason.ISSUER:
             raise Refused(reason, state.reporter.report_issuer(claims.get("iss")))
         if reason:
@@ -322,7 +327,7 @@ class Mesh:
             self._start_follower()
             client = Client(self._endpoints, self._state, self._cache_size, _are_threads_starved())
             client = self._clients.setdefault(pid, client)
-            self._clients = {pid: client}
+            self._clients, self._latest_verifier = {pid: client}, client.verifier
         return client
 
     def _wake_watches(self) -> None:

@@ -56,7 +56,7 @@ class AuthmeshMiddleware:
             return
         header = find_authorization(scope["headers"])
         try:
-            claims = await self._guard.authenticate_async(header)
+            claims = self._guard.find_cached(header) or await self._guard.authenticate_async(header.decode("latin-1"))
         except Refused as error:
             await _reject(protocol, error, send)
             return

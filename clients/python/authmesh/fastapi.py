@@ -49,8 +49,9 @@ class _Dependency(HTTPBearer):
         self._guard = guard
 
     async def __call__(self, request: HTTPConnection) -> Claims:  # type: ignore[override]
+        header = find_authorization(request.scope["headers"])
         try:
-            return await self._guard.authenticate_async(find_authorization(request.scope["headers"]))
+            return self._guard.find_cached(header) or await self._guard.authenticate_async(header.decode("latin-1"))
         except Refused as error:
             if request.scope["type"] == "websocket":
                 raise WebSocketException(status.WS_1008_POLICY_VIOLATION, error.reason.description) from error

@@ -45,8 +45,10 @@ class AuthmeshMiddleware:
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         if environ.get("PATH_INFO") not in self._public_paths:
+            header = environ.get("HTTP_AUTHORIZATION", "")
             try:
-                environ[CLAIMS_KEY] = self._guard.authenticate(environ.get("HTTP_AUTHORIZATION", ""))
+                cached = self._guard.find_cached(header.encode("utf-8", "surrogatepass"))
+                environ[CLAIMS_KEY] = cached or self._guard.authenticate(header)
             except Refused as error:
                 headers, body = render(error)
                 start_response(f"{error.status} {HTTPStatus(error.status).phrase}", headers)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import time
 from concurrent.futures import Future
 
 from .._arguments import Policy
@@ -18,6 +20,8 @@ _MAX_OVERDUE_TIME = 300.0
 #: A call is repeated if a claim pointer has arrived during it.
 _MAX_CALLS = 4
 _TOO_MANY_CALLS = "revocations by new claims keep arriving"
+#: Copying it is faster than letting OpenSSL look up the algorithm again.
+_SHA256 = hashlib.sha256()
 
 
 class NoResponse(Exception):
@@ -37,6 +41,26 @@ class Verifier:
         self._calls = calls
         self._state = state
         self._is_stream_starved = is_stream_starved
+
+    def find_unchanged(self, token: bytes, max_age_ms: int | None) -> Claims | None:
+        """A shortcut for the usual hit: the mesh is coherent, and nothing has changed since the entry was checked.
+
+        It compares the clocks itself, because each function call is a measurable part of a request's time.
+        """
+        hasher = _SHA256.copy()
+        hasher.update(token)
+        entry = self.cache.get(hasher.digest(), max_age_ms)
+        if entry is not None:
+            state, monotonic, wall = self._state, time.monotonic(), time.time()
+            lease, deadline = state.lease_end, entry.deadline
+            if (
+                deadline.monotonic > monotonic < lease.monotonic
+                and deadline.wall > wall < lease.wall
+                and entry.accepted_version is state.version
+            ):
+                self.hits += 1
+                return entry.claims
+        return None
 
     def find(self, token: str, policy: Policy) -> Claims | None:
         """The cached claims, or `None` for a miss. Raises `Refused` if the cached token is revoked."""

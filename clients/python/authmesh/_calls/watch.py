@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
+import threading
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 
 from .._errors import Reason
@@ -19,23 +20,32 @@ class Watch:
 
     def __init__(self, on_close: Callable[[Watch], None]) -> None:
         self._on_close = on_close
-        self._future: concurrent.futures.Future[Reason] = create_future()
+        #: The first one counts. Unlike a comparison followed by an assignment, appending is atomic.
+        self._reasons: list[Reason] = []
+        self._has_ended = threading.Event()
+        #: One future for each coroutine, because a shared one would keep the callbacks of those that were cancelled.
+        self._waiters: set[Future[None]] = set()
 
     @property
     def reason(self) -> Reason | None:
         """Why the watch has ended, or `None` while it lasts."""
-        return self._future.result() if self._future.done() else None
+        return self._reasons[0] if self._reasons else None
 
     def wait(self, timeout: float | None = None) -> Reason | None:
         """Blocks until the watch ends, and returns the reason. Returns `None` after `timeout` seconds."""
-        try:
-            return self._future.result(timeout)
-        except concurrent.futures.TimeoutError:
-            return None
+        self._has_ended.wait(timeout)
+        return self.reason
 
     async def wait_async(self) -> Reason:
         """Waits until the watch ends, and returns the reason."""
-        return await asyncio.wrap_future(self._future)
+        waiter = create_future()
+        self._waiters.add(waiter)
+        try:
+            if not self._reasons:
+                await asyncio.wrap_future(waiter)
+        finally:
+            self._waiters.discard(waiter)
+        return self._reasons[0]
 
     def close(self) -> None:
         self._end(Reason.CLOSED)
@@ -48,6 +58,8 @@ class Watch:
         self.close()
 
     def _end(self, reason: Reason) -> None:
-        # The first reason counts.
-        with suppress(concurrent.futures.InvalidStateError):
-            self._future.set_result(reason)
+        self._reasons.append(reason)
+        self._has_ended.set()
+        with suppress(KeyError):
+            while True:
+                self._waiters.pop().set_result(None)

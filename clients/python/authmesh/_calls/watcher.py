@@ -67,7 +67,7 @@ class _Stream:
             return True
         # No node has supplied current scope names, as after a fallback. Those of a JWT can be computed here.
         claims = unverified_claims(self.token)
-        return claims is not None and state.judge(self.token, claims) is Reason.REVOKED
+        return claims is not None and state.covers_jwt(self.token, claims)
 
 
 class Watcher:
@@ -131,7 +131,7 @@ class Watcher:
             self._version = self._state.version
             for stream in list(self._streams.values()):
                 if not (stream.entry and stream.entry.is_acceptable(self._state)):
-                    self._review(stream)
+                    self._review(stream, is_outdated=stream.entry is not None)
         now = time.monotonic()
         while self._schedule and self._schedule[0][0] <= now:
             if timed := self._timers.get(heapq.heappop(self._schedule)[1]):
@@ -153,16 +153,15 @@ class Watcher:
         self._streams[stream.watch] = stream
         if entry := self._cache.get(stream.digest, None):
             stream.adopt(entry)
-        self._review(stream)
+        self._review(stream, is_outdated=entry is not None and not entry.is_acceptable(self._state))
 
-    def _review(self, stream: _Stream, may_hurry: bool = True) -> None:
+    def _review(self, stream: _Stream, is_outdated: bool = False) -> None:
         """Ends the watch, or sets its timer."""
         if stream.is_revoked(self._state):
             return self._end(stream.watch, Reason.REVOKED)
         if (delay := stream.time_left()) <= 0:
             return self._end(stream.watch, Reason.INVALID)
         if stream.due:
-            is_outdated = may_hurry and stream.entry is not None and stream.entry.lacks_pointer(self._state)
             if is_outdated or stream.due.elapsed() >= 0:
                 stream.due, self._backlog[stream.watch] = None, stream
             else:
@@ -193,8 +192,7 @@ class Watcher:
             stream.adopt(outcome)
         if stream.due is None:
             stream.back_off()
-        # After a failure, a missing claim pointer must not cause the next call at once.
-        self._review(stream, may_hurry=isinstance(outcome, Entry))
+        self._review(stream, is_outdated=isinstance(outcome, Entry) and outcome.lacks_pointer(self._state))
 
     def _end(self, watch: Watch, reason: Reason) -> None:
         self._remove(watch)

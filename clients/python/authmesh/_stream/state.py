@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Mapping
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
-from .._errors import Reason
 from .instant import Instant
 from .names import IssuerRule, decode_base64url, scope_names
 from .reporter import Reporter
@@ -47,7 +46,7 @@ class State:
         self.is_closed = False
         self.reporter = Reporter()
         #: Until when a node guarantees that the table is complete (the lease). At first, the time of creation.
-        self._lease_end = Instant.now()
+        self.lease_end = Instant.now()
         #: When a node last sent a lease, even an expired one.
         self._last_lease_at: Instant | None = None
         #: The last failure of each host since the last lease.
@@ -62,34 +61,33 @@ class State:
         """Whether a token with these scope names is revoked."""
         return (self.table or self.sign_outs).covers(names, issued_at)
 
-    def judge(self, token: str, claims: Mapping[str, Any]) -> Reason | None:
-        """Why a verified JWT must be rejected, or `None` if nothing is known against it."""
-        if table := self.table:
-            return table.judge(token, claims)
-        if (key := self.sign_outs.key) and isinstance(claims.get("iss"), str):
+    def covers_jwt(self, token: str, claims: Mapping[str, Any]) -> bool:
+        """Like `covers`, for a token whose scope names no node has supplied."""
+        names = None
+        if (table := self.table) and (rule := table.find_issuer(claims)):
+            names = scope_names(decode_base64url(table.key), rule, table.pointers, token, claims)
+        elif (key := self.sign_outs.key) and isinstance(claims.get("iss"), str):
             names = scope_names(decode_base64url(key), IssuerRule("", ()), (), token, claims)
-            if names and self.sign_outs.covers(names, to_seconds(claims.get("iat")) or 0):
-                return Reason.REVOKED
-        return None
+        return names is not None and self.covers(names, to_seconds(claims.get("iat")) or 0)
 
     def blind_time(self) -> float:
         """For how long revocations may have been missing (the follower is "blind"). Negative while the lease lasts."""
-        return self._lease_end.elapsed()
+        return self.lease_end.elapsed()
 
     def blind_since(self) -> datetime:
-        return datetime.fromtimestamp(min(self._lease_end.wall, time.time()), timezone.utc)
+        return datetime.fromtimestamp(min(self.lease_end.wall, time.time()), timezone.utc)
 
     def confirm(self, table: Table, lease: Instant | None) -> None:
         """Records that a node has sent its whole table. `lease` is `None` if the node is blind."""
         if table is not self.table:
             if self.blind_time() < 0:
                 # A different table means a different cluster, so the old lease ends now.
-                self._lease_end = Instant.now()
+                self.lease_end = Instant.now()
             self.table = table
             self.announce_change()
         self._last_lease_at = Instant.now()
         if lease and lease.elapsed() < 0:
-            self._lease_end = min(self._lease_end, lease, key=Instant.elapsed)
+            self.lease_end = min(self.lease_end, lease, key=Instant.elapsed)
             self._failures, self._outage = {}, None
 
     def record_failure(self, host: str, message: str, is_permanent: bool = False) -> None:

@@ -99,9 +99,7 @@ class Table:
                 return None
             names: frozenset[str] | None = cached.names
         else:
-            issuer = claims.get("iss")
-            matches = (rule for rule in rules.issuers if isinstance(issuer, str) and re.fullmatch(rule.pattern, issuer))
-            if (rule := next(matches, None)) is None:
+            if (rule := self.find_issuer(claims)) is None:
                 return Reason.ISSUER
             names = scope_names(self._secret, rule, rules.pointers, token, claims)
         if names is None:
@@ -117,6 +115,11 @@ class Table:
             self._older_cache, self._newer_cache = self._newer_cache, {}
         self._newer_cache[digest] = _CacheEntry(rules, names, version)
         return None
+
+    def find_issuer(self, claims: Mapping[str, Any]) -> IssuerRule | None:
+        if not isinstance(issuer := claims.get("iss"), str):
+            return None
+        return next((rule for rule in self._rules.issuers if re.fullmatch(rule.pattern, issuer)), None)
 
     def covers(self, names: Collection[str], issued_at: int) -> bool:
         """Whether a token with these scope names is revoked."""
