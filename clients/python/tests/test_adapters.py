@@ -1,0 +1,178 @@
+"""Tests the adapters and the fake."""
+
+import asyncio
+import time
+from typing import Annotated
+from unittest import TestCase, mock
+
+import jwt
+from fastapi import Depends, FastAPI, WebSocket, WebSocketDisconnect
+from fastapi.testclient import TestClient
+from scripted_node import NodeTestCase, later, mark, outcome
+
+from authmesh import Claims, SignOutError, asgi, wsgi
+from authmesh.fastapi import require_token
+from authmesh.testing import FakeMesh
+
+
+def fastapi_client(mesh, **options):
+    app, authenticate = FastAPI(), require_token(mesh, **options)
+
+    @app.get("/")
+    async def show(claims: Annotated[Claims, Depends(authenticate)]) -> Claims:
+        return claims
+
+    @app.websocket("/", dependencies=[Depends(authenticate)])
+    async def stream(socket: WebSocket):
+        await socket.accept()
+        await socket.close(1008, await mesh.until_revoked(socket.headers["authorization"]))
+
+    return TestClient(app)
+
+
+def asgi_client(mesh, **options):
+    app = FastAPI()
+    app.add_middleware(asgi.AuthmeshMiddleware, mesh=mesh, **options)
+    app.get("/")(lambda: None)
+
+    @app.websocket("/")
+    async def echo(socket: WebSocket):
+        await socket.accept()
+        async for text in socket.iter_text():
+            await socket.send_text(text)
+
+    return TestClient(app)
+
+
+def call_wsgi(mesh, header, **options):
+    started = mock.Mock()
+    wsgi.AuthmeshMiddleware(lambda _, start: start("200 OK", []), mesh, **options)(
+        {"HTTP_AUTHORIZATION": header}, started
+    )
+    status, headers = started.call_args[0]
+    return int(status[:3]), dict(headers).get("WWW-Authenticate")
+
+
+def call_all(mesh, header, **options):
+    """The distinct statuses and challenges of the three adapters."""
+    clients = fastapi_client(mesh, **options), asgi_client(mesh, **options)
+    responses = [client.get("/", headers={"Authorization": header}) for client in clients]
+    return {
+        call_wsgi(mesh, header, **options),
+        *((each.status_code, each.headers.get("WWW-Authenticate")) for each in responses),
+    }
+
+
+class AdapterTest(NodeTestCase):
+    def test_scopes_are_required_on_a_miss_on_a_hit_and_with_an_own_verify(self):
+        node, mesh = self.scripted()
+        node.respond = lambda request: node.accept(request, claims={"scope": "orders refunds:read"})
+        denied = {(403, 'Bearer error="insufficient_scope", scope="orders refunds"')}
+        self.assertEqual(call_all(mesh, "Bearer alice", scopes=["orders", "refunds"]), denied)
+        self.assertEqual((call_all(mesh, "Bearer alice", scopes=["orders"]), len(node.requests)), ({(200, None)}, 1))
+        own = {"verify": lambda token: {"scp": token.split(",")}, "scopes": ["orders", "refunds"]}
+        self.assertEqual(call_all(FakeMesh(), "Bearer orders", **own), denied)
+        self.assertEqual(call_all(FakeMesh(), "Bearer refunds,orders", **own), {(200, None)})
+
+    def test_a_cached_token_is_subject_to_the_header_the_options_and_revocations(self):
+        node, mesh = self.scripted()
+        self.assertEqual(call_all(mesh, "bearer  alice"), {(200, None)})
+        self.assertEqual(call_all(mesh, "Digest alice"), {(401, "Bearer")})
+        self.assertEqual(call_all(mesh, "Bearer alice", max_age=0, when_blind="deny"), {(200, None)})
+        self.assertEqual([request.get("max_blind_ms") for request in node.requests], [None, 0, 0, 0])
+        two_tokens = [("Authorization", "Bearer alice")] * 2
+        self.assertEqual(fastapi_client(mesh).get("/", headers=two_tokens).status_code, 401)
+        node.deliver(mesh, marks=[mark("alice")])
+        self.assertEqual([status for status, _ in call_all(mesh, "Bearer alice")], [401])
+
+    def test_the_fallback_is_passed_on(self):
+        mesh = FakeMesh()
+        mesh.go_blind()
+        self.assertEqual(call_all(mesh, "Bearer alice"), {(503, None)})
+        self.assertEqual(call_all(mesh, "Bearer alice", fallback=lambda token: {"sub": token}), {(200, None)})
+
+    def test_bad_options_are_rejected_at_setup(self):
+        for options in (
+            {"scopes": "refunds"},
+            {"scopes": ['a"b']},
+            {"max_age": float("nan")},
+            {"fallback": "yes"},
+            {"verify": dict, "fallback": dict},
+            {"verify": dict, "max_age": 0},
+        ):
+            self.assertRaises((TypeError, ValueError), require_token, FakeMesh(), **options)
+
+    def test_fastapi_documents_the_security_scheme(self):
+        document = fastapi_client(FakeMesh()).get("/openapi.json").json()
+        self.assertEqual(document["paths"]["/"]["get"]["security"], [{"HTTPBearer": []}])
+
+    def test_an_error_of_verify_is_logged_unless_it_is_a_verdict(self):
+        errors = [jwt.ExpiredSignatureError("old"), jwt.InvalidAlgorithmError("no RS256 for a-secret-token")]
+        with self.assertLogs("authmesh", "WARNING") as log:
+            for error in errors:
+                self.assertEqual(
+                    call_wsgi(FakeMesh(), "Bearer a-secret-token", verify=mock.Mock(side_effect=error))[0], 401
+                )
+        self.assertEqual(log.output, ["WARNING:authmesh:verify raised InvalidAlgorithmError: 'no RS256 for [token]'"])
+
+    def test_a_websocket_is_closed_when_its_token_is_revoked(self):
+        for make_client in (fastapi_client, asgi_client):
+            mesh = FakeMesh()
+            client, headers = make_client(mesh), {"Authorization": f"Bearer {mesh.issue(sub='alice')}"}
+            with client.websocket_connect("/", headers=dict(headers)) as socket:
+                mesh.sign_out(subject="alice")
+                self.assertEqual(socket.receive()["code"], 1008)
+            with self.assertRaises(WebSocketDisconnect), client.websocket_connect("/", headers=headers):
+                pass
+            self.assertEqual(mesh._watches, {})
+
+    def test_no_message_passes_a_websocket_after_the_revocation_unless_the_service_verifies(self):
+        async def app(_, receive, send):
+            mesh.revoke(sub="alice")
+            received.append((await receive())["type"])
+            await send({"type": "websocket.send"})
+
+        for verify, expected in [
+            (None, ["websocket.disconnect", "websocket.close"]),
+            (lambda _: {"sub": "alice"}, ["websocket.receive", "websocket.send"]),
+        ]:
+            mesh, received, send = FakeMesh(), [], mock.AsyncMock()
+            headers = [(b"authorization", f"Bearer {mesh.issue(sub='alice')}".encode())]
+            scope, receive = {"type": "websocket", "path": "/", "headers": headers}, mock.AsyncMock()
+            receive.return_value = {"type": "websocket.receive"}
+            asyncio.run(asgi.AuthmeshMiddleware(app, mesh, verify)(scope, receive, send))
+            self.assertEqual(received + [call[0][0]["type"] for call in send.call_args_list], expected)
+
+
+class FakeTest(TestCase):
+    def test_tokens_are_verified_until_they_are_signed_out_or_expire(self):
+        mesh = FakeMesh()
+        tokens = [mesh.issue(sub="alice", sid=session, exp=time.time() + 100) for session in "abc"]
+        self.assertEqual((mesh.verify(tokens[0])["sub"], outcome(mesh, "unknown")), ("alice", "invalid"))
+        with later(100):
+            self.assertEqual(outcome(mesh, tokens[0]), "invalid")
+        self.assertTrue(asyncio.run(mesh.sign_out_async(session="a")).complete)
+        self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "accepted", "accepted"])
+        mesh.sign_out(subject="alice", except_session="c")
+        self.assertEqual([outcome(mesh, token) for token in tokens], ["revoked", "revoked", "accepted"])
+        mesh.sign_out(token=tokens[2])
+        self.assertEqual((outcome(mesh, tokens[2]), mesh.sign_outs[0]), ("revoked", {"session": "a"}))
+
+    def test_an_outage_serves_only_known_tokens(self):
+        mesh = FakeMesh()
+        known, new = mesh.issue(), mesh.issue()
+        mesh.verify(known)
+        mesh.go_blind()
+        results = [outcome(mesh, known), outcome(mesh, known, when_blind="deny"), outcome(mesh, new)]
+        self.assertEqual(results, ["accepted", "blind", "unavailable"])
+        status = mesh.status()
+        self.assertEqual((status.hits, status.misses, status.stale, status.cached), (2, 2, 1, 1))
+        self.assertRaises(SignOutError, mesh.sign_out, subject="alice")
+
+    def test_watches_end(self):
+        with FakeMesh() as mesh:
+            tokens = [mesh.issue(sub="alice"), mesh.issue(exp=time.time() + 0.01), "unknown", mesh.issue()]
+            watches = [mesh.watch(token) for token in tokens]
+            mesh.revoke(sub="alice")
+            self.assertEqual([watch.wait(60) for watch in watches[:3]], ["revoked", "invalid", "invalid"])
+        self.assertEqual(watches[3].reason, "closed")

@@ -1,0 +1,161 @@
+"""Tests `sign_out`, and the watches that close streams."""
+
+import asyncio
+import gc
+import pickle
+import threading
+import time
+import uuid
+import weakref
+from unittest import mock
+
+from scripted_node import DROP, KEY, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
+from support import NODES, Relay, eventually, issue, judge, revoke
+
+from authmesh import SignOutError
+from authmesh._calls.watcher import _Stream
+from authmesh._stream.revocations import SignOuts
+
+
+class SignOutTest(NodeTestCase):
+    def test_this_process_rejects_the_tokens_without_its_stream(self):
+        mesh = self.follow(NODES)
+        tokens = [issue(f"python-out-{number}&sid={uuid.uuid4()}") for number in range(3)]
+        self.assertEqual(
+            {(outcome(mesh, token), judge(mesh, token, claims)) for token, claims in tokens}, {("accepted",) * 2}
+        )
+        watch = mesh.watch(tokens[0][0])
+        mesh._state.table.apply = lambda _: False
+        self.assertEqual(mesh.sign_out(subject="python-out-0", why="a test").state, "committed")
+        asyncio.run(mesh.sign_out_async(token=f"Bearer {tokens[1][0]}"))
+        mesh.sign_out(subject="python-out-2", except_session=tokens[2][1]["sid"])
+        results = [(judge(mesh, token, claims), outcome(mesh, token)) for token, claims in tokens]
+        self.assertEqual(results, [("revoked",) * 2] * 2 + [("accepted",) * 2])
+        mesh.sign_out(session=tokens[2][1]["sid"])
+        self.assertEqual((outcome(mesh, tokens[2][0]), watch.wait(60)), ("revoked", "revoked"))
+
+    def test_a_sign_out_applies_before_the_table_has_loaded(self):
+        self.patch("_mesh.Follower", mock.Mock())
+        mesh, token = self.follow(NODES, is_loading=False), issue("python-unloaded")
+        self.assertEqual(judge(mesh, *token), "blind")
+        mesh.sign_out(subject="python-unloaded")
+        self.assertEqual(judge(mesh, *token), "revoked")
+
+    def test_an_incomplete_sign_out_is_logged_and_an_unconfirmed_one_raises(self):
+        node, mesh = self.scripted()
+        self.assertTrue(mesh.sign_out(subject="alice").complete)
+        node.receipt["effects"] = [{"name": "provider", "status": "failed", "text": "it is down"}]
+        with self.assertLogs("authmesh") as log:
+            self.assertFalse(mesh.sign_out(subject="alice").complete)
+        self.assertIn("provider: it is down", "".join(log.output))
+        node.receipt["state"] = "unconfirmed"
+        with self.assertRaises(SignOutError) as caught:
+            mesh.sign_out(subject="bob")
+        self.assertEqual(pickle.loads(pickle.dumps(caught.exception)).receipt.state, "unconfirmed")
+        self.assertEqual(outcome(mesh, "bob"), "revoked")
+
+    def test_the_next_node_is_tried_and_a_failure_raises(self):
+        node = ScriptedNode()
+        mesh = self.follow([Relay(None).url, node.url])
+        mesh._client()._nodes._preferred = 0
+        mesh.sign_out(subject="alice")
+        for response, message in [(DROP, "failed"), ((403, {"error_description": "not listed"}), "not listed")]:
+            node.sign_out = lambda _, response=response: response
+            self.assertRaisesRegex(SignOutError, message, mesh.sign_out, subject="alice")
+        for arguments in ({}, {"subject": "a", "session": "b"}, {"subject": 1}, {"token": "a", "except_session": "b"}):
+            self.assertRaises(TypeError, mesh.sign_out, **arguments)
+        mesh.close()
+        self.assertRaisesRegex(SignOutError, "closed", mesh.sign_out, subject="alice")
+
+    def test_the_local_revocations_expire_and_are_bounded(self):
+        sign_outs = SignOuts()
+        sign_outs.add(KEY, [mark("brief", time.time() + 100)])
+        self.assertTrue(sign_outs.covers(["brief"], 0))
+        with later(100):
+            self.assertFalse(sign_outs.covers(["brief"], 0))
+        for number in range(10_000):
+            sign_outs.add(KEY, [mark(number)])
+        self.assertEqual([sign_outs.covers([number], 0) for number in (0, 5000, 9999)], [False, True, True])
+
+
+class WatchTest(NodeTestCase):
+    def setUp(self):
+        self.patch("_calls.watcher._MIN_RETRY_DELAY", 0.01)
+
+    def test_many_watches_share_a_thread_and_a_revocation_ends_only_its_own(self):
+        node, mesh = self.scripted()
+        mesh.verify("alice"), mesh.verify("bob")
+        threads = threading.active_count()
+        watches = [mesh.watch(user) for user in ["alice", "bob"] * 100]
+        self.assertLessEqual(threading.active_count(), threads + 1)
+        node.deliver(mesh, marks=[mark("alice")])
+        self.assertEqual({watch.wait(60) for watch in watches[::2]}, {"revoked"})
+        self.assertEqual(({watch.wait(0) for watch in watches[1::2]}, len(node.requests)), ({None}, 2))
+        mesh.close()
+        self.assertEqual({watch.wait(60) for watch in [*watches[1::2], mesh.watch("bob")]}, {"closed"})
+
+    def test_a_new_pointer_verifies_the_tokens_again_on_a_few_connections(self):
+        node, mesh = self.scripted()
+        watches = [mesh.watch(mesh.verify(f"user{number}")["sub"]) for number in range(20)]
+        release = node.hold()
+        node.deliver(mesh, claims=["/org"], marks=[mark(f"/orguser{number}") for number in range(20)])
+        eventually(lambda: (len(node.requests), len(mesh._client().watcher._backlog)) == (28, 12))
+        release.set()
+        self.assertEqual({watch.wait(60) for watch in watches}, {"revoked"})
+
+    def test_a_token_is_verified_again_when_it_is_due_and_an_outage_ends_nothing(self):
+        node, mesh = self.scripted()
+        responses = [{"ttl_ms": 20}, {"ttl_ms": 0}, DROP, DROP, (503, {"reason": "blind"}), rejection("inactive")]
+
+        def respond(request):
+            response = responses.pop(0)
+            return node.accept(request, **response) if isinstance(response, dict) else response
+
+        node.respond = respond
+        self.assertEqual((asyncio.run(asyncio.wait_for(mesh.until_revoked("alice"), 60)), responses), ("revoked", []))
+
+    def test_the_delay_between_retries_doubles_up_to_30_s(self):
+        self.patch("_calls.watcher._MIN_RETRY_DELAY", 1)
+        stream, delays = _Stream(None, "alice"), []
+        with mock.patch("authmesh._stream.instant.time", monotonic=lambda: 0, time=lambda: 0):
+            for _ in range(7):
+                stream.back_off()
+                delays.append(stream.due.monotonic)
+        self.assertEqual(delays, [1, 2, 4, 8, 16, 30, 30])
+
+    def test_a_token_expires_while_a_call_hangs(self):
+        node, mesh = self.scripted()
+        self.patch("_calls.verify_calls._LONG_TIMEOUT", 600)
+        node.respond = lambda request: node.accept(request, ttl_ms=50, expires_in_ms=200)
+        mesh.verify("alice")
+        self.addCleanup(node.hold().set)
+        self.assertEqual(mesh.watch("alice").wait(60), "invalid")
+
+    def test_a_jwt_that_no_node_has_verified_is_watched_too(self):
+        tokens = [issue(f"python-watch-{number}")[0] for number in range(2)]
+        mesh = self.follow(NODES)
+        self.patch("_calls.nodes.Nodes._exchange", mock.Mock(side_effect=ConnectionError))
+        revoked, expired = map(mesh.watch, tokens)
+        revoke("python-watch-0")
+        self.assertEqual((revoked.wait(60), expired.reason), ("revoked", None))
+        with later(100_000):
+            self.assertEqual(expired.wait(60), "invalid")
+
+    def test_a_cancelled_watch_leaves_nothing_behind(self):
+        _, mesh = self.scripted()
+        mesh.verify("alice")
+        watcher = mesh._client().watcher
+
+        async def main():
+            with mesh.watch("alice") as watch:
+                tasks = [asyncio.create_task(each) for each in (mesh.until_revoked("alice"), watch.wait_async())]
+                await asyncio.to_thread(eventually, lambda: len(watcher._timers) == 2)
+                for task in tasks:
+                    task.cancel()
+                await asyncio.wait(tasks)
+                self.assertEqual((watch.reason, watch._waiters), (None, set()))
+            return weakref.ref(watch)
+
+        reference = asyncio.run(main())
+        eventually(lambda: not (watcher._streams or watcher._timers or watcher._schedule))
+        eventually(lambda: gc.collect() >= 0 and reference() is None)
