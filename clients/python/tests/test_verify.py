@@ -61,8 +61,9 @@ class RealNodeTest(NodeTestCase):
 
     def test_a_wrong_secret_is_logged_and_does_not_run_the_fallback(self):
         mesh, (token, _) = self.follow(NODES, is_loading=False, secret="wrong"), issue("python-secret")
+        fallback = mock.Mock()
         with self.assertLogs("authmesh") as log:
-            self.assertEqual(outcome(mesh, token, fallback=self.fail), "unavailable")
+            self.assertEqual((outcome(mesh, token, fallback=fallback), fallback.called), ("unavailable", False))
         self.assertRegex("\n".join(log.output), "cannot verify.*check the secret")
 
     def test_the_fallback_runs_only_if_no_node_responds_and_its_result_is_checked(self):
