@@ -49,8 +49,9 @@ export function stopClock(t) {
     [globalThis, 'clearInterval', (timer) => timers.delete(timer)],
   ]) {
     const original = object[name];
-    object[name] = replacement;
-    t.after(() => Object.assign(object, { [name]: original }));
+    const replace = (value) => Object.defineProperty(object, name, { value, configurable: true, writable: true });
+    replace(replacement);
+    t.after(() => replace(original));
   }
   return {
     timers,
