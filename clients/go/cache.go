@@ -3,6 +3,7 @@ package authmesh
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,10 +15,17 @@ const maxBuckets = 1 << 20
 
 type digest [sha256.Size]byte
 
-func hashToken(token string) digest {
-	// Converting the string would allocate. Most tokens fit into this buffer on the stack.
-	var buffer [2048]byte
-	return sha256.Sum256(append(buffer[:0], token...))
+func hashToken(token string) (sum digest) {
+	// Converting the string would allocate, so it passes through a buffer on the stack.
+	var buffer [256]byte
+	hash := sha256.New()
+	for token != "" {
+		n := copy(buffer[:], token)
+		hash.Write(buffer[:n])
+		token = token[n:]
+	}
+	hash.Sum(sum[:0])
+	return sum
 }
 
 type cacheKey struct {
@@ -27,29 +35,32 @@ type cacheKey struct {
 
 // A verdict is a node's response to a valid token.
 type verdict struct {
+	// The fields that a hit reads come first, so that they share cache lines.
 	cacheKey cacheKey
 	claims   Claims
+	deadline instant
+	// checkedVersion is the version of the last view in which the verdict was current.
+	checkedVersion atomic.Uint64
+	isUsed         atomic.Bool
+	// next is the next verdict in the cache's bucket.
+	next atomic.Pointer[verdict]
+	// slot is the position in the cache's ring. The cache's lock guards it.
+	slot int
+
 	// names are the keyed hashes by which the token can be revoked. They were computed with clusterKey and pointers.
 	names      []string
 	clusterKey string
 	pointers   []string
 	issuedAt   int64
-	deadline   instant
 	expiry     instant
 	isStale    bool
-
-	// checkedVersion is the version of the last view in which the verdict was current.
-	checkedVersion atomic.Uint64
-	isUsed         atomic.Bool
-	// slot is the position in the cache's ring. The cache's lock guards it.
-	slot int
 }
 
 // A cache is a bounded hash table with CLOCK eviction. A lookup takes no lock, and writes to a verdict only once for
 // each turn of the clock.
 type cache struct {
-	// A bucket is replaced instead of modified. All verdicts on one token are in the same bucket.
-	buckets  []atomic.Pointer[[]*verdict]
+	// A bucket is a linked list. All verdicts on one token are in the same bucket.
+	buckets  []atomic.Pointer[verdict]
 	capacity int
 	// Keeps the fields that misses write away from those that hits read.
 	_ [128]byte
@@ -60,11 +71,11 @@ type cache struct {
 }
 
 func newCache(capacity int) *cache {
-	return &cache{buckets: make([]atomic.Pointer[[]*verdict], min(capacity, maxBuckets)), capacity: capacity}
+	return &cache{buckets: make([]atomic.Pointer[verdict], min(capacity, maxBuckets)), capacity: capacity}
 }
 
 func (c *cache) get(key cacheKey) *verdict {
-	for _, v := range c.load(key.digest) {
+	for v := range c.verdictsOn(key.digest) {
 		if v.cacheKey == key {
 			if !v.isUsed.Load() {
 				v.isUsed.Store(true)
@@ -84,8 +95,9 @@ func (c *cache) put(v *verdict) {
 	} else if len(c.ring) == c.capacity {
 		replaced = c.nextVictim()
 	}
-	// Linking comes first, so that a concurrent lookup of a replaced token finds one of the two verdicts.
-	c.store(v.cacheKey.digest, append([]*verdict{v}, c.load(v.cacheKey.digest)...))
+	bucket := c.bucket(v.cacheKey.digest)
+	v.next.Store(bucket.Load())
+	bucket.Store(v)
 	if replaced == nil {
 		v.slot = len(c.ring)
 		c.ring = append(c.ring, v)
@@ -96,18 +108,15 @@ func (c *cache) put(v *verdict) {
 	c.ring[v.slot] = v
 }
 
-// deleteToken deletes the token's verdicts for every maximum age.
 func (c *cache) deleteToken(token digest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, v := range c.load(token) {
-		if v.cacheKey.digest == token {
-			c.unlink(v)
-			last := len(c.ring) - 1
-			c.ring[last].slot = v.slot
-			c.ring[v.slot] = c.ring[last]
-			c.ring = slices.Delete(c.ring, last, last+1)
-		}
+	for v := range c.verdictsOn(token) {
+		c.unlink(v)
+		last := len(c.ring) - 1
+		c.ring[last].slot = v.slot
+		c.ring[v.slot] = c.ring[last]
+		c.ring = slices.Delete(c.ring, last, last+1)
 	}
 }
 
@@ -128,22 +137,26 @@ func (c *cache) nextVictim() *verdict {
 	}
 }
 
+// unlink leaves the verdict's own link intact, because a concurrent lookup may be about to follow it.
 func (c *cache) unlink(v *verdict) {
-	bucket := slices.Clone(c.load(v.cacheKey.digest))
-	c.store(v.cacheKey.digest, slices.DeleteFunc(bucket, func(other *verdict) bool { return other == v }))
-}
-
-func (c *cache) load(token digest) []*verdict {
-	if bucket := c.bucket(token).Load(); bucket != nil {
-		return *bucket
+	link := c.bucket(v.cacheKey.digest)
+	for link.Load() != v {
+		link = &link.Load().next
 	}
-	return nil
+	link.Store(v.next.Load())
 }
 
-func (c *cache) store(token digest, bucket []*verdict) {
-	c.bucket(token).Store(&bucket)
+// verdictsOn yields the token's verdicts for every maximum age.
+func (c *cache) verdictsOn(token digest) iter.Seq[*verdict] {
+	return func(yield func(*verdict) bool) {
+		for v := c.bucket(token).Load(); v != nil; v = v.next.Load() {
+			if v.cacheKey.digest == token && !yield(v) {
+				return
+			}
+		}
+	}
 }
 
-func (c *cache) bucket(token digest) *atomic.Pointer[[]*verdict] {
+func (c *cache) bucket(token digest) *atomic.Pointer[verdict] {
 	return &c.buckets[binary.LittleEndian.Uint32(token[:])%uint32(len(c.buckets))]
 }

@@ -1,12 +1,12 @@
 package authmesh
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Claims are the claims of a verified token. They are immutable, because concurrent requests share them.
@@ -15,39 +15,37 @@ type Claims struct {
 	set *claimSet
 }
 
+var noClaims = &claimSet{text: "{}", values: func() map[string]any { return nil }}
+
 type claimSet struct {
-	text   string
-	values map[string]any
-	scopes []string
+	subject, issuer string
+	scopes          []string
+	text            string
+	// values is decoded on first use. Most services never need it, and the garbage collector would have to scan it.
+	values func() map[string]any
 }
 
 // Subject returns the claim "sub", or "" if the token has none.
-func (c Claims) Subject() string { return c.GetString("sub") }
+func (c Claims) Subject() string { return c.orEmpty().subject }
 
 // Issuer returns the claim "iss", or "" if the token has none.
-func (c Claims) Issuer() string { return c.GetString("iss") }
+func (c Claims) Issuer() string { return c.orEmpty().issuer }
 
 // HasScope reports whether the token has an OAuth scope.
 func (c Claims) HasScope(name string) bool {
-	return c.set != nil && slices.Contains(c.set.scopes, name)
+	return slices.Contains(c.orEmpty().scopes, name)
 }
 
 // GetString returns a claim, or "" if the claim is missing or is not a string.
 func (c Claims) GetString(name string) string {
-	if c.set == nil {
-		return ""
-	}
-	value, _ := c.set.values[name].(string)
+	value, _ := c.orEmpty().values()[name].(string)
 	return value
 }
 
 // Get returns a copy of a claim, or nil if the claim is missing. The types are those of [json.Unmarshal], except that a
 // number is a [json.Number].
 func (c Claims) Get(name string) any {
-	if c.set == nil {
-		return nil
-	}
-	return cloneValue(c.set.values[name])
+	return cloneValue(c.orEmpty().values()[name])
 }
 
 // Decode stores the claims in the value that v points to, as [json.Unmarshal] does. It parses them on every call.
@@ -65,24 +63,40 @@ func (c *Claims) UnmarshalJSON(data []byte) error {
 	if string(data) == "null" {
 		return nil
 	}
-	set := &claimSet{text: string(data)}
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.UseNumber()
-	if decoder.Decode(&set.values) != nil {
+	text := string(data)
+	values := decodeObject(text)
+	if values == nil {
 		return errors.New("the claims are not a JSON object")
 	}
-	scope, _ := set.values["scope"].(string)
+	set := &claimSet{text: text, values: sync.OnceValue(func() map[string]any { return decodeObject(text) })}
+	set.subject, _ = values["sub"].(string)
+	set.issuer, _ = values["iss"].(string)
+	scope, _ := values["scope"].(string)
 	// Only a space separates scopes (RFC 6749, section 3.3).
 	set.scopes = strings.FieldsFunc(scope, func(r rune) bool { return r == ' ' })
 	c.set = set
 	return nil
 }
 
-func (c Claims) bytes() []byte {
+func (c Claims) orEmpty() *claimSet {
 	if c.set == nil {
-		return []byte("{}")
+		return noClaims
 	}
-	return []byte(c.set.text)
+	return c.set
+}
+
+func (c Claims) bytes() []byte {
+	return []byte(c.orEmpty().text)
+}
+
+// decodeObject returns nil if text is not a JSON object.
+func decodeObject(text string) (values map[string]any) {
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.UseNumber()
+	if decoder.Decode(&values) != nil {
+		return nil
+	}
+	return values
 }
 
 func cloneValue(value any) any {

@@ -2,6 +2,7 @@ package authmesh
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -35,6 +36,13 @@ func TestAHitTakesNoLock(t *testing.T) {
 		defer mu.Unlock()
 	}
 	f.expect("alice", nil)
+}
+
+func TestTheCacheKeyCoversTheWholeToken(t *testing.T) {
+	for _, length := range []int{1, 256, 257, 5000} {
+		token := strings.Repeat("x", length-1) + "y"
+		expectEqual(t, "digest", hashToken(token), sha256.Sum256([]byte(token)))
+	}
 }
 
 func TestCountersLoseNothingUnderContention(t *testing.T) {

@@ -106,8 +106,8 @@ func (m *Mesh) lookUpAtNode(ctx context.Context, token string, key cacheKey, max
 
 func (m *Mesh) lookUpAfterFailure(key cacheKey, maxBlind policy.Limit, failure error) (*verdict, error) {
 	view := m.state.view.Load()
-	for _, v := range m.cache.load(key.digest) {
-		if v.cacheKey.digest == key.digest && view.check(v) == revoked {
+	for v := range m.cache.verdictsOn(key.digest) {
+		if view.check(v) == revoked {
 			return nil, ErrRevoked
 		}
 	}
