@@ -89,7 +89,7 @@ func (m *Mesh) joinCall(token string, key callKey, hasOverdueVerdict bool) (*cal
 	// During an outage, only the caller that starts a probe waits for it.
 	isProbe := m.isCutOff()
 	switch now := m.timing.now(); {
-	case m.isClosed():
+	case m.isClosed.Load():
 		return nil, errMeshClosed
 	case isProbe && (c != nil || now.before(g.nextProbe)):
 		return nil, errStillDown
@@ -165,7 +165,7 @@ func (m *Mesh) runCall(token string, key callKey, hasOverdueVerdict, isProbe boo
 	g.mu.Unlock()
 
 	switch {
-	case m.isClosed():
+	case m.isClosed.Load():
 		return nil, errMeshClosed
 	case err != nil:
 		m.reportCallError(err)

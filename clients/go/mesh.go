@@ -18,6 +18,7 @@ var errMeshClosed = fmt.Errorf("%w: %w", ErrUnavailable, ErrClosed)
 // A Mesh is a cache of verified tokens that follows the revocations of a cluster. It is safe for concurrent use.
 // A process needs only one.
 type Mesh struct {
+	isClosed atomic.Bool
 	timing   timing
 	maxBlind policy.Limit
 	state    *state
@@ -95,6 +96,7 @@ func (m *Mesh) spawn(task func()) {
 func (m *Mesh) Close() error {
 	// Calls start under this lock, so none starts during the wait.
 	m.calls.mu.Lock()
+	m.isClosed.Store(true)
 	m.end(errMeshClosed)
 	m.calls.mu.Unlock()
 	m.checkWatches()
@@ -103,16 +105,6 @@ func (m *Mesh) Close() error {
 	m.verifyEndpoint.transport.CloseIdleConnections()
 	m.signOutEndpoint.transport.CloseIdleConnections()
 	return nil
-}
-
-func (m *Mesh) isClosed() bool {
-	// Before Go 1.25, the method Err of a context takes a lock.
-	select {
-	case <-m.lifetime.Done():
-		return true
-	default:
-		return false
-	}
 }
 
 // Status describes a mesh, for health checks and metrics.
@@ -151,7 +143,7 @@ func (m *Mesh) Status() Status {
 	}
 	if !status.Coherent {
 		status.BlindSince = now.time().Add(-view.blindTime(now))
-		if status.Cause, _ = m.state.cause(); m.isClosed() {
+		if status.Cause, _ = m.state.cause(); m.isClosed.Load() {
 			status.Cause = ErrClosed.Error()
 		}
 	}

@@ -81,7 +81,7 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 	if err := request.Validate(); err != nil {
 		return Receipt{}, err
 	}
-	if m.isClosed() {
+	if m.isClosed.Load() {
 		return Receipt{}, signOutError{errMeshClosed}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -50,7 +50,7 @@ func (m *Mesh) lookUp(ctx context.Context, token string, p policy.Policy) (*verd
 		return nil, ErrMissing
 	case len(token) > maxTokenBytes:
 		return nil, errNotAToken
-	case m.isClosed():
+	case m.isClosed.Load():
 		return nil, errMeshClosed
 	}
 	key := cacheKey{digest: hashToken(token), maxAge: p.MaxAge}

@@ -87,7 +87,7 @@ func (w *watch) check() standing {
 	standing := w.mesh.state.view.Load().check(w.verdict)
 	if standing == revoked {
 		w.end(ErrRevoked)
-	} else if w.mesh.isClosed() {
+	} else if w.mesh.isClosed.Load() {
 		w.end(errMeshClosed)
 	}
 	return standing
