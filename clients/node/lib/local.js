@@ -20,10 +20,10 @@ const MIN_SECRET_LENGTH = 8;
  * Returns a function that verifies a token, and checks its revocations and scopes.
  * @param {Pick<Mesh, 'check'>} mesh
  * @param {Verify} verify
- * @param {{ whenBlind?: WhenBlind, scopes: string[], reporter?: Reporter }} options
+ * @param {{ whenBlind?: WhenBlind, scopes: string[], reporter?: Reporter, isFallback?: boolean }} options
  * @returns {(token: string) => Promise<Claims>}
  */
-function createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter }) {
+function createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter, isFallback }) {
   return async (token) => {
     let claims;
     try {
@@ -36,7 +36,9 @@ function createLocalVerifier(mesh, verify, { whenBlind, scopes, reporter }) {
       }
       // No token can cause a ReferenceError. It is a bug, which a 401 would hide.
       if (error instanceof ReferenceError) throw error;
-      throw new Refused(causesOf(error).some(isOutage) ? 'unavailable' : 'invalid', { cause: error });
+      // A fallback runs only during an outage, so its first error may come long after the deployment.
+      const isUndecided = isFallback ? !isVerdict(error) : causesOf(error).some(isOutage);
+      throw new Refused(isUndecided ? 'unavailable' : 'invalid', { cause: error });
     }
     mesh.check(token, claims, whenBlind);
     requireScopes(claims.scope ?? claims.scp, scopes);

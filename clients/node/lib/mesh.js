@@ -20,7 +20,6 @@ const { Nodes } = require('./calls/nodes.js');
 const { Refused, SetupError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
 const { signOut } = require('./sign-out.js');
-const { createStatus } = require('./status.js');
 const { Follower } = require('./stream/follower.js');
 const { Reporter } = require('./stream/reporter.js');
 const { State } = require('./stream/state.js');
@@ -192,7 +191,7 @@ class Mesh {
       blindSince: coherent ? null : state.blindSince(),
       revocations: state.table?.size ?? 0,
     };
-    return createStatus(health, { hits, misses, stale, cached: this.#store.size });
+    return { ...health, hits, misses, stale, cached: this.#store.size };
   }
 
   close() {
@@ -208,7 +207,8 @@ class Mesh {
    */
   #toPolicy(options) {
     const { scopes, maxAge, whenBlind, maxBlindTime = this.#maxBlindTime, fallback } = parseVerifyOptions(options);
-    const local = fallback && createLocalVerifier(this, fallback, { whenBlind, scopes, reporter: this.#reporter });
+    const context = { whenBlind, scopes, reporter: this.#reporter, isFallback: true };
+    const local = fallback && createLocalVerifier(this, fallback, context);
     return { scopes, maxAge, maxBlindTime, fallback: local };
   }
 }

@@ -15,7 +15,6 @@ const { deepFreeze } = require('./cache/entry.js');
 const { Refused, SignOutError, invalidArgument } = require('./errors.js');
 const { createLocalVerifier } = require('./local.js');
 const { requireScopes } = require('./scopes.js');
-const { createStatus } = require('./status.js');
 const { claimValues } = require('./stream/names.js');
 const { Listeners } = require('./watch/listeners.js');
 
@@ -67,7 +66,7 @@ class FakeMesh {
     const isHit = this.#cached.has(token) && (this.coherent ? maxAge !== 0 : maxAge === undefined);
     this.#counters[isHit ? 'hits' : 'misses'] += 1;
     if (!isHit && !this.coherent) {
-      if (fallback) return createLocalVerifier(this, fallback, { whenBlind, scopes })(token);
+      if (fallback) return createLocalVerifier(this, fallback, { whenBlind, scopes, isFallback: true })(token);
       throw new Refused('unavailable', { detail: OUTAGE });
     }
     const claims = this.#issued.get(token);
@@ -134,7 +133,7 @@ class FakeMesh {
       blindSince: this.#blindSince,
       revocations: this.#revocations.length,
     };
-    return createStatus(health, { ...this.#counters, cached: this.#cached.size });
+    return { ...health, ...this.#counters, cached: this.#cached.size };
   }
 
   close() {

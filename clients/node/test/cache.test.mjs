@@ -14,7 +14,7 @@ it('serves frozen claims from the cache, and counts', async (t) => {
   assert.throws(() => claims.org.roles.push('admin'), TypeError);
   assert.throws(() => Object.assign(claims, { sub: 'root' }), TypeError);
   assert.deepEqual([claims.sub, node.calls.length, counters(mesh)], ['alice', 1, [1, 1, 0, 1]]);
-  assert.equal(JSON.parse(JSON.stringify(mesh.status())).hits, 1);
+  assert.equal({ ...mesh.status() }.hits, 1);
 });
 
 it('counts the lifetime of an entry from the request, on both clocks', async (t) => {
@@ -221,6 +221,12 @@ it('serves stale or runs the fallback only if no node has responded', async (t) 
   assert.equal(mesh.lines.length, 4);
   assert.match(mesh.lines.join('\n'), /as described[\s\S]*upgrade the node/);
   assert.equal(await ask(token, { fallback, scopes: ['read'] }), 'insufficient_scope');
+  // A JWT library would reject a valid API key, and a broken one would reject every token.
+  const throwing = (error) => ({ fallback: () => Promise.reject(error) });
+  const rejection = Object.assign(new Error(), { code: 'ERR_JWS_INVALID' });
+  assert.equal(await ask(token, throwing(rejection)), 'invalid');
+  assert.equal(await ask('an-api-key', throwing(rejection)), 'unavailable');
+  assert.equal(await ask(token, throwing(new TypeError('no key'))), 'unavailable');
   await deliver({ marks: [mark(name)] });
   assert.equal(await ask(token, { fallback }), 'revoked');
 });

@@ -77,7 +77,8 @@ describe('the package', { concurrency: true }, () => {
     const mesh = start(t, relay.url);
     assert.equal(await mesh.ready(PATIENT), true);
     const { revocations, ...status } = mesh.status();
-    assert.deepEqual(status, { loaded: true, coherent: true, cause: null, blindSince: null });
+    const counters = { hits: 0, misses: 0, stale: 0, cached: 0 };
+    assert.deepEqual(status, { loaded: true, coherent: true, cause: null, blindSince: null, ...counters });
     assert.ok(revocations >= 2000);
 
     relay.target = null;

@@ -3,6 +3,7 @@
 const { digestOf } = require('../digest.js');
 const { Refused } = require('../errors.js');
 const { requireScopes } = require('../scopes.js');
+const { parseJwtPart } = require('../stream/names.js');
 
 /** @import { Claims } from '../../types/index.js' */
 /** @import { Policy } from '../arguments.js' */
@@ -90,7 +91,9 @@ class Verifier {
       this.stale += 1;
       return accept(entry, policy);
     }
-    if (policy.fallback && (failure === 'silent' || failure === 'old')) return policy.fallback(token);
+    // Only a JWT can be checked against the revocations. A fallback would answer a valid API key with 401.
+    const allowsFallback = (failure === 'silent' || failure === 'old') && parseJwtPart(token, 1) !== undefined;
+    if (policy.fallback && allowsFallback) return policy.fallback(token);
     const isBlind = failure === 'silent' && this.#state.blindTime() >= policy.maxBlindTime;
     throw new Refused(isBlind ? 'blind' : 'unavailable', { detail: cause });
   }
