@@ -11,14 +11,14 @@ type Reason string
 
 // The reasons. An outage gives [ErrBlind] or [ErrUnavailable], which say nothing about the token.
 const (
-	ErrMissing     Reason = "missing"     // There is no token.
-	ErrInvalid     Reason = "invalid"     // The token is forged, expired or meant for another audience.
-	ErrRevoked     Reason = "revoked"     // The token is revoked, or its provider reports it as inactive.
-	ErrIssuer      Reason = "issuer"      // The nodes do not accept the token's issuer.
-	ErrLifetime    Reason = "lifetime"    // The token lives longer than the nodes keep revocations.
-	ErrScope       Reason = "scope"       // The token is valid, but lacks one of the required [Scopes].
-	ErrBlind       Reason = "blind"       // Revocations may be missing, and the [BlindPolicy] forbids that.
-	ErrUnavailable Reason = "unavailable" // No node has decided.
+	ErrMissing     Reason = "missing"            // There is no token.
+	ErrInvalid     Reason = "invalid"            // The token is forged, expired or meant for another audience.
+	ErrRevoked     Reason = "revoked"            // The token is revoked, or its provider reports it as inactive.
+	ErrIssuer      Reason = "issuer"             // The nodes do not accept the token's issuer.
+	ErrLifetime    Reason = "lifetime"           // The token lives longer than the nodes keep revocations.
+	ErrScope       Reason = "insufficient_scope" // The token is valid, but lacks one of the required [Scopes].
+	ErrBlind       Reason = "blind"              // Revocations may be missing, and the [BlindPolicy] forbids that.
+	ErrUnavailable Reason = "unavailable"        // No node has decided.
 )
 
 var (

@@ -50,7 +50,7 @@ func ExampleRequireToken() {
 	}
 	// Output:
 	// 200 refunds of alice
-	// 403 {"error":"scope","error_description":"the token lacks a required scope"}
+	// 403 {"error":"insufficient_scope","error_description":"the token lacks a required scope"}
 }
 
 func ExampleMesh_SignOut() {

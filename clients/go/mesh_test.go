@@ -104,7 +104,7 @@ func TestTheMiddlewareRespondsAsInRFC6750(t *testing.T) {
 		{"Basic alice", "write", hangUp, 401, "WWW-Authenticate", "Bearer", `"error":"missing"`},
 		{
 			"Bearer alice", "writ", hangUp, 403,
-			"WWW-Authenticate", `Bearer error="insufficient_scope", scope="read writ"`, `"error":"scope"`,
+			"WWW-Authenticate", `Bearer error="insufficient_scope", scope="read writ"`, `"error":"insufficient_scope"`,
 		},
 		{
 			"Bearer bob", "write", inactive("revoked"), 401,
