@@ -132,6 +132,7 @@ fn variables_of_all_settings_override_the_file() {
                 ("AUTHMESH_GOSSIP_PROBE_PERIOD", "1m"),
                 ("AUTHMESH_GOSSIP_SUSPICION", "1m"),
             ]),
+            "server.followers_may_sign_out" => env.push(("AUTHMESH_SERVER_FOLLOWERS", &text)),
             "logout.listen" => env.push(("AUTHMESH_ISSUERS_0_LOGOUT_CLIENT_IDS", "web")),
             path if path.ends_with("http.connect_timeout") => env.push(("AUTHMESH_ISSUERS_0_HTTP_TOTAL_TIMEOUT", "1m")),
             _ => {}

@@ -110,3 +110,14 @@ fn conditions_of_other_matchers_are_refused() {
 fn max_age_without_effect_gives_a_warning() {
     route("max_age = \"6m\"").warns("6: routes[0].max_age has no effect");
 }
+
+#[test]
+fn followers_need_an_audience_only_if_they_name_one_or_may_sign_out() {
+    let server = |settings: &str| file(&format!("[server]\n{settings}"));
+    server("followers = [\"reads-the-stream\"]").loaded(&[]);
+    server("followers = [\"orders=unknown\"]").refuses("5: server.followers[0] has an audience that no issuer has");
+    server("followers = [\"orders\"]\nfollowers_may_sign_out = [\"orders\"]")
+        .refuses("5: server.followers[0] has an audience that no issuer has");
+    server("followers_may_sign_out = [\"orders\"]")
+        .refuses("5: server.followers_may_sign_out[0] is not a name in server.followers");
+}

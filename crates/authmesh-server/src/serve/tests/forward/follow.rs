@@ -1,4 +1,4 @@
-//! Tests the stream of revocations.
+//! Tests the endpoints for followers.
 
 use authmesh::keyring::RingFile;
 use authmesh::{Claim, Session, Subject};
@@ -10,7 +10,8 @@ use http::Response;
 use serde_json::{Value, json};
 use tokio_stream::StreamExt as _;
 
-use crate::serve::tests::{ISSUER, World, call, header, text_body};
+use crate::dev::issuer::DevClaims;
+use crate::serve::tests::{ISSUER, World, call, header, json_body, text_body};
 
 struct FollowFixture {
     world: World,
@@ -25,7 +26,8 @@ impl FollowFixture {
         let world = World::new(&[
             ("CLUSTER_KEY_RING_FILE", ring.to_str().unwrap()),
             ("SERVER_CLIENTS", "orders-api=dev-api"),
-            ("SERVER_FOLLOWERS", "orders-api,stock-api"),
+            ("SERVER_FOLLOWERS", "orders-api=dev-api,dev-api,stock-api"),
+            ("SERVER_FOLLOWERS_MAY_SIGN_OUT", "orders-api"),
             ("ISSUERS_0_CLAIMS", "client=/cid"),
         ])
         .await;
@@ -37,6 +39,24 @@ impl FollowFixture {
         let basic = format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")));
         let headers = [("Authorization", basic.as_str())];
         call(&self.world.forward, "GET", path, &headers, "").await
+    }
+
+    async fn post(&self, path: &str, name: &str, body: &str) -> (u16, Value) {
+        let secret = self.world.mesh.follower_secret(name);
+        let basic = format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")));
+        let response = call(&self.world.forward, "POST", path, &[("Authorization", &basic)], body).await;
+        assert_eq!(header(&response, "Cache-Control"), "no-store");
+        (response.status().as_u16(), json_body(response).await)
+    }
+
+    async fn verify(&self, body: Value) -> Value {
+        let (status, body) = self.post("/follow/verify", "orders-api", &body.to_string()).await;
+        assert_eq!(status, 200, "{body}");
+        body
+    }
+
+    async fn sign_out(&self, body: Value) -> (u16, Value) {
+        self.post("/follow/sign-out", "orders-api", &body.to_string()).await
     }
 
     async fn follow(&self) -> EventStream {
@@ -92,7 +112,7 @@ async fn only_followers_with_their_secret_get_the_stream() {
         assert_eq!(response.status(), status, "{path} {name}");
         assert_eq!(header(&response, "WWW-Authenticate").is_empty(), status != 401);
     }
-    // A follower may not ask about tokens.
+    // A follower is not an OAuth client.
     let secret = followed.world.mesh.follower_secret("stock-api");
     let body = format!("token=x&client_id=stock-api&client_secret={secret}");
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
@@ -173,4 +193,145 @@ async fn a_lease_comes_after_all_revocations_and_news_at_once() {
     while stream.next().await.is_some() {}
     let response = followed.get("/follow?v=1", "orders-api", &followed.secret).await;
     assert_eq!(response.status(), 503);
+}
+
+#[tokio::test]
+async fn the_names_of_a_verified_token_are_those_of_the_stream() {
+    let followed = FollowFixture::new().await;
+    let token = followed.world.token("alice", "read write");
+    let plain = followed.verify(json!({ "token": token, "a_later_field": 1 })).await;
+    assert_eq!((&plain["active"], &plain["stale"]), (&json!(true), &json!(false)));
+    assert_eq!(
+        (&plain["claims"]["scope"], &plain["iat"]),
+        (&json!("read write"), &plain["claims"]["iat"])
+    );
+    assert!(
+        plain["claims"]["exp"].as_u64() > Some(crate::serve::tests::now() + 61),
+        "{plain}"
+    );
+    let with_claim = followed
+        .verify(json!({ "token": token, "claim_pointers": ["/aud"] }))
+        .await;
+
+    let mesh = &followed.world.mesh;
+    mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    mesh.revoke(Claim::new(ISSUER, "/aud", "dev-api")).await.unwrap();
+    let messages = followed.follow().await.until_lease().await;
+    assert_eq!(plain["key"], messages[0]["key"]);
+    let matches = |response: &Value| {
+        let names = response["names"].as_array().unwrap();
+        marks(&messages).iter().filter(|mark| names.contains(&mark[0])).count()
+    };
+    assert_eq!((matches(&plain), matches(&with_claim)), (1, 2));
+    let revoked = followed.verify(json!({ "token": token })).await;
+    assert_eq!(
+        (&revoked["active"], &revoked["reason"]),
+        (&json!(false), &json!("revoked"))
+    );
+}
+
+#[tokio::test]
+async fn tokens_for_other_audiences_and_bound_tokens_are_invalid() {
+    let followed = FollowFixture::new().await;
+    let elsewhere = followed.world.issue(&DevClaims {
+        aud: "another-api".into(),
+        ..DevClaims::default()
+    });
+    assert_eq!(
+        followed.verify(json!({ "token": elsewhere })).await["reason"],
+        "wrong_audience"
+    );
+    let (status, refusal) = followed.sign_out(json!({ "token": elsewhere })).await;
+    assert_eq!(status, 400, "{refusal}");
+
+    let binding = json!({ "jkt": URL_SAFE_NO_PAD.encode([7; 32]) });
+    let bound = followed.world.issue(&DevClaims {
+        more: [("cnf".to_owned(), binding)].into_iter().collect(),
+        ..DevClaims::default()
+    });
+    let response = followed.verify(json!({ "token": bound })).await;
+    assert!(
+        response["description"].as_str().unwrap().contains("forward auth"),
+        "{response}"
+    );
+    assert_eq!(followed.sign_out(json!({ "token": bound })).await.0, 200);
+}
+
+#[tokio::test]
+async fn a_refused_request_of_a_follower_names_its_cause() {
+    let followed = FollowFixture::new().await;
+    let (verify, sign_out) = ("/follow/verify", "/follow/sign-out");
+    let too_large = json!({ "token": "x".repeat(1 << 20) }).to_string();
+    let many_pointers = json!({ "token": "x", "claim_pointers": vec!["/a"; 1025] }).to_string();
+    for (path, name, body, expected_status, cause) in [
+        (verify, "unknown", "{}", 401, "--follower"),
+        (verify, "stock-api", "{}", 403, "stock-api=AUDIENCE"),
+        (verify, "orders-api", "token=x", 400, "not valid JSON"),
+        (verify, "orders-api", "{}", 400, "missing"),
+        (verify, "orders-api", &too_large, 400, "1 MiB"),
+        (verify, "orders-api", &many_pointers, 400, "1,024"),
+        (sign_out, "unknown", "{}", 401, "--follower"),
+        (
+            sign_out,
+            "dev-api",
+            r#"{"subject":"alice"}"#,
+            403,
+            "followers_may_sign_out",
+        ),
+        (sign_out, "orders-api", "{}", 400, "exactly one"),
+        (
+            sign_out,
+            "orders-api",
+            r#"{"subject":"alice","session":"s"}"#,
+            400,
+            "exactly one",
+        ),
+        (sign_out, "orders-api", r#"{"whole_issuer":true}"#, 400, "unknown field"),
+        (
+            sign_out,
+            "orders-api",
+            r#"{"subject":"alice","by":"admin"}"#,
+            400,
+            "unknown field",
+        ),
+        (
+            sign_out,
+            "orders-api",
+            r#"{"subject":"alice","issuer":"https://other.test"}"#,
+            403,
+            "`issuer`",
+        ),
+    ] {
+        let (status, response) = followed.post(path, name, body).await;
+        assert_eq!(status, expected_status, "{path} {name} {cause}: {response}");
+        assert!(
+            response["error_description"].as_str().unwrap().contains(cause),
+            "{response}"
+        );
+    }
+    assert!(marks(&followed.follow().await.until_lease().await).is_empty());
+}
+
+#[tokio::test]
+async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
+    let followed = FollowFixture::new().await;
+    let token = followed.world.token("alice", "");
+    let (status, response) = followed.sign_out(json!({ "subject": "alice", "why": "left" })).await;
+    assert_eq!((status, &response["receipt"]["state"]), (200, &json!("committed")));
+    assert_eq!(followed.world.code(Some(&token), &[]).await, 401);
+    let messages = followed.follow().await.until_lease().await;
+    assert_eq!(
+        (&response["marks"], &response["key"]),
+        (&json!(marks(&messages)), &messages[0]["key"])
+    );
+    let listed = followed.world.mesh.marks(authmesh::MarkQuery::default()).marks;
+    assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));
+
+    // A token that is already revoked can be signed out again, as a retry does.
+    let (status, response) = followed.sign_out(json!({ "token": token })).await;
+    assert_eq!(
+        (status, response["marks"].as_array().unwrap().len()),
+        (200, 2),
+        "{response}"
+    );
 }

@@ -1,0 +1,62 @@
+//! For how long a follower may cache a token.
+
+use std::time::Duration;
+
+use authmesh::Verifier;
+use serde_json::{Value, json};
+
+use super::world::{Condition, LIFETIME, S, World};
+use crate::support::{builder, pass};
+
+async fn terms(verifier: &Verifier, token: &str) -> Value {
+    let answer = verifier.answer(token).await.unwrap();
+    json!(verifier.cache_terms(token.as_bytes(), &answer, &[]))
+}
+
+async fn ttl(verifier: &Verifier, token: &str) -> Duration {
+    Duration::from_millis(terms(verifier, token).await["ttl_ms"].as_u64().unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
+    let world = World::new();
+    let mesh = builder("a", &world.issuer).start().await.unwrap();
+    let (verifier, token) = (mesh.verifier(), world.token("alice", Duration::ZERO));
+    assert_eq!(ttl(&verifier, &token).await, 60 * S);
+    let brief = world.issuer.token_with(json!({ "exp": world.issuer.now() + 10 }));
+    assert_eq!(ttl(&verifier, &brief).await, 9 * S);
+    assert_eq!(terms(&verifier, &brief).await["expires_in_ms"], 9000);
+    pass(2 * S).await;
+    assert_eq!(ttl(&verifier.clone().max_age(5 * S), &token).await, 3 * S);
+
+    mesh.limit_verdict_age(Duration::ZERO, 10 * S);
+    assert_eq!(ttl(&verifier, &token).await, Duration::ZERO, "the cache is off");
+    pass(11 * S).await;
+    assert_eq!(ttl(&verifier, &token).await, 60 * S);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
+    let world = World::new();
+    let mesh = world.node("a").await;
+    let (verifier, token) = (mesh.verifier(), world.old_token("alice"));
+    for calls in 1..=3 {
+        pass(ttl(&verifier, &token).await + Duration::from_millis(1)).await;
+        assert_eq!(world.provider.calls(), calls);
+        let began = tokio::time::Instant::now();
+        assert!(ttl(&verifier, &token).await <= LIFETIME / 10);
+        assert_eq!(began.elapsed(), Duration::ZERO, "the request does not wait");
+        pass(S).await;
+    }
+    let strict = ttl(&verifier.clone().max_age(2 * S), &token).await;
+    assert!(!strict.is_zero() && strict <= 2 * S, "{strict:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_result_is_not_cached() {
+    let world = World::new();
+    let mesh = world.node("a").await;
+    world.provider.set(Condition::Down);
+    let terms = terms(&mesh.verifier(), &world.old_token("alice")).await;
+    assert_eq!((&terms["stale"], &terms["ttl_ms"]), (&json!(true), &json!(0)));
+}
