@@ -1,19 +1,24 @@
 """With `recheck`, events that Keycloak does not report take effect within `upstream.lifetime`."""
 
+import sys
+
 import pytest
 
 from harness.jwt import ProofKey
-from harness.manual import Config, with_issuer
+from harness.manual import REPOSITORY, Config, merge, with_issuer
 from harness.nodes import Cluster
-from harness.processes import Sandbox
-from harness.waiting import wait_for_expiry
+from harness.processes import Sandbox, is_listening, pick_port
+from harness.waiting import assert_eventually, wait_for_expiry
+from harness.web import Client, bearer
 from keycloak import events
 from keycloak.browser import Browser, sign_in, sign_in_twice
 from keycloak.events import Event
-from keycloak.realm import Realm
+from keycloak.realm import AUDIENCE, Realm
 
 # In place of the guide's lifetime, in all scenarios but one.
 LIFETIME_SECONDS = 2
+# Long enough for a service to have cache hits on a busy machine.
+SERVICE_SECONDS = 5
 INACTIVE = "401 inactive"
 both_methods = pytest.mark.parametrize("method", ["introspection", "userinfo"])
 
@@ -103,3 +108,34 @@ def test_lifetime_of_the_guide(realm: Realm, sandbox: Sandbox) -> None:
     events.admin_disables_the_user(leaver)
     wait_for_expiry(int(config["issuers"][0]["upstream"]["lifetime"].removesuffix("s")))
     assert cluster.verdicts(leaver.token, bystander.token) == [INACTIVE, "200"]
+
+
+@both_methods
+def test_disabled_user_loses_a_fastapi_service(realm: Realm, sandbox: Sandbox, method: str) -> None:
+    """The service has cached the token, and no revocation reaches it."""
+    config = with_issuer(read_guide(realm, sandbox), recheck=method, upstream={"lifetime": f"{SERVICE_SECONDS}s"})
+    node = Cluster(sandbox, merge(config, {"server": {"followers": [f"orders={AUDIENCE}"]}})).first
+    port, package = pick_port(), REPOSITORY / "clients/python"
+    service = sandbox.start(
+        "service",
+        [sys.executable, "-B", "-m", "uvicorn", "--port", str(port), "service_fastapi:app"],
+        PYTHONPATH=f"{package}:{package / 'tests'}",
+        AUTHMESH_URL=f"http://{node.address}",
+        AUTHMESH_CLIENT="orders",
+        AUTHMESH_SECRET=node.run("client-secret", "orders", "--follower").stdout.strip(),
+    )
+    service.wait_until(lambda: is_listening(port))
+
+    def statuses(*devices: Browser) -> list[int]:
+        url = f"http://127.0.0.1:{port}/orders"
+        return [Client().get(url, headers=bearer(device.token)).status_code for device in devices]
+
+    def has_hits() -> bool:
+        assert statuses(leaver, bystander) == [200, 200]
+        return bool(Client().get(f"http://127.0.0.1:{port}/status").json()["hits"] >= 2)
+
+    leaver, bystander = sign_in(realm), sign_in(realm)
+    assert_eventually(has_hits, True)
+    events.admin_disables_the_user(leaver)
+    wait_for_expiry(SERVICE_SECONDS)
+    assert statuses(leaver, bystander) == [401, 200]
