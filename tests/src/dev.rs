@@ -82,6 +82,16 @@ impl DevOutput {
         is_complete.then_some(printed)
     }
 
+    /// The variables that the dev server prints for a service.
+    fn service_variables(stdout: &str) -> Option<Vec<(String, String)>> {
+        let (printed, _) = stdout.split_once("Ctrl-C stops")?;
+        let exports = printed.lines().filter_map(|line| Some(line.split_once("export ")?.1));
+        let pairs = exports
+            .flat_map(str::split_whitespace)
+            .filter_map(|pair| pair.split_once('='));
+        Some(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
     /// Extracts the credential of the admin API from the printed revocation command.
     pub fn admin_credential(&self) -> &str {
         self.commands
@@ -176,6 +186,14 @@ impl DevCluster {
             Ok(Self { process, printed })
         })
         .await
+    }
+
+    /// Returns the variables that the dev server prints for a service.
+    pub async fn service_variables(&mut self) -> Vec<(String, String)> {
+        let variables = self
+            .process()
+            .printed("variables", COMMANDS_TIMEOUT, DevOutput::service_variables);
+        variables.await.unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// The parsed output.

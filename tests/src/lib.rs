@@ -22,6 +22,7 @@
 //! | [`dice`] | reproducible random numbers |
 //! | [`redis_cluster`] | a Redis Cluster with six nodes and faults |
 //! | [`release`] | the results of `cargo xtask dist`, and a Debian system to install them on |
+//! | [`packages`] | the installed packages for Node.js and Python, and services that use a package |
 //! | [`postgres`] | a PostgreSQL server with faults |
 //! | [`pgbouncer`] | a connection pooler in front of PostgreSQL |
 //! | [`certificates`] | a certificate authority |
@@ -62,6 +63,7 @@ pub mod idp_double;
 pub mod manual;
 pub mod netns;
 mod nginx;
+pub mod packages;
 pub mod pgbouncer;
 pub mod ports;
 pub mod postgres;

@@ -42,6 +42,11 @@ impl RedisServer {
         .await
     }
 
+    /// The ID of the server's process.
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Address of the server.
     pub fn address(&self) -> SocketAddr {
         self.port.address()

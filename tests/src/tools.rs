@@ -22,6 +22,8 @@ const NODE_SCRIPTS: [(&str, &str); 7] = [
     ("receipts.mjs", include_str!("../npm/receipts.mjs")),
     ("views.mjs", include_str!("../npm/views.mjs")),
 ];
+/// The newest `go` line among the repository's Go modules.
+const MIN_GO_MINOR_VERSION: u32 = 26;
 const PYTHON_REQUIREMENTS: &str = include_str!("../chart/requirements.txt");
 
 /// Ends the test because a program or a privilege is missing on this machine. `cargo xtask` and `.cargo/runner`
@@ -129,6 +131,23 @@ pub fn conda(program: &str) -> PathBuf {
     }
     assert!(output.status.success(), "{errors}");
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
+}
+
+/// Returns a command for a recent Go, which Debian 12 lacks.
+pub fn go() -> Command {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    let program = PROGRAM.get_or_init(|| {
+        let version = Command::new("go").args(["env", "GOVERSION"]).output().ok();
+        let minor = version.and_then(|output| String::from_utf8(output.stdout).ok()?.split('.').nth(1)?.parse().ok());
+        match minor.is_some_and(|minor: u32| minor >= MIN_GO_MINOR_VERSION) {
+            true => "go".into(),
+            false => conda("go"),
+        }
+    });
+    let mut go = process::command(program);
+    go.env("GOCACHE", target_dir().join("tools/go-cache"));
+    go.env("GOTOOLCHAIN", "local").env("CC", "cc");
+    go
 }
 
 /// Returns Helm 3.

@@ -31,6 +31,7 @@ PROGRAMS = {
     "bwrap": Package("bubblewrap", "0.11.1", "bwrap"),
     "docker-compose": Package("docker-compose", "5.5.1", "docker-compose"),
     "etcd": Package("etcd", "3.4.16", "etcd"),
+    "go": Package("go-nocgo", "1.26.3", "go"),
     "helm3": Package("kubernetes-helm", "3.19.0", "helm"),
     "helm4": Package("kubernetes-helm", "4.2.0", "helm"),
     "kube-apiserver": Package("kubernetes-server", KUBERNETES_VERSION, "kube-apiserver"),

@@ -1,14 +1,13 @@
 //! Measures one fleet: starts it, lets it settle, watches it idle, and then revokes tokens.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
-use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
 use authmesh_tests::authmesh::NodeSite;
+use authmesh_tests::bench::cpu::CpuTimes;
 use authmesh_tests::bench::median;
 use authmesh_tests::fleet::{Fleet, Program, key_ring};
 use authmesh_tests::idp_double::IdpDouble;
@@ -200,38 +199,5 @@ async fn measure_idle(fleet: &mut Fleet, redis: &Redis, window: Duration) -> Idl
         redis_millicores: (redis_after.cpu_seconds - redis_before.cpu_seconds) / seconds * 1e3,
         node_millicores: node_cores / nodes as f64 * 1e3,
         node_mib: median(&(0..nodes).map(resident_mib).collect::<Vec<_>>()),
-    }
-}
-
-/// The CPU time of each thread of a process. The total in `/proc/PID/stat` counts in steps of 10 ms, which is about all
-/// that an idle node uses in the window.
-struct CpuTimes {
-    read_at: Instant,
-    nanos_by_thread: HashMap<OsString, u64>,
-}
-
-impl CpuTimes {
-    fn read(process: u32) -> Self {
-        let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the node is running");
-        let nanos_by_thread = threads.flatten().filter_map(|thread| {
-            // The thread may have ended meanwhile.
-            let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            Some((thread.file_name(), statistics.split(' ').next()?.parse().ok()?))
-        });
-        let nanos_by_thread: HashMap<_, _> = nanos_by_thread.collect();
-        assert!(!nanos_by_thread.is_empty(), "the kernel has no /proc/PID/schedstat");
-        Self {
-            read_at: Instant::now(),
-            nanos_by_thread,
-        }
-    }
-
-    /// Compares thread by thread, because a sum would shrink when an idle worker thread ends.
-    fn cores_since(&self, earlier: &Self) -> f64 {
-        let nanos = self.nanos_by_thread.iter().map(|(thread, nanos)| {
-            let nanos_before = earlier.nanos_by_thread.get(thread).copied().unwrap_or(0);
-            nanos.saturating_sub(nanos_before)
-        });
-        nanos.sum::<u64>() as f64 / (self.read_at - earlier.read_at).as_nanos() as f64
     }
 }

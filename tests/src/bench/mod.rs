@@ -7,6 +7,7 @@
 //! name of a figure must be unique among all benchmarks, and all figures of one chart must have the same unit. If a
 //! benchmark runs external programs, list them in `crates/xtask/src/bench.rs`.
 
+pub mod cpu;
 pub mod issuer;
 
 use std::path::PathBuf;

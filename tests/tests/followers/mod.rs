@@ -1,38 +1,32 @@
-//! Tests the packages for services that verify tokens themselves, with the libraries and frameworks of such services.
+//! Tests the packages for Python, Node.js and Go, with the libraries and frameworks of real services.
 
-mod behavior;
+mod cache;
 mod comparison;
 mod leases;
-mod packages;
+mod manual;
 mod relay;
 mod services;
 mod setups;
 mod sources;
+mod unit_tests;
 mod vectors;
 mod watcher;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
-use authmesh_tests::chart::root;
 use authmesh_tests::fleet::key_ring;
 use authmesh_tests::manual::blocks;
-
-use self::packages::Packages;
+use authmesh_tests::packages::{Packages, source};
 
 /// The name of the service.
 const NAME: &str = "orders-api";
 const SETTINGS: &str = "followers = [\"orders-api\"]\n";
 
-/// The source of a package.
-fn source(language: &str) -> PathBuf {
-    root().join("clients").join(language)
-}
-
 /// The programs on the page of a package.
 fn examples(language: &str) -> Vec<String> {
     let blocks = blocks(&format!("docs/services/{language}.md")).into_iter();
-    let programs = blocks.filter(|block| ["js", "python"].contains(&&*block.language));
+    let programs = blocks.filter(|block| ["js", "python", "go"].contains(&&*block.language));
     programs.map(|block| block.text).collect()
 }
 

@@ -1,4 +1,4 @@
-//! A balancer before nodes, which can hold data back.
+//! A balancer before nodes, which can hold their streams back.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,9 +31,7 @@ impl Relay {
                 for _ in &nodes {
                     let node = nodes[next.fetch_add(1, Ordering::Relaxed) % nodes.len()];
                     if let Ok(node) = TcpStream::connect(node).await {
-                        let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
-                        tokio::spawn(copy(from_client, to_node, Arc::default()));
-                        tokio::spawn(copy(from_node, to_client, Arc::clone(&shared)));
+                        tokio::spawn(connect(client, node, Arc::clone(&shared)));
                         break;
                     }
                 }
@@ -46,11 +44,20 @@ impl Relay {
         format!("http://{}", self.address)
     }
 
-    /// Holds back what nodes send from now on for so long.
+    /// Holds back what nodes send from now on for so long, except on connections for POST requests.
     pub(super) fn delay(&self, by: Duration) {
         self.delay
             .store(u64::try_from(by.as_millis()).unwrap(), Ordering::Relaxed);
     }
+}
+
+async fn connect(client: TcpStream, node: TcpStream, delay: Arc<AtomicU64>) -> io::Result<()> {
+    let mut first_byte = [0];
+    client.peek(&mut first_byte).await?;
+    let delay = if first_byte == *b"P" { Arc::default() } else { delay };
+    let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
+    tokio::spawn(copy(from_client, to_node, Arc::default()));
+    copy(from_node, to_client, delay).await
 }
 
 async fn copy(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Arc<AtomicU64>) -> io::Result<()> {

@@ -1,52 +1,26 @@
-//! Tests services that check tokens with the usual libraries, in the usual frameworks.
+//! Tests services that verify tokens themselves with the usual libraries, as the first packages told them to.
 
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use authmesh_tests::authmesh::Authmesh;
-use authmesh_tests::client::{Answer, http, send};
+use authmesh_tests::chart::root;
+use authmesh_tests::client::{http, send};
 use authmesh_tests::fleet::Program;
 use authmesh_tests::idp::{Idp, Order};
-use authmesh_tests::ports::Port;
-use authmesh_tests::process::{Process, command, run};
+use authmesh_tests::packages::{OLD_FOLDER, Service};
+use authmesh_tests::process::{command, run};
 use authmesh_tests::redis_server::RedisServer;
-use authmesh_tests::{eventually, tools};
+use authmesh_tests::tools;
 use serde_json::json;
 
 use super::relay::Relay;
-use super::setups::start_nodes;
-use super::{Packages, examples, node, secret};
+use super::setups::{COMMIT_WITHOUT_CACHE, start_nodes};
+use super::{Packages, node, secret};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(3);
-
-struct Service {
-    name: &'static str,
-    port: Port,
-    _process: Process,
-}
-
-impl Service {
-    async fn get(&self, token: Option<&str>) -> Answer {
-        let request = http().get(self.port.url("/orders"));
-        match token {
-            Some(token) => send(request.bearer_auth(token)).await,
-            None => send(request).await,
-        }
-    }
-
-    /// Waits for a status, because a revocation takes a moment to arrive, and a service on a busy machine may be blind.
-    async fn until(&self, token: &str, status: u16) -> Answer {
-        let mut found = None;
-        eventually(&format!("{} responds with {status}", self.name), async || {
-            found = Some(self.get(Some(token)).await).filter(|answer| answer.status == status);
-            found.is_some()
-        })
-        .await;
-        found.unwrap()
-    }
-}
 
 /// What services need to know to follow a node.
 struct Launcher<'a> {
@@ -68,25 +42,20 @@ impl<'a> Launcher<'a> {
 
     /// Starts the command that `run` returns for a port number.
     async fn start(&self, name: &'static str, run: impl FnOnce(&str) -> Command) -> Service {
-        let port = Port::reserve();
-        let number = port.number().to_string();
-        let mut run = run(&number);
-        run.env("AUTHMESH_SECRET", &self.secret).env("PORT", number);
-        run.env("URL", &self.url).env("ISSUER", &self.issuer);
-        let mut process = Process::spawn(name, run);
-        let started = process.accepting(port.address(), READY_WITHIN).await;
-        started.unwrap_or_else(|error| panic!("{error}\n{}", process.log()));
-        Service {
-            name,
-            port,
-            _process: process,
-        }
+        let service = Service::spawn(name, |port| {
+            let mut run = run(port);
+            run.env("AUTHMESH_SECRET", &self.secret);
+            run.env("URL", &self.url).env("ISSUER", &self.issuer);
+            run
+        });
+        service.listening().await
     }
 
     /// Writes an example to a file, and changes only its addresses.
     fn write(&self, file: &str, example: &str, port: &str) {
         let text = example
             .replace("listen(3000", &format!("listen({port}, '127.0.0.1'"))
+            .replace("port: 3000", &format!("port: {port}, host: '127.0.0.1'"))
             .replace("http://127.0.0.1:8400", &self.url)
             .replace("https://login.example.com", &self.issuer);
         fs::write(self.packages.app().join(file), text).unwrap();
@@ -116,21 +85,9 @@ impl<'a> Launcher<'a> {
         .await
     }
 
-    /// Debian's uWSGI, which embeds the system's Python and gets the libraries of the tests' Python.
     async fn uwsgi(&self, name: &'static str, arguments: &[&str]) -> Service {
-        tools::require("uwsgi_python3");
-        let script = "import sysconfig; print(sysconfig.get_path('purelib'), end='')";
-        let libraries = run(&mut self.packages.python(&["-c", script]));
-        self.start(name, |port| {
-            let mut uwsgi = command("uwsgi_python3");
-            uwsgi.args(["--master", "--processes=2", "--no-orphans", "--need-app"]);
-            uwsgi.arg(format!("--http-socket=127.0.0.1:{port}")).args(arguments);
-            uwsgi.arg("--pythonpath").arg(self.packages.site());
-            uwsgi.arg("--pythonpath").arg(libraries);
-            uwsgi.current_dir(self.packages.app());
-            uwsgi
-        })
-        .await
+        let arguments = [arguments, &["--processes=2"]].concat();
+        self.start(name, |port| self.packages.uwsgi(port, &arguments)).await
     }
 
     /// Services that call `check` themselves, and reject tokens while they are blind.
@@ -139,6 +96,20 @@ impl<'a> Launcher<'a> {
         let django = self.gunicorn("Django", &["--preload", "without_adapter:application"]);
         [fastify.await, django.await]
     }
+}
+
+/// The programs that the README of a package showed before the packages had a cache.
+fn old_examples(package: &str, language: &str) -> Vec<String> {
+    let file = format!("{COMMIT_WITHOUT_CACHE}:{OLD_FOLDER}/{package}/README.md");
+    let shown = command("git").args(["show", &file]).current_dir(root()).output();
+    let Some(shown) = shown.ok().filter(|shown| shown.status.success()) else {
+        tools::missing_input(&format!("this clone does not have the commit {COMMIT_WITHOUT_CACHE}"));
+    };
+    let readme = String::from_utf8(shown.stdout).unwrap();
+    let programs = readme
+        .split("```")
+        .filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
+    programs.map(str::to_owned).collect()
 }
 
 /// Sends each service a valid, an expired, a revoked and a missing token.
@@ -174,21 +145,17 @@ async fn assert_tokens_are_checked(services: &[Service], idp: &Idp, node: &Authm
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_examples_for_node_run_as_printed() {
+async fn old_programs_for_node_run_unchanged() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let (node, secret) = node(&idp.issuer(), folder.path()).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
-    let [express, unit_test] = examples("node").try_into().unwrap();
+    let [express, fastify, unit_test] = old_examples("node", "js").try_into().unwrap();
     launcher.write("unit-test.mjs", &unit_test, "");
     run(&mut packages.run("unit-test.mjs"));
-    // In this folder, `express` is version 4.
-    let modules = packages.app().join("old/node_modules");
-    fs::create_dir_all(&modules).unwrap();
-    std::os::unix::fs::symlink(packages.node_modules().join("express4"), modules.join("express")).unwrap();
     let services = [
         launcher.node("express5.mjs", &express).await,
-        launcher.node("old/express4.mjs", &express).await,
-        launcher.start("Fastify", |_| packages.run("fastify.mjs")).await,
+        launcher.node("express4/express4.mjs", &express).await,
+        launcher.node("old-fastify.mjs", &fastify).await,
         launcher.start("NestJS", |_| packages.run("nest.mjs")).await,
     ];
     assert_tokens_are_checked(&services, &idp, &node).await;
@@ -198,20 +165,15 @@ async fn the_examples_for_node_run_as_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_examples_for_python_run_as_printed() {
+async fn old_programs_for_python_run_unchanged() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let (node, secret) = node(&idp.issuer(), folder.path()).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
-    let [fastapi, flask, unit_test] = examples("python").try_into().unwrap();
-    // The page says to keep `mesh` and `verify` for Flask.
-    let (shared, _) = fastapi.split_once("app = ").unwrap();
-    let shared: String = shared
-        .split_inclusive('\n')
-        .filter(|line| !line.contains("fastapi"))
-        .collect();
-    launcher.write("with_fastapi.py", &fastapi, "");
-    launcher.write("with_flask.py", &format!("{shared}{flask}"), "");
-    launcher.write("unit_test.py", &unit_test, "");
+    let examples: [String; 4] = old_examples("python", "python").try_into().unwrap();
+    let files = ["with_fastapi.py", "with_flask.py", "with_starlette.py", "unit_test.py"];
+    for (file, example) in files.iter().zip(&examples) {
+        launcher.write(file, example, "");
+    }
     run(&mut packages.python(&["-m", "unittest", "unit_test"]));
     let (gevent, flask) = ("--worker-class=gevent", "with_flask:app");
     let services = [

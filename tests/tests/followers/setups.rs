@@ -19,7 +19,9 @@ use super::watcher::Watchers;
 use super::{Packages, SETTINGS, secret};
 
 /// The last commit whose packages and nodes could not resume a stream.
-const OLD_COMMIT: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
+const COMMIT_WITHOUT_CURSOR: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
+/// The last commit whose packages had no cache, and whose nodes could not verify tokens for them.
+pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(
@@ -61,9 +63,11 @@ async fn assert_compatible(packages: &Packages, program: &Program) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_packages_follow_a_new_node() {
-    match Packages::install_from(OLD_COMMIT) {
-        Some(packages) => assert_compatible(&packages, &Program::authmesh()).await,
-        None => tools::missing_input(&format!("this clone does not have the commit {OLD_COMMIT}")),
+    for commit in [COMMIT_WITHOUT_CURSOR, COMMIT_WITHOUT_CACHE] {
+        match Packages::install_from(commit) {
+            Some(packages) => assert_compatible(&packages, &Program::authmesh()).await,
+            None => tools::missing_input(&format!("this clone does not have the commit {commit}")),
+        }
     }
 }
 

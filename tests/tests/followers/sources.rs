@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use authmesh_tests::chart::root;
+use authmesh_tests::packages::{NPM_TARBALL, OLD_FOLDER, WHEEL};
 use authmesh_tests::process::{command, run};
 use authmesh_tests::tools;
 
-use super::packages::{NPM_TARBALL, WHEEL};
 use super::{Packages, examples, source};
 
 #[test]
@@ -17,6 +17,12 @@ fn the_package_for_node_and_its_examples_are_typed_and_free_of_lint() {
     let types = packages.node_modules().join("@types");
     run(tool("tsc").arg("-p").arg(&node).arg("--typeRoots").arg(types));
     run(tool("biome").args(["check", "--error-on-warnings"]).current_dir(&node));
+
+    let benchmark = root().join("tests/benches/packages/with-express.mjs");
+    run(tool("biome")
+        .args(["check", "--error-on-warnings", "--config-path=."])
+        .arg(benchmark)
+        .current_dir(&node));
 
     let mut tsc = tool("tsc");
     tsc.args(["--strict", "--noEmit", "--skipLibCheck", "--module", "node16"]);
@@ -36,9 +42,59 @@ fn the_package_for_python_is_typed_and_free_of_lint() {
         run(tool.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", "/dev/null"));
     };
     // Ruff also rejects syntax that Python 3.9 lacks.
-    python(&["-m", "ruff", "check"]);
-    python(&["-m", "ruff", "format", "--check"]);
+    let benchmark = "../../tests/benches/packages";
+    python(&["-m", "ruff", "check", "--config=pyproject.toml", ".", benchmark]);
+    python(&[
+        "-m",
+        "ruff",
+        "format",
+        "--check",
+        "--config=pyproject.toml",
+        ".",
+        benchmark,
+    ]);
     python(&["-m", "mypy", "authmesh"]);
+}
+
+#[test]
+fn the_go_modules_are_formatted_and_free_of_lint() {
+    let go = |arguments: &[&str], module: &str| run(tools::go().args(arguments).current_dir(root().join(module)));
+    let go_root = go(&["env", "GOROOT"], ".");
+    let go_bin = Path::new(go_root.trim()).join("bin");
+    let staticcheck = go(&["tool", "-n", "staticcheck"], "tests/go");
+    let search_path = format!("{}:{}", go_bin.display(), std::env::var("PATH").unwrap());
+    for module in ["clients/go", "docs/examples/go-grpc", "tests/benches/packages/go"] {
+        let folder = root().join(module);
+        assert_eq!(
+            run(command(go_bin.join("gofmt")).arg("-l").arg(&folder)),
+            "",
+            "run gofmt"
+        );
+        go(&["vet", "./..."], module);
+        let mut lint = command(staticcheck.trim());
+        lint.env("PATH", &search_path)
+            .env("GOCACHE", go(&["env", "GOCACHE"], ".").trim());
+        lint.env("STATICCHECK_CACHE", tools::target_dir().join("tools/staticcheck-cache"));
+        run(lint.arg("./...").current_dir(folder));
+    }
+    assert_eq!(
+        go(&["list", "-m", "all"], "clients/go").lines().count(),
+        1,
+        "the package has no dependencies"
+    );
+}
+
+#[test]
+fn pip_installs_the_package_from_its_former_place_in_the_repository() {
+    if !root().join(".git").exists() {
+        tools::missing_input("this folder is not a Git clone");
+    }
+    let site = tempfile::tempdir().unwrap();
+    let url = format!("git+file://{}#subdirectory={OLD_FOLDER}/python", root().display());
+    let mut pip = command(tools::python());
+    pip.args(["-m", "pip", "install", "--quiet", "--no-build-isolation", "--no-index"]);
+    run(pip.arg("--target").arg(site.path()).arg(url));
+    assert!(site.path().join("authmesh/fastapi.py").is_file());
 }
 
 #[test]

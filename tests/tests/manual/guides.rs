@@ -18,7 +18,7 @@ async fn one_node_signs_a_user_out() {
         .printed()
         .await;
     let files = ["admin-token", "key-ring.toml", "marks"];
-    assert_order(&printed, &["\n200\n", "committed", "\n401\n"]);
+    assert_order(&printed, &["200\n", "committed", "\n401\n"]);
     assert_order(&printed, &files);
 }
 
@@ -30,15 +30,9 @@ uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 #[tokio::test]
 async fn fastapi_signs_a_user_out_without_a_proxy() {
-    let (node, page) = ("docs/run/one-node.md", "docs/services/python.md");
+    let (node, service) = ("docs/run/one-node.md", block("README.md", "FastAPI()").text);
     let (configuration, serve) = (block(node, "[[issuers]]").text, block(node, "authmesh serve").text);
-    let service = block(page, "FastAPI()").text;
-    // A revocation reaches the service a moment after the command returns, but readers type more slowly than that.
-    let revoke = r#"authmesh() {
-  command authmesh "$@"
-  [ "$1" != revoke ] ||
-    until [ "$(status -H "Authorization: Bearer $(cat token.txt)" http://127.0.0.1:3000/orders)" != 200 ]; do sleep 0.1; done
-}"#;
+    let curl = r#"curl -si -H "Authorization: Bearer $(cat token.txt)" http://127.0.0.1:8000"#;
     let printed = Reader::new("fastapi_signs_a_user_out_without_a_proxy")
         .run("provider\ntoken > token.txt")
         .run(BESIDE_THE_CLONE)
@@ -47,13 +41,16 @@ async fn fastapi_signs_a_user_out_without_a_proxy() {
             "cat > authmesh.toml <<'CONFIGURATION'\n{configuration}CONFIGURATION"
         ))
         .run(&format!("server authmesh 8400 <<'COMMANDS'\n{serve}COMMANDS"))
-        .run(&format!("cat > service.py <<'CODE'\n{service}CODE"))
-        .follow_with(page, &[("authmesh revoke", revoke)])
+        .run(&block(node, "client-secret").text)
+        .run(&format!("cat > main.py <<'CODE'\n{service}CODE"))
+        .run("pip install ../authmesh/clients/python")
+        .run("server uvicorn 8000 <<'COMMANDS'\nuvicorn main:app\nCOMMANDS")
+        .run(&format!("{curl}/orders; {curl}/sign-out -X POST; {curl}/orders"))
         .printed()
         .await;
     assert_order(
         &printed,
-        &["200 OK", "orders of alice", "committed", "401 Unauthorized"],
+        &["200 OK", "orders of alice", "204 No Content", "401 Unauthorized"],
     );
 }
 

@@ -1,0 +1,121 @@
+// One net/http service with several ways to check a token. The Host header selects one.
+package main
+
+import (
+	"context"
+	"crypto/rsa"
+	"encoding/base64"
+	"encoding/json"
+	"log"
+	"math/big"
+	"net/http"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"authmesh.invalid/authmesh"
+	"github.com/golang-jwt/jwt/v5"
+)
+
+const ttl = time.Minute
+
+type claimsKey struct{}
+
+type cacheEntry struct {
+	claims   jwt.Claims
+	deadline time.Time
+}
+
+var (
+	key        = readKey()
+	parser     = jwt.NewParser(jwt.WithIssuer(os.Getenv("ISSUER")), jwt.WithAudience("orders-api"))
+	localCache sync.Map
+)
+
+func main() {
+	orders := http.NewServeMux()
+	orders.HandleFunc("GET /orders", func(w http.ResponseWriter, _ *http.Request) {
+		sendJSON(w, map[string][]string{"orders": {}})
+	})
+	unusedMesh := newMesh(0)
+	variants := map[string]http.Handler{
+		"none":    orders,
+		"library": protect(orders, verify),
+		"local":   protect(orders, verifyWithLocalCache),
+		"hit":     authmesh.RequireToken(newMesh(0))(orders),
+		"miss":    authmesh.RequireToken(newMesh(1))(orders),
+		"fill":    authmesh.RequireToken(unusedMesh)(orders),
+		"heap": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			var stats runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&stats)
+			sendJSON(w, map[string]any{"bytes": stats.HeapAlloc, "cached": unusedMesh.Status().Cached})
+		}),
+	}
+	byHost := func(w http.ResponseWriter, r *http.Request) { variants[r.Host].ServeHTTP(w, r) }
+	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), http.HandlerFunc(byHost)))
+}
+
+func newMesh(cacheSize int) *authmesh.Mesh {
+	return must(authmesh.Follow(authmesh.Config{
+		Nodes:     []string{os.Getenv("AUTHMESH_URL")},
+		Client:    "orders-api",
+		Secret:    os.Getenv("AUTHMESH_SECRET"),
+		CacheSize: cacheSize,
+	}))
+}
+
+func readKey() *rsa.PublicKey {
+	var jwk struct{ N, E string }
+	if err := json.Unmarshal([]byte(os.Getenv("JWK")), &jwk); err != nil {
+		log.Fatal(err)
+	}
+	number := func(text string) *big.Int { return new(big.Int).SetBytes(must(base64.RawURLEncoding.DecodeString(text))) }
+	return &rsa.PublicKey{N: number(jwk.N), E: int(number(jwk.E).Int64())}
+}
+
+func verify(token string) (jwt.Claims, error) {
+	parsed, err := parser.Parse(token, func(*jwt.Token) (any, error) { return key, nil })
+	if err != nil {
+		return nil, err
+	}
+	return parsed.Claims, nil
+}
+
+func verifyWithLocalCache(token string) (jwt.Claims, error) {
+	if entry, ok := localCache.Load(token); ok && time.Now().Before(entry.(cacheEntry).deadline) {
+		return entry.(cacheEntry).claims, nil
+	}
+	claims, err := verify(token)
+	if err == nil {
+		localCache.Store(token, cacheEntry{claims, time.Now().Add(ttl)})
+	}
+	return claims, err
+}
+
+func protect(next http.Handler, check func(string) (jwt.Claims, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		claims, err := check(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), claimsKey{}, claims)))
+	})
+}
+
+func sendJSON(w http.ResponseWriter, body any) {
+	w.Header().Set("Content-Type", "application/json")
+	if err := json.NewEncoder(w).Encode(body); err != nil {
+		log.Print(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}

@@ -1,0 +1,291 @@
+//! The cost of a request in services that use the packages, beside other ways to check a token.
+//!
+//! Parts: `FastAPI`, `Express` and `Go`. Each is one process that contains all variants. The variants take turns in
+//! short rounds, and a ratio is the median of the rounds' ratios. CPU time includes the node and Redis.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod load;
+
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
+
+use authmesh_tests::authmesh::{Authmesh, NodeSite};
+use authmesh_tests::bench::cpu::CpuTimes;
+use authmesh_tests::bench::issuer::{ISSUER, Issuer};
+use authmesh_tests::bench::{self, Figure, Options};
+use authmesh_tests::chart::root;
+use authmesh_tests::fleet::{Fleet, Program, key_ring};
+use authmesh_tests::idp_double::IdpDouble;
+use authmesh_tests::packages::{Packages, Service};
+use authmesh_tests::process::{command, run};
+use authmesh_tests::redis_server::RedisServer;
+use authmesh_tests::tools;
+use serde_json::{Value, json};
+
+use self::load::{Connection, request, send_all};
+
+const BUSY_TOKENS: usize = 200;
+const CACHE_SIZE: usize = 10_000;
+const WORKERS: usize = 8;
+const MAX_HIT_RATIO: f64 = 1.1;
+
+/// A way to check a token: its name in the service, its description, and the variant that it is compared with.
+type Variant = (&'static str, &'static str, &'static str);
+
+const COMMON_VARIANTS: [Variant; 5] = [
+    ("none", "no auth", "none"),
+    ("hit", "authmesh, hit", "none"),
+    ("local", "hand-written TTL cache", "none"),
+    ("library", "JWT library alone", "none"),
+    ("miss", "authmesh, miss", "none"),
+];
+const REDIS_VARIANT: Variant = ("redis", "hand-written cache in Redis", "none");
+const DEPENDENCY_VARIANTS: [Variant; 2] = [
+    ("empty-dependency", "empty dependency", "none"),
+    ("dependency", "authmesh as a dependency, hit", "empty-dependency"),
+];
+
+fn main() -> ExitCode {
+    bench::run("packages", |options| {
+        tokio::runtime::Runtime::new().unwrap().block_on(measure(options))
+    })
+}
+
+async fn measure(options: &Options) -> Vec<Figure> {
+    let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
+    let sources = root().join("tests/benches/packages");
+    for file in ["with_fastapi.py", "with-express.mjs"] {
+        std::fs::copy(sources.join(file), packages.app().join(file)).unwrap();
+    }
+    let mut figures = Vec::new();
+    if options.wants("FastAPI") {
+        let uvicorn = [
+            "-m",
+            "uvicorn",
+            "--no-access-log",
+            "--lifespan=off",
+            "--loop=uvloop",
+            "--http=httptools",
+        ];
+        let start = |port: &str| packages.python(&[&uvicorn[..], &["--port", port, "with_fastapi:app"]].concat());
+        let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT], &DEPENDENCY_VARIANTS].concat();
+        figures.extend(measure_service("FastAPI", &variants, 400, start, options).await);
+    }
+    if options.wants("Express") {
+        let start = |_: &str| {
+            let mut node = packages.run("with-express.mjs");
+            node.env("NODE_OPTIONS", "--expose-gc").env("NODE_ENV", "production");
+            node
+        };
+        let variants = [&COMMON_VARIANTS[..], &[REDIS_VARIANT]].concat();
+        figures.extend(measure_service("Express", &variants, 600, start, options).await);
+    }
+    if options.wants("Go") {
+        let program = folder.path().join("service");
+        run(tools::go()
+            .args(["build", "-o"])
+            .arg(&program)
+            .current_dir(sources.join("go")));
+        figures.extend(measure_service("Go", &COMMON_VARIANTS, 2000, |_| command(&program), options).await);
+    }
+    figures
+}
+
+async fn start_node(idp: &IdpDouble, folder: &Path) -> Fleet {
+    let ring = key_ring(folder);
+    let config = |site: &NodeSite| {
+        let config = site.base_config(ISSUER, "warn");
+        let config = config.replace("explain = true", "followers = [\"orders-api\"]");
+        let config = config.replace("leeway = \"0s\"", &format!("jwks_url = {:?}", idp.jwks_url()));
+        format!("{config}\n[cluster]\nkey_ring_file = {ring:?}\n")
+    };
+    let mut fleet = Fleet::start_programs(1, |_| Program::authmesh(), config).await;
+    fleet.ready(Duration::from_secs(60)).await;
+    fleet
+}
+
+async fn measure_service(
+    name: &'static str,
+    variants: &[Variant],
+    requests_per_round: usize,
+    start: impl Fn(&str) -> Command,
+    options: &Options,
+) -> Vec<Figure> {
+    let (issuer, idp, redis) = (Issuer::new(), IdpDouble::start().await, RedisServer::start(&[]).await);
+    idp.publish_instead(issuer.jwks().to_string().as_bytes());
+    let folder = tempfile::tempdir().unwrap();
+    let fleet = start_node(&idp, folder.path()).await;
+    let node = fleet.node(0);
+    let (_, secret, _) = node.command(&["client-secret", "orders-api", "--follower"]);
+    let start_worker = async || {
+        let service = Service::spawn(name, |port| {
+            let mut service = start(port);
+            service.env("AUTHMESH_URL", format!("http://{}", node.address()));
+            service.env("AUTHMESH_SECRET", secret.trim()).env("ISSUER", ISSUER);
+            service
+                .env("JWK", issuer.rsa_jwk().to_string())
+                .env("REDIS_URL", redis.url());
+            service
+        });
+        service.listening().await
+    };
+
+    let service = start_worker().await;
+    let load = Load {
+        service: &service,
+        node,
+        processes: [service.process.id(), node.id(), redis.id()],
+        tokens: (0..BUSY_TOKENS).map(|user| issuer.rs256(user)).collect(),
+        requests_per_round,
+    };
+    let mut figures = load.cpu_time(variants, if options.quick { 3 } else { 41 }).await;
+    figures.push(memory(&service, &issuer));
+    drop(service);
+
+    let mut workers = Vec::new();
+    for _ in 0..WORKERS {
+        workers.push(start_worker().await);
+    }
+    figures.push(revocation_time(&workers, node, &issuer, if options.quick { 3 } else { 21 }).await);
+    figures
+}
+
+struct Load<'a> {
+    service: &'a Service,
+    node: &'a Authmesh,
+    processes: [u32; 3],
+    tokens: Vec<String>,
+    requests_per_round: usize,
+}
+
+impl Load<'_> {
+    async fn cpu_time(&self, variants: &[Variant], rounds: usize) -> Vec<Figure> {
+        // The warm-up fills the caches, and lets Node.js optimize the code.
+        for _ in 0..5 {
+            variants.iter().for_each(|(variant, ..)| _ = self.round(variant));
+        }
+        let calls_before = self.calls_to_the_node().await;
+        let mut times = vec![Vec::new(); variants.len()];
+        for round in 0..rounds {
+            // A variant pays for the garbage of the one before it, so the order changes.
+            let mut order: Vec<usize> = (0..variants.len()).collect();
+            order.rotate_left(round % variants.len());
+            if round % 2 == 1 {
+                order.reverse();
+            }
+            for index in order {
+                times[index].push(self.round(variants[index].0));
+            }
+        }
+        let calls = (self.calls_to_the_node().await - calls_before) / (rounds * self.requests_per_round) as f64;
+        assert!(
+            (0.95..1.2).contains(&calls),
+            "only misses call the node, but there were {calls} calls per miss"
+        );
+
+        let figures = variants
+            .iter()
+            .zip(&times)
+            .map(|((variant, description, reference), own)| {
+                let index = variants.iter().position(|(other, ..)| other == reference).unwrap();
+                let ratio = median(own.iter().zip(&times[index]).map(|(own, reference)| own / reference));
+                let name = format!("{}: {description}", self.service.name);
+                let figure = Figure::new(name, median(own.iter().copied()), "µs of CPU");
+                let figure = figure.share_of(variants[index].1, median(times[index].iter().copied()), ratio);
+                match *variant {
+                    "hit" | "dependency" => figure.at_most_times(MAX_HIT_RATIO),
+                    _ => figure,
+                }
+            });
+        figures.collect()
+    }
+
+    /// The CPU time of one request, in microseconds.
+    fn round(&self, variant: &str) -> f64 {
+        let requests: Vec<String> = self.tokens.iter().map(|token| request(variant, token)).collect();
+        let requests: Vec<&str> = requests
+            .iter()
+            .map(String::as_str)
+            .cycle()
+            .take(self.requests_per_round)
+            .collect();
+        let before = self.processes.map(CpuTimes::read);
+        send_all(self.service.port.address(), &requests);
+        let times = self
+            .processes
+            .iter()
+            .zip(&before)
+            .map(|(id, before)| CpuTimes::read(*id).since(before));
+        times.sum::<Duration>().as_secs_f64() * 1e6 / requests.len() as f64
+    }
+
+    async fn calls_to_the_node(&self) -> f64 {
+        let metrics = self.node.get("/metrics").await.body;
+        let counters = metrics
+            .lines()
+            .filter(|line| line.contains("endpoint=\"follow_verify\""));
+        counters
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+            .sum()
+    }
+}
+
+/// How much the heap grows when a cache is filled.
+fn memory(service: &Service, issuer: &Issuer) -> Figure {
+    let read_heap = || {
+        let mut connection = Connection::open(service.port.address());
+        connection.send(&request("heap", ""));
+        let heap: Value = serde_json::from_slice(&connection.receive().1).unwrap();
+        ["bytes", "cached"].map(|field| heap[field].as_f64().unwrap())
+    };
+    let requests: Vec<String> = (0..CACHE_SIZE)
+        .map(|user| request("fill", &issuer.ed25519(user)))
+        .collect();
+    let [bytes_before, _] = read_heap();
+    send_all(
+        service.port.address(),
+        &requests.iter().map(String::as_str).collect::<Vec<_>>(),
+    );
+    let [bytes, cached] = read_heap();
+    // A cache that is split into parts starts to evict before all of them are full.
+    let megabytes = (bytes - bytes_before) / cached * CACHE_SIZE as f64 / 1e6;
+    Figure::new(format!("{}: memory for 10,000 tokens", service.name), megabytes, "MB")
+}
+
+/// The time from sending a revocation to the node until all workers reject the cached token.
+async fn revocation_time(workers: &[Service], node: &Authmesh, issuer: &Issuer, count: usize) -> Figure {
+    let mut times = Vec::new();
+    for user in 0..count {
+        let request = request("hit", &issuer.rs256(user));
+        let mut connections: Vec<_> = workers
+            .iter()
+            .map(|worker| Connection::open(worker.port.address()))
+            .collect();
+        let status = |connection: &mut Connection| {
+            connection.send(&request);
+            connection.receive().0
+        };
+        assert!(connections.iter_mut().all(|connection| status(connection) == 200));
+        let began = Instant::now();
+        node.revoke(&json!({ "subject": format!("user-{user:08}") })).await;
+        for connection in &mut connections {
+            while status(connection) != 401 {
+                assert!(
+                    began.elapsed() < Duration::from_secs(10),
+                    "a worker still accepts the token"
+                );
+            }
+        }
+        times.push(began.elapsed().as_secs_f64() * 1e3);
+    }
+    let name = format!("{}: from a revocation until 8 workers reject", workers[0].name);
+    Figure::new(name, median(times), "ms")
+}
+
+fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}

@@ -1,0 +1,42 @@
+//! The behavior that all packages share. Each test runs against the same small service in every language.
+
+mod deployment;
+mod outages;
+mod revocations;
+mod servers;
+
+use self::servers::Language;
+
+macro_rules! behavior_tests {
+    ($($module:ident: $language:expr,)*) => {$(
+        mod $module {
+            use super::{Language, outages, revocations};
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn agrees_with_the_node_about_every_revocation() {
+                revocations::run($language).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn follows_the_provider_and_outlasts_the_nodes() {
+                outages::without_nodes($language).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn eight_workers_cause_one_jwks_fetch() {
+                outages::without_the_provider($language).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn says_to_upgrade_an_old_node() {
+                outages::with_an_old_node($language).await;
+            }
+        }
+    )*};
+}
+
+behavior_tests! {
+    python: Language::Python,
+    node: Language::Node,
+    go: Language::Go,
+}
