@@ -52,11 +52,8 @@ impl Document {
         }
     }
 
-    fn uses_client_auth(self) -> bool {
-        matches!(
-            self,
-            Self::Introspection | Self::SignedIntrospection | Self::AccessToken
-        )
+    fn has_oauth_errors(self) -> bool {
+        !matches!(self, Self::KeySet | Self::Discovery)
     }
 
     fn trace_name(self) -> &'static str {
@@ -194,7 +191,7 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
         return Failure::bad_response(status, message);
     }
     let code = match headers::bearer_error(response.headers()) {
-        None if document.uses_client_auth() => error_code(&mut response).await,
+        None if document.has_oauth_errors() => error_code(&mut response).await,
         code => code,
     };
     let shown_code = code.as_ref().map(|code| format!(" ({code})")).unwrap_or_default();
@@ -208,11 +205,11 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
     failure
 }
 
-/// The `error` of an OAuth error response (RFC 6749 section 5.2), if the body is one. Ignores its other members.
+/// The `error` of an OAuth error response (RFC 6749 section 5.2), or else Supabase's `error_code`.
 async fn error_code(response: &mut Response) -> Option<String> {
     let body = read_at_most(response, MAX_ERROR_BYTES).await.ok()??;
     let members = json::parse_object(&json::document(&body)).ok()?;
-    let error = members.get("error")?.as_str()?.to_owned();
+    let error = members.get("error").or(members.get("error_code"))?.as_str()?.to_owned();
     headers::is_error_code(&error).then_some(error)
 }
 

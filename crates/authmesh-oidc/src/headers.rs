@@ -58,7 +58,8 @@ pub(crate) fn bearer_error(headers: &HeaderMap) -> Option<String> {
 }
 
 fn bearer_error_in(value: &str) -> Option<String> {
-    let mut is_bearer = false;
+    // Amazon Cognito sends the parameters without a scheme.
+    let mut is_bearer = true;
     for part in directives(value) {
         let mut part = part.trim();
         // A word, a space and a parameter begin the next challenge.
@@ -353,6 +354,7 @@ mod tests {
             r#"Bearer error="invalid_token""#,
             r#"Bearer realm="a, error=\"no\"", error="invalid_token", error_description="x""#,
             "bearer error=invalid_token",
+            r#"error="invalid_token", error_description="a b, c""#,
             r#"Basic realm="error=wrong", Bearer realm="x",error = "invalid_token""#,
             r#"DPoP algs="ES256", error="use_dpop_nonce", Bearer error="invalid_token""#,
             r#"Negotiate, Bearer error="invalid_token""#,

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh::jose::json;
+use authmesh::jose::{CompactJws, json};
 use authmesh::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use reqwest::StatusCode;
 use reqwest::header::AUTHORIZATION;
@@ -18,8 +18,17 @@ use crate::failure::{Failure, config_error};
 use crate::headers;
 use crate::members;
 
-/// The error codes with which a 401 reports an inactive token: the standard code (RFC 6750), and Ory Hydra's.
-const INACTIVE_CODES: [&str; 2] = ["invalid_token", "request_unauthorized"];
+/// The standard error for an inactive token (RFC 6750 section 3.1).
+const INVALID_TOKEN: (StatusCode, &str) = (StatusCode::UNAUTHORIZED, "invalid_token");
+/// The errors for an inactive token of Ory Hydra (401) and Supabase (403). Neither requires the scope `openid`.
+const VENDOR_INACTIVE_ERRORS: [(StatusCode, &str); 5] = [
+    (StatusCode::UNAUTHORIZED, "request_unauthorized"),
+    (StatusCode::FORBIDDEN, "user_banned"),
+    (StatusCode::FORBIDDEN, "user_not_found"),
+    (StatusCode::FORBIDDEN, "session_not_found"),
+    (StatusCode::FORBIDDEN, "bad_jwt"),
+];
+const INSUFFICIENT_SCOPE: (StatusCode, &str) = (StatusCode::FORBIDDEN, "insufficient_scope");
 
 /// Validates a token by sending it to the issuer's userinfo endpoint (OpenID Connect Core 1.0 section 5.3).
 ///
@@ -29,11 +38,14 @@ const INACTIVE_CODES: [&str; 2] = ["invalid_token", "request_unauthorized"];
 ///
 /// # Responses
 ///
-/// 200 with a JSON object that has a string `sub` means that the token is active, and 401 with `WWW-Authenticate:
-/// Bearer error="invalid_token"` (RFC 6750 section 3.1), or with Hydra's `request_unauthorized`, that it is inactive.
-/// Text that cannot be a bearer token is inactive, and is not sent. Everything else is an [`UpstreamError`], including
-/// a 403, and a 401 with another code. In a [recheck](TokenSource::recheck), a 403 means that the endpoint cannot check
-/// the token.
+/// - 200 with a JSON object that has a string `sub`: the token is active.
+/// - 401 with the error `invalid_token` (RFC 6750 section 3.1) in `WWW-Authenticate` or in the body, or the errors that
+///   Ory Hydra and Supabase send instead: the token is inactive. So is text that cannot be a bearer token, which is not
+///   sent.
+/// - Everything else is an [`UpstreamError`].
+///
+/// In a [recheck](TokenSource::recheck), 403 with `insufficient_scope` means that the endpoint cannot check the token.
+/// So does a 401, except Hydra's, if the token has scopes but not `openid`.
 pub struct UserInfo {
     location: Location,
 }
@@ -76,20 +88,20 @@ impl UserInfo {
         self
     }
 
-    async fn validate(&self, token: &str) -> Result<TokenState, Failure> {
+    /// Every error status is a [`Failure`] here, including those that report an inactive token.
+    async fn fetch(&self, token: &str) -> Result<TokenState, Failure> {
         if !credentials::is_bearer_token(token) {
             return Ok(TokenState::Inactive);
         }
         let needs_fresh_discovery = false;
         let target = self.location.find(needs_fresh_discovery).await?;
         match self.query_endpoint(&target.endpoint, token).await {
-            Ok(state) => Ok(state),
-            Err(failure) if is_declined(&failure) => Err(failure),
-            Err(failure) => {
+            Err(failure) if failure.is_wrong_address(EndpointKind::UserInfo) => {
                 // Retries only if discovery shows that the endpoint has moved.
                 let new_target = self.location.relocate(&target, failure).await?;
                 self.query_endpoint(&new_target.endpoint, token).await
             }
+            result => result,
         }
     }
 
@@ -98,13 +110,7 @@ impl UserInfo {
         let bearer = bearer.map_err(|error| config_error(error.to_string()))?;
         let http = &self.location.http.inner;
         let request = http.client().get(endpoint.url.clone()).header(AUTHORIZATION, bearer);
-        let response = match exchange::send(http, request, endpoint, Document::UserInfo).await {
-            Ok(response) => response,
-            Err(failure) if failure.status == Some(StatusCode::UNAUTHORIZED) && failure.has_code(&INACTIVE_CODES) => {
-                return Ok(TokenState::Inactive);
-            }
-            Err(failure) => return Err(failure),
-        };
+        let response = exchange::send(http, request, endpoint, Document::UserInfo).await?;
         let invalid_response = |reason: &str| {
             let message = format!("the response from {endpoint} is not a userinfo response: {reason}");
             Failure::from(UpstreamError::new(UpstreamFault::Answer, message))
@@ -129,21 +135,46 @@ impl UserInfo {
     }
 }
 
-/// Whether the endpoint declined to check the token. Keycloak does so for a token without the scope `openid`.
-fn is_declined(failure: &Failure) -> bool {
-    failure.status == Some(StatusCode::FORBIDDEN)
+fn is_one_of(failure: &Failure, errors: &[(StatusCode, &str)]) -> bool {
+    let mut errors = errors.iter();
+    errors.any(|(status, code)| failure.status == Some(*status) && failure.has_code(&[*code]))
+}
+
+fn inactive_or_error(failure: Failure) -> Result<TokenState, UpstreamError> {
+    if is_one_of(&failure, &[INVALID_TOKEN]) || is_one_of(&failure, &VENDOR_INACTIVE_ERRORS) {
+        return Ok(TokenState::Inactive);
+    }
+    Err(failure.into())
+}
+
+/// Whether the endpoint works, but declined to check this token.
+fn is_declined(failure: &Failure, token: &str) -> bool {
+    // Amazon Cognito responds to a valid token without `openid` exactly as it does to an inactive token.
+    let is_ambiguous = failure.status == Some(StatusCode::UNAUTHORIZED) && !is_one_of(failure, &VENDOR_INACTIVE_ERRORS);
+    is_one_of(failure, &[INSUFFICIENT_SCOPE]) || is_ambiguous && has_openid_scope(token) == Some(false)
+}
+
+/// `None` if the token does not list its scopes. Some providers then know them from the session.
+fn has_openid_scope(token: &str) -> Option<bool> {
+    let claims = json::parse_object(CompactJws::parse(token.as_bytes()).ok()?.payload()).ok()?;
+    let mut lists = ["scope", "scp"].into_iter().filter_map(|name| claims.get(name));
+    lists.find_map(|list| match list {
+        Value::String(scopes) => Some(scopes.split(' ').any(|scope| scope == "openid")),
+        Value::Array(scopes) => Some(scopes.iter().any(|scope| scope == "openid")),
+        _ => None,
+    })
 }
 
 impl TokenSource for UserInfo {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
-        Box::pin(async move { Ok(self.validate(token).await?) })
+        Box::pin(async move { self.fetch(token).await.or_else(inactive_or_error) })
     }
 
     fn recheck<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Option<TokenState>, UpstreamError>> {
         Box::pin(async move {
-            match self.validate(token).await {
-                Err(failure) if is_declined(&failure) => Ok(None),
-                result => Ok(Some(result?)),
+            match self.fetch(token).await {
+                Err(failure) if is_declined(&failure, token) => Ok(None),
+                result => result.or_else(inactive_or_error).map(Some),
             }
         })
     }

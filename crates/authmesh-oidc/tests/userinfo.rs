@@ -1,11 +1,17 @@
 //! The userinfo endpoint.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::provider::recording::{HYDRA, KEYCLOAKS};
 use crate::provider::{OPENID, Provider, Reply, Request, answer, assert_error, json, json_with, local, status};
 use authmesh::ports::{ActiveToken, TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh_oidc::UserInfo;
+use authmesh_oidc::{UserInfo, presets};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::Deserialize;
+use serde_json::Value;
 
 const TOKEN: &str = "opaque-secret";
 
@@ -48,32 +54,95 @@ async fn the_request_uses_the_token_and_returns_the_subject() {
     assert_eq!(provider.requests().len(), 1);
 }
 
+/// `tests/recorded/userinfo.toml`, which describes the fields.
+#[derive(Deserialize)]
+struct ResponseTable {
+    responses: Vec<ResponseRow>,
+    unconfirmed: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct ResponseRow {
+    preset: String,
+    case: String,
+    claims: Option<Value>,
+    recorded: Option<String>,
+    status: Option<u16>,
+    challenge: Option<String>,
+    #[serde(default)]
+    body: String,
+    result: String,
+    source: String,
+}
+
+impl ResponseRow {
+    fn token(&self) -> String {
+        let claims = self
+            .claims
+            .clone()
+            .unwrap_or_else(|| serde_json::json!({"scope": "openid"}));
+        let parts = [r#"{"alg":"RS256"}"#, &claims.to_string(), "signature"];
+        parts.map(|part| URL_SAFE_NO_PAD.encode(part)).join(".")
+    }
+
+    fn reply(&self) -> Reply {
+        if let Some(name) = &self.recorded {
+            let recording = if self.preset == "hydra" { HYDRA } else { KEYCLOAKS[1] };
+            return recording.reply(name);
+        }
+        let challenge = self.challenge.as_ref();
+        let header = challenge.map_or_else(String::new, |value| format!("WWW-Authenticate: {value}\r\n"));
+        let is_html = self.body.starts_with('<');
+        let content_type = if is_html { "text/html" } else { "application/json" };
+        answer(
+            &format!("{} Status", self.status.unwrap()),
+            content_type,
+            &header,
+            &self.body,
+        )
+    }
+}
+
+fn describe(result: Result<Option<TokenState>, UpstreamError>) -> &'static str {
+    match result {
+        Ok(Some(TokenState::Active(_))) => "active",
+        Ok(Some(TokenState::Inactive)) => "inactive",
+        Ok(None) => "unsupported",
+        Err(error) => {
+            assert_eq!(error.fault, UpstreamFault::Answer, "{}", error.what);
+            "failure"
+        }
+    }
+}
+
 #[tokio::test]
-async fn only_a_401_with_a_known_code_makes_a_token_inactive() {
-    let challenge = "WWW-Authenticate: Bearer realm=\"x\", error=\"invalid_token\"\r\n";
-    for (content_type, body) in [("application/json", "{}"), ("text/html", "<h1>no</h1>")] {
-        let state = ask(move |_| answer("401 Unauthorized", content_type, challenge, body)).await;
-        assert_eq!(state.unwrap(), TokenState::Inactive);
+async fn the_responses_of_each_provider_are_understood() {
+    let table: ResponseTable = toml::from_str(include_str!("recorded/userinfo.toml")).unwrap();
+    let listed = table.responses.iter().map(|row| &row.preset);
+    let listed: BTreeSet<_> = listed.chain(table.unconfirmed.keys()).map(String::as_str).collect();
+    assert_eq!(listed, presets::names().collect::<BTreeSet<_>>());
+
+    let (http, mut wrong) = (local().build().unwrap(), Vec::new());
+    for row in &table.responses {
+        let (served, token) = (row.clone(), row.token());
+        let provider = Provider::start(move |_| served.reply()).await;
+        let source = UserInfo::at(&provider.url, &http).unwrap();
+        let mut results = vec![describe(source.recheck(&token).await)];
+        // Only a recheck can fall back on the signature.
+        if row.result != "unsupported" {
+            results.push(describe(source.ask(&token).await.map(Some)));
+        }
+        if results.iter().any(|result| *result != row.result) {
+            wrong.push(format!("{}, {} ({}): {results:?}", row.preset, row.case, row.source));
+        }
     }
-    let hydra = "WWW-Authenticate: Bearer error=\"request_unauthorized\"\r\n";
-    let state = ask(move |_| status("401 Unauthorized", hydra)).await;
-    assert_eq!(state.unwrap(), TokenState::Inactive);
-    let invalid_request = "WWW-Authenticate: Bearer error=\"invalid_request\"\r\n";
-    let insufficient_scope = "WWW-Authenticate: Bearer error=\"insufficient_scope\"\r\n";
-    for (line, headers) in [
-        ("401 Unauthorized", ""),
-        ("401 Unauthorized", "WWW-Authenticate: Bearer\r\n"),
-        ("401 Unauthorized", invalid_request),
-        ("401 Unauthorized", "WWW-Authenticate: DPoP error=\"invalid_token\"\r\n"),
-        ("403 Forbidden", challenge),
-        ("403 Forbidden", insufficient_scope),
-        ("400 Bad Request", challenge),
-        ("500 Internal Server Error", challenge),
-    ] {
-        let error = ask(move |_| status(line, headers)).await.unwrap_err();
-        assert_eq!(error.fault, UpstreamFault::Answer, "{line} {headers}: {}", error.what);
-        assert!(error.what.contains(&line[..3]), "{}", error.what);
-    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[tokio::test]
+async fn a_failure_names_the_status_and_the_time_to_wait() {
+    let blocked = ask(|_| answer("403 Forbidden", "application/json", "", r#"{"error":"blocked"}"#)).await;
+    assert_error(&blocked.unwrap_err(), UpstreamFault::Answer, &["403", "blocked"]);
     let slow = ask(|_| status("429 Too Many Requests", "Retry-After: 3\r\n"))
         .await
         .unwrap_err();

@@ -77,7 +77,7 @@ def test_logout_while_no_node_runs(realm: Realm, sandbox: Sandbox, method: str) 
 
 @pytest.mark.parametrize(("method", "verdict"), [("introspection", INACTIVE), ("userinfo", "200")])
 def test_token_without_the_scope_openid(realm: Realm, sandbox: Sandbox, method: str, verdict: str) -> None:
-    """Userinfo responds with 403, which says nothing about the token. The signature then decides."""
+    """Userinfo responds with 403 `insufficient_scope`, so the signature decides."""
     cluster, device = start_cluster(realm, sandbox, method), sign_in(realm, scope="profile")
     confirm_active(cluster, device)
     events.admin_disables_the_user(device)
