@@ -3,12 +3,22 @@
 use std::time::Duration;
 
 use authmesh::ports::Store as _;
+use authmesh::proto::ident::EntryName;
 use authmesh::{AuthMesh, ExplainedRecheck, Token};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;
 use super::world::{Condition, LIFETIME, S, World, timed};
 use crate::support::{join, namer, outcome, pass, sleepy};
+
+/// The namespaces of a token's counters in Redis.
+const NAMESPACES: [&str; 2] = ["authmesh/inactive", "authmesh/reactivated"];
+
+/// The name of a token's counter in Redis.
+fn counter_name(namespace: &str, token: &str) -> EntryName {
+    let (signed, _signature) = token.rsplit_once('.').unwrap();
+    namer().entry(namespace, &Sha256::digest(signed))
+}
 
 /// A token that the node has found inactive.
 async fn disabled_token(world: &World, mesh: &AuthMesh, subject: &str) -> String {
@@ -97,14 +107,102 @@ async fn a_node_remembers_it_without_redis_and_shares_it_later() {
 async fn a_token_that_is_active_again_passes_also_in_a_later_outage() {
     let world = World::new();
     let (a, b) = (world.node("a").await, world.node("b").await);
-    let token = disabled_token(&world, &a, "alice").await;
+    let token = world.old_token("alice");
+    // The second round starts with the counters that the first one has left in Redis.
+    for _ in 0..2 {
+        world.provider.set(Condition::UP);
+        world.provider.disable(&token);
+        pass(2 * LIFETIME).await;
+        for mesh in [&a, &b] {
+            assert_eq!(outcome(mesh, &token).await, "inactive");
+        }
+        world.provider.enable(&token);
+        pass(world.rules.inactive_lifetime).await;
+        assert_eq!(outcome(&a, &token).await, "verified");
+        world.provider.set(Condition::Down);
+        pass(2 * LIFETIME).await;
+        for mesh in [&a, &b] {
+            assert_eq!(outcome(mesh, &token).await, "stale");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_active_response_counts_even_if_no_request_waits_for_it() {
+    let world = World::new();
+    let (mesh, wire) = world.wired_node("a").await;
+    let token = disabled_token(&world, &mesh, "alice").await;
     world.provider.enable(&token);
-    pass(world.rules.inactive_lifetime).await;
-    assert_eq!(outcome(&a, &token).await, "verified");
+    world.provider.set(Condition::Responds(S));
+    pass(LIFETIME).await;
+    assert_eq!(
+        outcome(&mesh, &token).await,
+        "inactive",
+        "the response is not there yet"
+    );
+    pass(S).await;
     world.provider.set(Condition::Down);
+    wire.faults().cut();
     pass(2 * LIFETIME).await;
-    for mesh in [&a, &b] {
-        assert_eq!(outcome(mesh, &token).await, "stale");
+    assert_eq!(outcome(&mesh, &token).await, "stale");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_redis_removes_the_marker_later_unless_it_was_set_again() {
+    for (is_set_again, expected) in [(false, "stale"), (true, "inactive")] {
+        let world = World::new();
+        let ((a, wire), b) = (world.wired_node("a").await, world.node("b").await);
+        let token = disabled_token(&world, &a, "alice").await;
+        let cut = wire.faults().cut();
+        world.provider.enable(&token);
+        pass(LIFETIME).await;
+        assert_eq!(outcome(&a, &token).await, "blind");
+        if is_set_again {
+            world.provider.disable(&token);
+            assert_eq!(outcome(&b, &token).await, "inactive");
+        }
+        world.provider.set(Condition::Down);
+        cut.lift();
+        pass(2 * LIFETIME).await;
+        for mesh in [&a, &b] {
+            assert_eq!(outcome(mesh, &token).await, expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marker_that_redis_has_lost_is_no_reactivation() {
+    let world = World::new();
+    let mesh = world.node("a").await;
+    let token = disabled_token(&world, &mesh, "alice").await;
+    let always = mesh.verifier().max_age(Duration::ZERO);
+    world.provider.enable(&token);
+    assert_eq!(timed(&always, &token).await.0, "verified");
+    world.provider.disable(&token);
+    assert_eq!(timed(&always, &token).await.0, "inactive");
+    world.provider.set(Condition::Down);
+    for namespace in NAMESPACES {
+        let deleted = world.cluster.counter(counter_name(namespace, &token), true).await;
+        assert!(deleted.unwrap().is_some());
+        pass(LIFETIME).await;
+        assert_eq!(outcome(&mesh, &token).await, "inactive", "without {namespace}");
+    }
+}
+
+/// Nodes of the previous version know only the marker's counter: they increment it, read it and delete it.
+#[tokio::test(start_paused = true)]
+async fn the_marker_is_shared_with_the_previous_version() {
+    let world = World::new();
+    let (mesh, token) = (world.node("a").await, world.old_token("alice"));
+    let name = counter_name(NAMESPACES[0], &token);
+    let always = mesh.verifier().max_age(Duration::ZERO);
+    for _ in 0..2 {
+        world.cluster.increment(name, 7, 3600 * S).await.unwrap();
+        world.provider.set(Condition::Down);
+        assert_eq!(timed(&always, &token).await.0, "inactive");
+        world.provider.set(Condition::UP);
+        assert_eq!(timed(&always, &token).await.0, "verified");
+        assert_eq!(world.cluster.counter(name, false).await.unwrap(), None);
     }
 }
 
@@ -161,17 +259,27 @@ async fn an_inactive_token_can_be_revoked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_marker_in_redis_expires_after_the_token() {
+async fn the_counters_in_redis_expire_after_the_token() {
     let world = World::new();
     let mesh = world.node("a").await;
-    let token = disabled_token(&world, &mesh, "alice").await;
+    let disabled = disabled_token(&world, &mesh, "alice").await;
+    let enabled = disabled_token(&world, &mesh, "bob").await;
+    world.provider.enable(&enabled);
+    assert_eq!(
+        timed(&mesh.verifier().max_age(Duration::ZERO), &enabled).await.0,
+        "verified"
+    );
     mesh.shutdown().await;
-    let (signed, _signature) = token.rsplit_once('.').unwrap();
-    let name = namer().entry("authmesh/inactive", &Sha256::digest(signed));
-    pass(3600 * S + world.issuer.rules().leeway).await;
-    assert!(world.cluster.counter(name, false).await.unwrap().is_some());
-    pass(60 * S).await;
-    assert_eq!(world.cluster.counter(name, false).await.unwrap(), None);
+    let names = [
+        counter_name(NAMESPACES[0], &disabled),
+        counter_name(NAMESPACES[1], &enabled),
+    ];
+    for (time, exists) in [(3600 * S + world.issuer.rules().leeway, true), (60 * S, false)] {
+        pass(time).await;
+        for name in names {
+            assert_eq!(world.cluster.counter(name, false).await.unwrap().is_some(), exists);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

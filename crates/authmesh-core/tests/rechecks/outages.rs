@@ -40,6 +40,77 @@ async fn a_sensitive_route_waits_for_a_slow_provider() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_route_with_an_age_limit_waits_for_a_slow_provider() {
+    for max_age in [Duration::ZERO, LIFETIME / 2, LIFETIME + S] {
+        let world = World::new();
+        let mesh = world.node("a").await;
+        let verifier = mesh.verifier().max_age(max_age);
+        let (active, disabled) = (world.old_token("alice"), world.old_token("bob"));
+        world.provider.disable(&disabled);
+        world.provider.set(Condition::Responds(2 * S));
+        assert_eq!(timed(&verifier, &active).await, ("verified", 2 * S));
+        assert_eq!(timed(&verifier, &disabled).await, ("inactive", 2 * S));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_does_not_extend_the_age_limit_of_a_route() {
+    for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
+        let world = World::new();
+        let (mesh, token) = (world.node("a").await, world.old_token("alice"));
+        let [short, long] = [LIFETIME / 2, 3 * LIFETIME].map(|age| mesh.verifier().max_age(age));
+        assert_eq!(outcome(&mesh, &token).await, "verified");
+        world.provider.set(condition);
+        pass(LIFETIME / 2).await;
+        assert_eq!(timed(&short, &token).await.0, "could_not_ask", "{condition:?}");
+        pass(LIFETIME).await;
+        assert_eq!(timed(&long, &token).await.0, "stale", "{condition:?}");
+        pass(2 * LIFETIME).await;
+        assert_eq!(outcome(&mesh, &token).await, "stale");
+        assert_eq!(timed(&long, &token).await.0, "could_not_ask", "{condition:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_temporary_limit_of_an_operator_causes_no_errors_in_an_outage() {
+    let world = World::new();
+    let (mesh, token) = (world.node("a").await, world.old_token("alice"));
+    mesh.limit_verdict_age(Duration::ZERO, LIFETIME);
+    world.provider.set(Condition::Down);
+    assert_eq!(outcome(&mesh, &token).await, "stale");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recheck_counts_by_the_result_of_its_call() {
+    let world = World::new();
+    let mesh = world.node("a").await;
+    let counts = || {
+        let counts = mesh.stats().counts;
+        [counts.rechecks_active, counts.rechecks_inactive, counts.rechecks_failed]
+    };
+    let (active, disabled) = (world.old_token("alice"), world.old_token("bob"));
+    world.provider.disable(&disabled);
+    world.provider.set(Condition::Responds(2 * SOFT_TIMEOUT));
+    for (token, later) in [(&active, "hit"), (&disabled, "inactive")] {
+        assert_eq!(timed(&mesh.verifier(), token).await, ("stale", SOFT_TIMEOUT));
+        assert_eq!(timed(&mesh.verifier(), token).await, ("stale", Duration::ZERO));
+        pass(SOFT_TIMEOUT + S / 100).await;
+        let [active_count, inactive_count, failed_count] = counts();
+        assert_eq!((active_count, failed_count), (1, 0));
+        assert_eq!(inactive_count, u64::from(token == &disabled));
+        assert_eq!(outcome(&mesh, token).await, later);
+    }
+
+    // A marker rejects the token, but the provider has not said so again.
+    world.provider.set(Condition::Hangs);
+    pass(LIFETIME).await;
+    let [_, inactive_count, _] = counts();
+    assert_eq!(outcome(&mesh, &disabled).await, "inactive");
+    pass(world.rules.hard_timeout).await;
+    assert_eq!(counts(), [1, inactive_count, 1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_response_ends_a_token_that_was_served_stale() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.old_token("alice"));

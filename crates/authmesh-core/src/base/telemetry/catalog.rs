@@ -299,7 +299,7 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.rechecks", "{recheck}")
         .attributes(&[enumerated("result", &["active", "inactive", "unsupported", "failed"])])
         .meaning("Rechecks of signed tokens, including those that a cached response answered. `unsupported`: the provider \
-             cannot check the token. `failed`: no response arrived in time")
+             cannot check the token. `failed`: no usable response arrived within `hard_timeout`")
         .alarm("most results are `failed` for ten minutes: disabled users keep their access"),
     metric(Gauge, "authmesh.recheck.lag", "s")
         .attributes(&[described("issuer", &[], "the configured issuer")])

@@ -191,7 +191,7 @@ counters! {
     rechecks_inactive: "authmesh.rechecks", "result" = "inactive";
     /// Rechecks of tokens that the provider cannot check. These tokens passed on their signature.
     rechecks_unsupported: "authmesh.rechecks", "result" = "unsupported";
-    /// Rechecks that got no response in time.
+    /// Rechecks that got no usable response.
     rechecks_failed: "authmesh.rechecks", "result" = "failed";
     /// Statements (revocations and cache invalidations) that this node created.
     statements_made: "authmesh.statements", "direction" = "made";

@@ -308,7 +308,8 @@ impl Builder {
 
     /// Confirms the tokens of an issuer that was added with [`Builder::issuer`] with its provider, in the background.
     /// A token that the provider reports as inactive is rejected within [`UpstreamRules::lifetime`]. While the provider
-    /// is unavailable, the signature decides, except for [sensitive](crate::Verifier::sensitive) verifiers.
+    /// is unavailable, the signature decides, except for [sensitive](crate::Verifier::sensitive) verifiers and beyond a
+    /// verifier's [`max_age`](crate::Verifier::max_age).
     ///
     /// Start with [`UpstreamRules::recheck_every`]. The fields `tokens` and `stale_for` have no effect. Default: no
     /// rechecks. See `docs/sign-out/recheck.md`.

@@ -4,6 +4,9 @@
 //! A node keeps its markers in memory, and shares them as counters in Redis. An L2 cache entry would not do: it is
 //! lost when the cache is cleared, the revocation log is reset, or the next recheck's single-flight lock replaces it.
 //! A revocation would not do either. It cannot be undone, so a user who is enabled again would stay locked out.
+//!
+//! Redis orders the responses of different nodes, so no clocks are compared. If the order of two responses is unknown,
+//! "inactive" wins. `docs/design/protocol/cache.md` has the rules.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
@@ -18,8 +21,12 @@ use crate::cluster::node::Node;
 use crate::verify::claims;
 use crate::verify::introspection::{Upstream, UpstreamRules};
 
-/// Reserved: applications cannot declare this namespace.
-const NAMESPACE: &str = "authmesh/inactive";
+/// A token's counter in this namespace exists while the token is inactive, and changes with each such response.
+/// Applications cannot declare the two namespaces.
+const MARKERS: &str = "authmesh/inactive";
+/// A token's counter in this namespace changes when a node removes its marker. This tells the other nodes that the
+/// marker was not lost, for example in a failover.
+const REACTIVATIONS: &str = "authmesh/reactivated";
 /// How often the node tries again to share the markers that Redis has not accepted.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,12 +58,33 @@ pub(crate) struct InactiveMarkers {
     local: Mutex<LocalMarkers>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Marker {
     /// The cache key of the provider's response about the token.
     response: EntryName,
     set_at: Moment,
     expires_at: Unix,
+    /// The last value of the marker's counter in Redis that this node knows.
+    version: Option<i64>,
+    state: MarkerState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MarkerState {
+    /// The token is inactive, and Redis has not confirmed the marker.
+    Unshared,
+    /// The token is inactive. Redis had the marker while the token's counter in [`REACTIVATIONS`] had this value.
+    Shared { reactivations: Option<i64> },
+    /// The token is active again, and Redis has not confirmed the marker's removal.
+    Cleared,
+}
+
+/// What a node knew just before it called the provider.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CallStart {
+    /// The value of the marker's counter in Redis. `None`: no marker or no response.
+    version: Option<i64>,
+    called_at: Moment,
 }
 
 impl InactiveMarkers {
@@ -79,71 +107,96 @@ impl InactiveMarkers {
 
     /// Whether this node has a marker for the token. Does not read Redis.
     pub(crate) fn contains_locally(&self, token: &SignedToken<'_>) -> bool {
-        self.local.lock().by_token.contains_key(&token.digest)
+        is_inactive(self.get(&token.digest))
     }
 
-    /// Whether this node or Redis has a marker for the token. Copies it from Redis, in case Redis fails later.
+    /// Whether the token has a marker. First updates this node's copy from Redis, in case Redis fails later.
     pub(crate) async fn contains(&self, token: &SignedToken<'_>) -> bool {
-        if !self.contains_locally(token) && self.read_shared(token).await.is_some() {
-            self.set_locally(token);
-            return true;
+        let own = self.get(&token.digest);
+        let own_state = own.map(|own| own.state);
+        if own_state != Some(MarkerState::Unshared)
+            && let Some((reactivations, version)) = self.read_counters(&token.digest).await
+        {
+            let state = MarkerState::Shared { reactivations };
+            if version.is_some() {
+                if version != own.and_then(|own| own.version)
+                    && let Some(copy) = self.new_marker(token, version, state)
+                {
+                    self.replace(token.digest, own, Some(copy));
+                }
+            } else if is_inactive(own) && reactivations.is_some() && own_state != Some(state) {
+                self.replace(token.digest, own, None);
+            }
         }
         self.contains_locally(token)
     }
 
     /// Sets the marker. The first node to do so invalidates the token's verdict on all nodes.
     pub(super) async fn set(&self, token: &SignedToken<'_>) {
-        let Some((marker, is_new)) = self.set_locally(token) else {
+        let version = self.get(&token.digest).and_then(|own| own.version);
+        let Some(marker) = self.new_marker(token, version, MarkerState::Unshared) else {
             return;
         };
-        self.local.lock().unshared.insert(token.digest);
-        if !self.share(token.digest, marker).await && is_new {
+        let is_new = self.insert(&mut self.local.lock(), token.digest, marker);
+        if self.share_marker(token.digest, marker).await.is_none() && is_new {
             // Gossip may still reach the other nodes, which then call the provider themselves.
             self.invalidate_everywhere(marker);
         }
     }
 
-    /// Removes this node's marker after a call at `called_at` found the token active. Keeps a marker set since then.
-    pub(crate) fn clear_locally(&self, token: &SignedToken<'_>, called_at: Moment) {
-        let mut local = self.local.lock();
-        if local
-            .by_token
-            .get(&token.digest)
-            .is_some_and(|marker| marker.set_at <= called_at)
-        {
-            local.remove(&token.digest);
+    /// Must be called before the provider is, because an "active" response may only remove an older marker.
+    pub(super) async fn start_call(&self, token: &SignedToken<'_>) -> CallStart {
+        CallStart {
+            version: self.read(MARKERS, &token.digest).await.flatten(),
+            called_at: self.node.monotonic_now(),
         }
     }
 
-    /// The marker's counter in Redis, which changes whenever a node sets the marker. `None`: no marker or no response.
-    pub(super) async fn read_shared(&self, token: &SignedToken<'_>) -> Option<i64> {
-        let (store, delete) = (&self.node.ports.store, false);
-        let read = store.counter(self.counter_name(&token.digest), delete);
-        self.node.call_l2("read", read).await?
-    }
-
-    /// Removes the marker from Redis. `expected` is its counter from before the call to the provider. If the counter
-    /// has changed, a node has set the marker again meanwhile, so it is restored.
-    pub(super) async fn clear_shared(&self, token: &SignedToken<'_>, expected: Option<i64>) {
-        if expected.is_none() {
+    /// Removes the marker on all nodes after a call found the token active. Keeps a marker set during the call.
+    pub(super) async fn clear(&self, token: &SignedToken<'_>, CallStart { version, called_at }: CallStart) {
+        let own = self.get(&token.digest);
+        // A copy from Redis can be younger than the call, and still stand for a response from before the call.
+        let is_newer = |own: Marker| {
+            own.set_at > called_at
+                && match own.state {
+                    MarkerState::Unshared => true,
+                    MarkerState::Shared { .. } => own.version != version,
+                    MarkerState::Cleared => false,
+                }
+        };
+        if own.map_or(version.is_none(), is_newer) {
             return;
         }
-        let (store, delete) = (&self.node.ports.store, true);
-        let take = store.counter(self.counter_name(&token.digest), delete);
-        let taken = self.node.call_l2("store", take).await.flatten();
-        if taken.is_some() && taken != expected {
-            self.set(token).await;
+        let version = version.or(own.and_then(|own| own.version));
+        if let Some(cleared) = self.new_marker(token, version, MarkerState::Cleared)
+            && self.replace(token.digest, own, Some(cleared))
+        {
+            self.share_removal(token.digest, cleared).await;
         }
     }
 
-    /// Shares the markers that Redis has not accepted, until the node stops.
+    /// Removes this node's marker after any node's call at `called_at` found the token active. Keeps a newer marker.
+    pub(crate) fn clear_locally(&self, token: &SignedToken<'_>, called_at: Moment) {
+        let own = self.get(&token.digest);
+        if is_inactive(own.filter(|own| own.set_at <= called_at)) {
+            self.replace(token.digest, own, None);
+        }
+    }
+
+    /// Shares the markers and removals that Redis has not accepted, until the node stops.
     pub(crate) async fn keep_sharing(self: Arc<Self>) {
         let retry = async {
             loop {
                 tokio::time::sleep(SHARE_INTERVAL).await;
-                while let Some((digest, marker)) = self.next_unshared()
-                    && self.share(digest, marker).await
-                {}
+                while let Some((digest, marker)) = self.next_unshared() {
+                    let result = match marker.state {
+                        MarkerState::Cleared => self.share_removal(digest, marker).await,
+                        _ => self.share_marker(digest, marker).await,
+                    };
+                    if result.is_none() {
+                        break;
+                    }
+                }
             }
         };
         self.node.tasks.shutdown.run_until_cancelled(retry).await;
@@ -156,39 +209,124 @@ impl InactiveMarkers {
         digests.find_map(|digest| Some((*digest, *local.by_token.get(digest)?)))
     }
 
-    /// Returns the marker, and whether it is new on this node. `None` if the node is being dropped.
-    fn set_locally(&self, token: &SignedToken<'_>) -> Option<(Marker, bool)> {
-        let (upstream, now) = (self.upstream.get()?.upgrade()?, self.node.now());
-        let marker = Marker {
-            response: upstream.entry_name(token.text),
-            set_at: now.boot,
-            expires_at: claims::unverified_expiry(token.text)?.saturating_add(self.max_time_after_exp.as_secs()),
+    /// Sets the marker in Redis. Returns `None` if Redis did not confirm that.
+    async fn share_marker(&self, digest: [u8; 32], marker: Marker) -> Option<()> {
+        let reactivations = self.read(REACTIVATIONS, &digest).await?;
+        let (version, is_created) = self.increment(MARKERS, &digest, marker.expires_at).await?;
+        let shared = Marker {
+            version: Some(version),
+            state: MarkerState::Shared { reactivations },
+            ..marker
         };
-        let is_new = self.local.lock().insert(token.digest, marker, now.wall);
+        self.replace(digest, Some(marker), Some(shared));
+        // Only if this call created the counter: otherwise nodes would keep invalidating each other's responses.
+        if is_created {
+            self.invalidate_everywhere(marker);
+        }
+        Some(())
+    }
+
+    /// Removes the marker from Redis, unless a node has set it again. Returns `None` if Redis did not respond.
+    async fn share_removal(&self, digest: [u8; 32], cleared: Marker) -> Option<()> {
+        let is_set_again = |version: Option<i64>| version.is_some() && version != cleared.version;
+        let (reactivations, version) = self.read_counters(&digest).await?;
+        if is_set_again(version) {
+            let copy = Marker {
+                set_at: self.node.monotonic_now(),
+                version,
+                state: MarkerState::Shared { reactivations },
+                ..cleared
+            };
+            self.replace(digest, Some(cleared), Some(copy));
+            // The response that lost may already be in the caches.
+            self.invalidate_everywhere(copy);
+            return Some(());
+        }
+        let (store, delete) = (&self.node.ports.store, true);
+        let take = store.counter(self.node.codec.namer.entry(MARKERS, &digest), delete);
+        if is_set_again(self.node.call_l2("store", take).await?) {
+            let restored = Marker {
+                set_at: self.node.monotonic_now(),
+                state: MarkerState::Unshared,
+                ..cleared
+            };
+            self.insert(&mut self.local.lock(), digest, restored);
+            return self.share_marker(digest, restored).await;
+        }
+        self.increment(REACTIVATIONS, &digest, cleared.expires_at).await?;
+        self.replace(digest, Some(cleared), None);
+        Some(())
+    }
+
+    /// A token's counters in [`REACTIVATIONS`] and in [`MARKERS`]. They are read in this order, so that the removal of
+    /// the marker that was found changes the first counter after it was read.
+    async fn read_counters(&self, digest: &[u8; 32]) -> Option<(Option<i64>, Option<i64>)> {
+        Some((
+            self.read(REACTIVATIONS, digest).await?,
+            self.read(MARKERS, digest).await?,
+        ))
+    }
+
+    /// The outer `None` means that Redis did not respond.
+    async fn read(&self, namespace: &str, digest: &[u8; 32]) -> Option<Option<i64>> {
+        let (name, delete) = (self.node.codec.namer.entry(namespace, digest), false);
+        self.node
+            .call_l2("read", self.node.ports.store.counter(name, delete))
+            .await
+    }
+
+    /// Returns the counter's new value, and whether this call created the counter.
+    async fn increment(&self, namespace: &str, digest: &[u8; 32], expires_at: Unix) -> Option<(i64, bool)> {
+        let node = &self.node;
+        // Random, so that a counter that is removed and created again has another value.
+        let amount = 1 + i64::from(u32::from_ne_bytes(node.random()));
+        let ttl = Duration::from_secs(expires_at.saturating_sub(node.now().wall).max(1));
+        let name = node.codec.namer.entry(namespace, digest);
+        let value = node
+            .call_l2("store", node.ports.store.increment(name, amount, ttl))
+            .await?;
+        Some((value, value == amount))
+    }
+
+    /// `None` if the node is being dropped.
+    fn new_marker(&self, token: &SignedToken<'_>, version: Option<i64>, state: MarkerState) -> Option<Marker> {
+        Some(Marker {
+            response: self.upstream.get()?.upgrade()?.entry_name(token.text),
+            set_at: self.node.monotonic_now(),
+            expires_at: claims::unverified_expiry(token.text)?.saturating_add(self.max_time_after_exp.as_secs()),
+            version,
+            state,
+        })
+    }
+
+    fn get(&self, digest: &[u8; 32]) -> Option<Marker> {
+        self.local.lock().by_token.get(digest).copied()
+    }
+
+    /// Replaces this node's marker if it still equals `expected`, and returns whether it did.
+    fn replace(&self, digest: [u8; 32], expected: Option<Marker>, new: Option<Marker>) -> bool {
+        let mut local = self.local.lock();
+        if local.by_token.get(&digest) != expected.as_ref() {
+            return false;
+        }
+        if let Some(marker) = new {
+            self.insert(&mut local, digest, marker);
+        } else {
+            local.remove(&digest);
+        }
+        true
+    }
+
+    /// Returns whether the token has thereby become inactive on this node.
+    fn insert(&self, local: &mut LocalMarkers, digest: [u8; 32], marker: Marker) -> bool {
+        let previous = local.insert(digest, marker, self.node.now().wall);
+        let is_new = is_inactive(Some(marker)) && !is_inactive(previous);
         if is_new {
             // Increments the invalidation version of the provider's response. That invalidates the token's verdicts on
             // this node, under every policy.
             self.node.validity.versions.bump(marker.response.slot());
         }
-        Some((marker, is_new))
-    }
-
-    /// Sets the marker in Redis. Returns `false` if Redis did not confirm that.
-    async fn share(&self, digest: [u8; 32], marker: Marker) -> bool {
-        let node = &self.node;
-        // Random, so that a marker that is removed and set again has another value.
-        let amount = 1 + i64::from(u32::from_ne_bytes(node.random()));
-        let ttl = Duration::from_secs(marker.expires_at.saturating_sub(node.now().wall).max(1));
-        let increment = node.ports.store.increment(self.counter_name(&digest), amount, ttl);
-        let Some(value) = node.call_l2("store", increment).await else {
-            return false;
-        };
-        self.local.lock().unshared.remove(&digest);
-        // Only if this call created the counter: otherwise nodes would keep invalidating each other's responses.
-        if value == amount {
-            self.invalidate_everywhere(marker);
-        }
-        true
+        is_new
     }
 
     fn invalidate_everywhere(&self, marker: Marker) {
@@ -196,10 +334,10 @@ impl InactiveMarkers {
             upstream.invalidate_everywhere(&self.node, marker.response);
         }
     }
+}
 
-    fn counter_name(&self, digest: &[u8; 32]) -> EntryName {
-        self.node.codec.namer.entry(NAMESPACE, digest)
-    }
+fn is_inactive(marker: Option<Marker>) -> bool {
+    marker.is_some_and(|marker| marker.state != MarkerState::Cleared)
 }
 
 /// A node's own markers, by [`SignedToken::digest`]. At `capacity`, the marker that would expire first is evicted.
@@ -208,13 +346,13 @@ struct LocalMarkers {
     capacity: usize,
     by_token: HashMap<[u8; 32], Marker>,
     by_expiry: BTreeSet<(Unix, [u8; 32])>,
-    /// The markers that Redis has not confirmed.
+    /// The markers whose state Redis has not confirmed.
     unshared: BTreeSet<[u8; 32]>,
 }
 
 impl LocalMarkers {
-    /// Returns whether the token had no marker.
-    fn insert(&mut self, digest: [u8; 32], marker: Marker, now: Unix) -> bool {
+    /// Returns the token's previous marker.
+    fn insert(&mut self, digest: [u8; 32], marker: Marker, now: Unix) -> Option<Marker> {
         self.remove_expired(now);
         if !self.by_token.contains_key(&digest)
             && self.by_token.len() >= self.capacity
@@ -223,7 +361,11 @@ impl LocalMarkers {
             self.remove(&first);
         }
         self.by_expiry.insert((marker.expires_at, digest));
-        self.by_token.insert(digest, marker).is_none()
+        match marker.state {
+            MarkerState::Shared { .. } => self.unshared.remove(&digest),
+            MarkerState::Unshared | MarkerState::Cleared => self.unshared.insert(digest),
+        };
+        self.by_token.insert(digest, marker)
     }
 
     fn remove(&mut self, digest: &[u8; 32]) {

@@ -23,6 +23,8 @@ pub(crate) enum Confirmation {
 /// The deadlines of one token's rechecks, by this node's monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Schedule {
+    /// A time, and the age of the last confirmation at that time. A token can be older than the monotonic clock.
+    age_at: (Moment, Duration),
     /// When the last confirmation expires. An overdue recheck's delay is measured from this time.
     confirmed_until: Moment,
     /// From when a request starts a recheck in the background.
@@ -36,6 +38,7 @@ pub(crate) struct Schedule {
 impl Schedule {
     /// A token that needs a response from the provider. `Moment::ORIGIN` is time zero, so all deadlines have passed.
     pub(crate) const UNCONFIRMED: Self = Self {
+        age_at: (Moment::ORIGIN, Duration::MAX),
         confirmed_until: Moment::ORIGIN,
         refresh_at: Moment::ORIGIN,
         overdue_until: Moment::ORIGIN,
@@ -45,14 +48,18 @@ impl Schedule {
     /// A token that was issued `age` ago. Issuing it counts as a confirmation, which lasts for `lifetime`.
     pub(crate) fn issued(age: Duration, now: Moment, lifetime: Duration) -> Self {
         let remaining = lifetime.saturating_sub(age);
+        let expired = Self {
+            age_at: (now, age),
+            ..Self::UNCONFIRMED
+        };
         if remaining.is_zero() {
-            return Self::UNCONFIRMED;
+            return expired;
         }
         Self {
             confirmed_until: now.plus(remaining),
             // The recheck starts in the last tenth of the lifetime.
             refresh_at: now.plus(remaining.saturating_sub(lifetime / 10)),
-            ..Self::UNCONFIRMED
+            ..expired
         }
     }
 
@@ -61,13 +68,14 @@ impl Schedule {
         self.confirmed_until.min(self.refresh_at)
     }
 
-    /// Whether the last confirmation will still be valid at `time`.
-    pub(crate) fn is_confirmed_at(&self, time: Moment) -> bool {
-        time < self.confirmed_until
+    /// The time since the last confirmation, even if that has expired.
+    pub(crate) fn age(&self, now: Moment) -> Duration {
+        let (time, age) = self.age_at;
+        age.saturating_add(now.since(time))
     }
 
     pub(crate) fn confirmation(&self, now: Moment) -> Confirmation {
-        if self.is_confirmed_at(now) {
+        if now < self.confirmed_until {
             Confirmation::Confirmed
         } else if now < self.overdue_until {
             Confirmation::Overdue(now.since(self.confirmed_until))
@@ -80,16 +88,38 @@ impl Schedule {
     pub(crate) fn claim_refresh(&mut self, now: Moment, rules: &UpstreamRules) -> bool {
         let is_due = now >= self.refresh_at;
         if is_due {
-            self.refresh_at = Moment::NEVER;
-            // By then the call to the provider has either ended or timed out.
-            self.overdue_until = now.plus(rules.hard_timeout + FIRST_RETRY_DELAY);
+            self.expect_response(now, rules);
         }
         is_due
+    }
+
+    /// Records that a request has stopped waiting for the recheck that began at `started_at`. No further request waits
+    /// while that recheck runs.
+    pub(crate) fn stop_waiting(&mut self, started_at: Moment, now: Moment, rules: &UpstreamRules) {
+        // Otherwise another request's recheck has updated the schedule meanwhile.
+        if self.confirmation(now) == Confirmation::Unconfirmed {
+            self.discount_idle_time(started_at);
+            self.expect_response(started_at, rules);
+        }
+    }
+
+    fn expect_response(&mut self, started_at: Moment, rules: &UpstreamRules) {
+        self.refresh_at = Moment::NEVER;
+        // By then the call to the provider has either ended or timed out.
+        self.overdue_until = started_at.plus(rules.hard_timeout + FIRST_RETRY_DELAY);
+    }
+
+    /// The time in which no one used the token does not count as overdue.
+    fn discount_idle_time(&mut self, started_at: Moment) {
+        if self.failures == 0 {
+            self.confirmed_until = self.confirmed_until.max(started_at);
+        }
     }
 
     /// Records a response that confirms the token.
     pub(crate) fn confirm(&mut self, times: &AnswerTimes) {
         *self = Self {
+            age_at: (times.called_at, Duration::ZERO),
             confirmed_until: times.fresh_until,
             refresh_at: times.refresh_at,
             ..Self::UNCONFIRMED
@@ -99,10 +129,7 @@ impl Schedule {
     /// Records that the recheck that began at `started_at` got no response. `lifetime` is how long a response counts as
     /// a confirmation, and `jitter` is a random number.
     pub(crate) fn fail(&mut self, started_at: Moment, now: Moment, lifetime: Duration, jitter: u32) {
-        if self.failures == 0 {
-            // The time in which no one used the token does not count as overdue.
-            self.confirmed_until = self.confirmed_until.max(started_at);
-        }
+        self.discount_idle_time(started_at);
         let backoff = FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.failures));
         let backoff = backoff.min(lifetime - lifetime / 10);
         self.failures = self.failures.saturating_add(1);

@@ -34,11 +34,10 @@ impl RecheckSource {
 
     async fn call(&self, text: &str) -> Result<TokenState, UpstreamError> {
         let token = SignedToken::new(text.as_bytes());
-        // Read the marker first: an "active" response may only remove a marker that was set before the call.
-        let marker = self.markers.read_shared(&token).await;
+        let start = self.markers.start_call(&token).await;
         let claims = match self.provider.recheck(text).await? {
             Some(TokenState::Active(_)) => {
-                self.markers.clear_shared(&token, marker).await;
+                self.markers.clear(&token, start).await;
                 ACTIVE
             }
             Some(TokenState::Inactive) => {

@@ -14,11 +14,14 @@ use serde::Serialize;
 use super::{Explanation, VerdictEntry, VerdictSource, Verifier};
 use crate::base::error::VerifyError;
 use crate::jose::CompactJws;
+use crate::ports::BoxFuture;
 use crate::verify::claims;
 use crate::verify::introspection::{Freshness, ProviderError};
 use crate::verify::issuer::Issuer;
 use crate::verify::recheck::{Confirmation, Rechecker, Schedule, SignedToken, is_unsupported};
 use crate::verify::verdict::{Answer, Level, Outcome, Verdict};
+
+type RecheckFuture = BoxFuture<'static, Result<(), ProviderError>>;
 
 /// What the L1 entry of a rechecked token needs beside its verdict.
 #[derive(Debug)]
@@ -111,24 +114,7 @@ impl Verifier {
         {
             return Ok((VerdictSource::Rechecked(state), outcome));
         }
-        let rules = &rechecker.upstream.rules;
-        // After the short (*soft*) timeout, an ordinary route accepts the token on its signature. A sensitive route
-        // must not, so it waits for as long as the call may take.
-        let timeout = if self.sensitive {
-            rules.hard_timeout
-        } else {
-            rules.soft_timeout
-        };
-        let freshness = Freshness::YoungerThan(self.lowered_max_age().unwrap_or(Duration::MAX));
-        let outcome = match self.confirm(token, rechecker, &state, freshness, timeout).await {
-            Ok(()) => Outcome::Verified,
-            Err(ProviderError::CouldNotAsk { .. }) if !self.sensitive => {
-                // `lag` measures how overdue rechecks are. This one has only just become overdue.
-                rechecker.lag.record(node.monotonic_now(), Duration::ZERO);
-                Outcome::Stale
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let outcome = self.wait_for_provider(token, rechecker, &state).await?;
         // The token may have expired or been revoked during the wait.
         let wall = node.now().wall;
         if wall >= verdict.until {
@@ -136,6 +122,49 @@ impl Verifier {
         }
         self.check_revocations(&verdict.revocable())?;
         Ok((VerdictSource::Rechecked(state), outcome))
+    }
+
+    /// Rechecks a token that has no recent confirmation. If the route may accept it without one, the wait ends after
+    /// `soft_timeout`, and the recheck continues in the background.
+    async fn wait_for_provider(
+        &self,
+        token: &[u8],
+        rechecker: &Arc<Rechecker>,
+        state: &Arc<RecheckState>,
+    ) -> Result<Outcome, ProviderError> {
+        let (node, rules) = (&self.shared.node, &rechecker.upstream.rules);
+        let started_at = node.monotonic_now();
+        let freshness = Freshness::YoungerThan(self.lowered_max_age().unwrap_or(Duration::MAX));
+        let mut confirm = self.detached_confirm(token, rechecker, state, freshness);
+        let age = state.schedule.lock().age(started_at);
+        if !self.accepts_overdue(age) {
+            return confirm.await.map(|()| Outcome::Verified);
+        }
+        match tokio::time::timeout(rules.soft_timeout, &mut confirm).await {
+            Ok(Ok(())) => return Ok(Outcome::Verified),
+            Ok(Err(ProviderError::Inactive)) => return Err(ProviderError::Inactive),
+            Ok(Err(ProviderError::CouldNotAsk { .. })) => {}
+            Err(_) => {
+                let has_marker = rechecker.markers.contains(&SignedToken::new(token)).await;
+                if !has_marker {
+                    state.update(|schedule| schedule.stop_waiting(started_at, node.monotonic_now(), rules));
+                }
+                node.tasks.spawn(self.until_shutdown(confirm));
+                if has_marker {
+                    return Err(ProviderError::Inactive);
+                }
+            }
+        }
+        // `lag` measures how overdue rechecks are. This one has only just become overdue.
+        rechecker.lag.record(node.monotonic_now(), Duration::ZERO);
+        Ok(Outcome::Stale)
+    }
+
+    /// Whether the route accepts a token whose recheck is overdue, and whose last confirmation has this age. An
+    /// operator's temporary limit does not count here, because it must not turn an outage into errors.
+    fn accepts_overdue(&self, age: Duration) -> bool {
+        let has_age_limit = self.max_age < self.policy.policy.max_verdict_age;
+        !self.sensitive && (!has_age_limit || age < self.max_age)
     }
 
     /// Returns the state in the token's L1 entry, or a new state if that entry is missing or was invalidated.
@@ -185,13 +214,14 @@ impl Verifier {
         outcome_if_confirmed: Outcome,
     ) -> Option<Outcome> {
         let rules = &rechecker.upstream.rules;
-        // A confirmation normally lasts for `rules.lifetime`. With a lowered maximum age, it ends `shortening` earlier.
         let max_age = self.lowered_max_age();
-        let shortening = max_age.map_or(Duration::ZERO, |max_age| rules.lifetime.saturating_sub(max_age));
         let (outcome, is_recheck_due) = state.update(|schedule| {
+            if max_age.is_some_and(|max_age| schedule.age(now) >= max_age) {
+                return None;
+            }
             let outcome = match schedule.confirmation(now) {
-                Confirmation::Confirmed if schedule.is_confirmed_at(now.plus(shortening)) => outcome_if_confirmed,
-                Confirmation::Overdue(delay) if !self.sensitive && shortening.is_zero() => {
+                Confirmation::Confirmed => outcome_if_confirmed,
+                Confirmation::Overdue(delay) if !self.sensitive => {
                     rechecker.lag.record(now, delay);
                     Outcome::Stale
                 }
@@ -209,33 +239,46 @@ impl Verifier {
     fn confirm_in_background(&self, token: &[u8], rechecker: &Arc<Rechecker>, state: &Arc<RecheckState>) {
         let (node, runtime) = (&self.shared.node, &rechecker.upstream.runtime);
         node.counters.upstream_refreshes.add();
-        let (verifier, token) = (self.clone(), token.to_vec());
-        let (rechecker, state) = (Arc::clone(rechecker), Arc::clone(state));
-        let task = async move {
-            let timeout = rechecker.upstream.rules.hard_timeout;
-            let confirm = async {
-                // Called for its side effect: if another node has stored a marker in Redis, the lookup invalidates the
-                // verdict at once. Without it, the token would be accepted while the call to the provider hangs.
-                rechecker.markers.contains(&SignedToken::new(&token)).await;
-                verifier
-                    .confirm(&token, &rechecker, &state, Freshness::NotDueForRefresh, timeout)
-                    .await
-            };
-            // `confirm` has already recorded the result in the schedule.
-            let _ = verifier.shared.node.tasks.shutdown.run_until_cancelled(confirm).await;
-        };
-        node.tasks.spawn_on(task, runtime);
+        let confirm = self.detached_confirm(token, rechecker, state, Freshness::NotDueForRefresh);
+        let (markers, token) = (Arc::clone(&rechecker.markers), token.to_vec());
+        let task = Box::pin(async move {
+            // Called for its side effect: if another node has stored a marker in Redis, the lookup invalidates the
+            // verdict at once. Without it, the token would be accepted while the call to the provider hangs.
+            markers.contains(&SignedToken::new(&token)).await;
+            confirm.await
+        });
+        node.tasks.spawn_on(self.until_shutdown(task), runtime);
     }
 
-    /// Gets the provider's response from L1, L2 or the provider, and records the result in the token's schedule. If no
-    /// response arrives within `timeout`, a token with a marker counts as inactive.
+    /// A call of [`confirm`](Self::confirm) that can outlive its request.
+    fn detached_confirm(
+        &self,
+        token: &[u8],
+        rechecker: &Arc<Rechecker>,
+        state: &Arc<RecheckState>,
+        freshness: Freshness,
+    ) -> RecheckFuture {
+        let (verifier, token) = (self.clone(), token.to_vec());
+        let (rechecker, state) = (Arc::clone(rechecker), Arc::clone(state));
+        Box::pin(async move { verifier.confirm(&token, &rechecker, &state, freshness).await })
+    }
+
+    fn until_shutdown(&self, recheck: RecheckFuture) -> impl Future<Output = ()> + Send + use<> {
+        let shutdown = self.shared.node.tasks.shutdown.clone();
+        async move {
+            // The recheck has already recorded its result in the schedule.
+            let _ = shutdown.run_until_cancelled(recheck).await;
+        }
+    }
+
+    /// Gets the provider's response from L1, L2 or the provider, counts the result, and records it in the token's
+    /// schedule. Without a response, a token with a marker is inactive.
     async fn confirm(
         &self,
         token: &[u8],
         rechecker: &Rechecker,
         state: &RecheckState,
         freshness: Freshness,
-        timeout: Duration,
     ) -> Result<(), ProviderError> {
         let (node, upstream) = (&self.shared.node, &rechecker.upstream);
         let (started_at, signed) = (node.monotonic_now(), SignedToken::new(token));
@@ -243,22 +286,17 @@ impl Verifier {
         let text = String::from_utf8_lossy(token);
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
         let call = self.upstream_answer(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
+        let timeout = upstream.rules.hard_timeout;
         let result = tokio::time::timeout(timeout, call).await;
         let result =
             result.unwrap_or_else(|_| Err(ProviderError::could_not_ask(format!("no response within {timeout:?}"))));
-        let result = match result {
-            Err(ProviderError::CouldNotAsk { .. }) if rechecker.markers.contains(&signed).await => {
-                Err(ProviderError::Inactive)
-            }
-            result => result,
-        };
-        let now = node.now();
         let retry_later = || {
             let jitter = u32::from_ne_bytes(node.random());
-            state.update(|schedule| schedule.fail(started_at, now.boot, rechecker.lifetime(), jitter));
+            state.update(|schedule| schedule.fail(started_at, node.monotonic_now(), rechecker.lifetime(), jitter));
         };
         match &result {
             Ok((answer, _)) => {
+                let now = node.now();
                 let times = answer.times(&upstream.rules, now);
                 if is_unsupported(answer) {
                     rechecker.count_unsupported(node);
@@ -278,6 +316,10 @@ impl Verifier {
             }
             Err(ProviderError::CouldNotAsk { .. }) => {
                 node.counters.rechecks_failed.add();
+                if rechecker.markers.contains(&signed).await {
+                    state.update(|schedule| *schedule = Schedule::UNCONFIRMED);
+                    return Err(ProviderError::Inactive);
+                }
                 retry_later();
             }
         }

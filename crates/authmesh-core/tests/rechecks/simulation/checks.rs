@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{BUSY_TOKENS, LIFETIME, MAX_BACKOFF, STEP};
+use super::{BUSY_TOKENS, LIFETIME, MAX_BACKOFF, ROUTE_MAX_AGE, STEP};
 use crate::rechecks::world::{Condition, Response, S, SOFT_TIMEOUT};
 
 /// Times in tokens and in L2 are whole seconds.
@@ -26,11 +26,19 @@ pub(super) enum Event {
     HealRedis,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    Ordinary,
+    Sensitive,
+    /// Needs a confirmation that is younger than [`ROUTE_MAX_AGE`].
+    MaxAge,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Request {
     pub(super) node: usize,
     pub(super) token: usize,
-    pub(super) is_sensitive: bool,
+    pub(super) route: Route,
     pub(super) outcome: &'static str,
     pub(super) began: Instant,
     pub(super) ended: Instant,
@@ -40,6 +48,14 @@ impl Request {
     fn is_accepted(&self) -> bool {
         matches!(self.outcome, "hit" | "verified" | "stale" | "blind")
     }
+
+    /// For how long a confirmation is good enough for the request's route.
+    fn max_age(&self) -> Duration {
+        match self.route {
+            Route::MaxAge => ROUTE_MAX_AGE,
+            Route::Ordinary | Route::Sensitive => LIFETIME,
+        }
+    }
 }
 
 /// How often each rule applied.
@@ -48,20 +64,22 @@ pub(super) struct Tally {
     confirmed: u64,
     busy_without_wait: u64,
     stale: u64,
-    sensitive_failures: u64,
+    strict_failures: u64,
     rejected_in_outages: u64,
     active_again: u64,
+    active_again_in_outages: u64,
 }
 
 impl Tally {
-    pub(super) const fn counts(&self) -> [u64; 6] {
+    pub(super) const fn counts(&self) -> [u64; 7] {
         [
             self.confirmed,
             self.busy_without_wait,
             self.stale,
-            self.sensitive_failures,
+            self.strict_failures,
             self.rejected_in_outages,
             self.active_again,
+            self.active_again_in_outages,
         ]
     }
 }
@@ -103,7 +121,8 @@ impl History {
                 .and_then(|()| self.check_wait(request, previous, tally))
                 .and_then(|()| self.check_outage(request, tally))
                 .and_then(|()| self.check_revival(request, previous, tally))
-                .and_then(|()| self.check_rejection(request, tally));
+                .and_then(|()| self.check_rejection(request, tally))
+                .and_then(|()| self.check_reactivation(request, tally));
             result.map_err(|violation| self.describe(request, violation))?;
         }
         Ok(())
@@ -115,7 +134,7 @@ impl History {
             return Ok(());
         }
         tally.confirmed += 1;
-        let is_recent = |response: &Response| response.asked + LIFETIME + ROUNDING >= request.began;
+        let is_recent = |response: &Response| response.asked + request.max_age() + ROUNDING >= request.began;
         let mut responses = self.responses_until(request.token, request.ended);
         ensure(
             responses.any(|response| response.is_active && is_recent(response)),
@@ -126,8 +145,12 @@ impl History {
     /// No ordinary request waits for longer than the soft timeout, and one with a busy token does not wait at all.
     fn check_wait(&self, request: &Request, previous: Option<&Request>, tally: &mut Tally) -> Check {
         let wait = request.ended - request.began;
-        ensure(request.is_sensitive || wait <= SOFT_TIMEOUT, "waited for too long")?;
-        let Some(previous) = previous.filter(|previous| previous.is_accepted() && !previous.is_sensitive) else {
+        if request.route != Route::Ordinary {
+            return Ok(());
+        }
+        ensure(wait <= SOFT_TIMEOUT, "waited for too long")?;
+        let Some(previous) = previous.filter(|previous| previous.is_accepted() && previous.route == Route::Ordinary)
+        else {
             return Ok(());
         };
         // An invalidation evicts the verdicts of its whole slot, which may include those of other tokens.
@@ -136,20 +159,22 @@ impl History {
         let is_evicted = self.responses.iter().any(is_invalidation)
             || self.any_event(since, until, |event| matches!(event, Event::Clear | Event::Restart(_)))
             || self.has_redis_fault(since, until);
-        if request.token >= BUSY_TOKENS || request.is_sensitive || is_evicted {
+        if request.token >= BUSY_TOKENS || is_evicted {
             return Ok(());
         }
         tally.busy_without_wait += 1;
         ensure(wait.is_zero(), "a busy token waited")
     }
 
-    /// An outage makes ordinary requests stale and sensitive ones fail. Nothing else does.
+    /// An outage makes ordinary requests stale and the others fail. Nothing else does.
     fn check_outage(&self, request: &Request, tally: &mut Tally) -> Check {
-        match (request.outcome, request.is_sensitive) {
-            ("stale", false) => tally.stale += 1,
-            ("could_not_ask", true) => tally.sensitive_failures += 1,
-            ("blind", true) => return ensure(self.has_redis_fault(request.began, request.ended), "blind with Redis"),
-            ("hit" | "verified" | "inactive", _) | ("blind", false) => return Ok(()),
+        match (request.outcome, request.route) {
+            ("stale", Route::Ordinary) => tally.stale += 1,
+            ("could_not_ask", Route::Sensitive | Route::MaxAge) => tally.strict_failures += 1,
+            ("blind", Route::Sensitive) => {
+                return ensure(self.has_redis_fault(request.began, request.ended), "blind with Redis");
+            }
+            ("hit" | "verified" | "inactive" | "blind", _) => return Ok(()),
             _ => return Err("this route must not have this outcome"),
         }
         ensure(
@@ -180,7 +205,7 @@ impl History {
             return Ok(());
         }
         tally.rejected_in_outages += u64::from(self.condition_at(request.began) != Condition::UP);
-        let is_denied_while_blind = request.is_sensitive && request.outcome == "blind";
+        let is_denied_while_blind = request.route == Route::Sensitive && request.outcome == "blind";
         ensure(
             !request.is_accepted() || is_denied_while_blind,
             "an inactive token was revived",
@@ -202,8 +227,25 @@ impl History {
         )
     }
 
+    /// An active response ends the rejections on all nodes that share Redis, once their negative caches have expired.
+    fn check_reactivation(&self, request: &Request, tally: &mut Tally) -> Check {
+        let responses = || self.responses_until(request.token, request.ended);
+        let Some(inactive) = responses().rfind(|response| !response.is_active) else {
+            return Ok(());
+        };
+        let is_newer = |active: &Response| active.asked > inactive.answered && active.answered < request.began;
+        if !responses().any(is_newer)
+            || request.began <= inactive.answered + LIFETIME
+            || self.has_redis_fault(inactive.asked, request.ended)
+        {
+            return Ok(());
+        }
+        tally.active_again_in_outages += u64::from(self.condition_at(request.began) != Condition::UP);
+        ensure(request.outcome != "inactive", "rejected a token that is active again")
+    }
+
     fn is_young(&self, request: &Request) -> bool {
-        request.began <= self.began + LIFETIME + ROUNDING
+        request.began <= self.began + request.max_age() + ROUNDING
     }
 
     fn responses_until(&self, token: usize, time: Instant) -> impl DoubleEndedIterator<Item = &Response> {
@@ -260,13 +302,13 @@ impl History {
         lines.sort();
         let lines = lines.iter().map(|(time, text)| format!("{:7.2} {text}\n", at(*time)));
         format!(
-            "{violation}\n{}{:7.2} to {:.2}: token {} at node {} (sensitive: {}): {}",
+            "{violation}\n{}{:7.2} to {:.2}: token {} at node {} ({:?}): {}",
             lines.collect::<String>(),
             at(request.began),
             at(request.ended),
             request.token,
             request.node,
-            request.is_sensitive,
+            request.route,
             request.outcome
         )
     }

@@ -14,10 +14,11 @@ use tokio::time::Instant;
 
 use super::world::{Condition, S, World, timed};
 use crate::support::{Wire, pass};
-use checks::{Event, History, Request, Tally};
+use checks::{Event, History, Request, Route, Tally};
 
 const SEEDS: u64 = 2;
 const LIFETIME: Duration = Duration::from_secs(10);
+const ROUTE_MAX_AGE: Duration = Duration::from_secs(4);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Shorter than the maximum age of a verdict.
 const DURATION: Duration = Duration::from_secs(240);
@@ -155,12 +156,18 @@ impl Simulation {
 
     fn send_requests(&mut self, requests: &mut JoinSet<Request>) {
         let mut targets: Vec<_> = (0..NODES * BUSY_TOKENS)
-            .map(|n| (n % NODES, n / NODES, false))
+            .map(|n| (n % NODES, n / NODES, Route::Ordinary))
             .collect();
-        targets.push((self.dice.below(NODES), self.dice.below(TOKENS), self.dice.below(3) == 0));
-        for (node, token, is_sensitive) in targets {
+        let (node, token) = (self.dice.below(NODES), self.dice.below(TOKENS));
+        let route = [Route::Sensitive, Route::MaxAge, Route::Ordinary][self.dice.below(3)];
+        targets.push((node, token, route));
+        for (node, token, route) in targets {
             let verifier = self.nodes[node].0.verifier();
-            let verifier = if is_sensitive { verifier.sensitive() } else { verifier };
+            let verifier = match route {
+                Route::Ordinary => verifier,
+                Route::Sensitive => verifier.sensitive(),
+                Route::MaxAge => verifier.max_age(ROUTE_MAX_AGE),
+            };
             let text = self.history.tokens[token].clone();
             requests.spawn(async move {
                 let began = Instant::now();
@@ -168,7 +175,7 @@ impl Simulation {
                 Request {
                     node,
                     token,
-                    is_sensitive,
+                    route,
                     outcome,
                     began,
                     ended: began + wait,
