@@ -301,6 +301,7 @@ impl Preset {
         for list in &mut lists {
             list.url = preset.fill(&list.url)?;
             list.consents_url = fill_optional(&list.consents_url)?;
+            list.user_url = fill_optional(&list.user_url)?;
         }
         Ok(Some(SignOutPlan {
             subject: fill_all(&data.subject)?,

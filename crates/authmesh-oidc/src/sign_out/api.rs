@@ -35,6 +35,8 @@ pub(super) struct Call<'a> {
     /// The ID of the user or session.
     pub(super) id: &'a str,
     pub(super) body: Option<&'a Value>,
+    /// Set if the API has just responded at this address, so that a 404 does not come from a proxy.
+    pub(super) trusts_any_404: bool,
 }
 
 struct FailedAttempt {
@@ -91,7 +93,7 @@ impl Api {
         }
         if response.status() == StatusCode::NOT_FOUND
             && let Ok(Some(body)) = read_at_most(&mut response, MAX_ERROR_BYTES).await
-            && reports_unknown_id(&body, call.id)
+            && (call.trusts_any_404 || reports_unknown_id(&body, call.id))
         {
             return Ok(None);
         }

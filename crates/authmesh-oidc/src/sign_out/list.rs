@@ -34,6 +34,8 @@ pub(crate) struct ListSettings {
     /// Keycloak lists offline sessions for one client at a time. The consents at this URL name the clients, and `url`
     /// is requested for each `{client}`.
     pub(crate) consents_url: Option<String>,
+    /// Clerk's list is empty for an unknown user too. A GET request to this URL returns 404 for such a user.
+    pub(crate) user_url: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -54,18 +56,31 @@ pub(super) struct SessionList {
     sessions: Request,
     paging: Pagination,
     consents: Option<Request>,
+    user: Option<Request>,
 }
 
 impl SessionList {
     pub(super) fn parse(settings: &ListSettings, policy: UrlPolicy) -> Result<Self, String> {
-        let consents = settings.consents_url.as_deref();
-        let consents = consents.map(|url| Request::get(url, &["subject"], policy));
+        let parse = |url: Option<&str>| url.map(|url| Request::get(url, &["subject"], policy)).transpose();
         Ok(Self {
             sessions: Request::get(&settings.url, &["subject", "client"], policy)?,
             paging: settings.paging,
-            consents: consents.transpose()?,
+            consents: parse(settings.consents_url.as_deref())?,
+            user: parse(settings.user_url.as_deref())?,
         })
     }
+}
+
+/// Whether the provider knows a user for whom it has just listed no sessions.
+pub(super) async fn user_exists(api: &Api, lists: &[SessionList], subject: &str) -> Result<bool, UpstreamError> {
+    let Some(request) = lists.iter().find_map(|list| list.user.as_ref()) else {
+        return Ok(true);
+    };
+    let call = Call {
+        trusts_any_404: true,
+        ..build_call(api, request, subject, None)?
+    };
+    Ok(api.send(&call).await?.is_some())
 }
 
 /// The live sessions of one user.
@@ -171,6 +186,7 @@ fn build_call<'a>(
         url: template.url(&ids, api.http.inner.settings.url_policy)?,
         id: subject,
         body: None,
+        trusts_any_404: false,
     })
 }
 

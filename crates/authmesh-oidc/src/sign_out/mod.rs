@@ -20,7 +20,7 @@ use crate::presets::SignOutPlan;
 use access::Access;
 use api::{Api, Call};
 pub(crate) use list::ListSettings;
-use list::{Listing, MAX_LIST_REQUESTS, SessionList};
+use list::{Listing, MAX_LIST_REQUESTS, SessionList, user_exists};
 use request::{Request, fill_body};
 
 /// Limit on the rounds of listing and ending sessions. The user can get a new session between two rounds.
@@ -243,7 +243,8 @@ impl SignOut {
         let mut results: BTreeMap<String, Result<SignedOut, UpstreamError>> = BTreeMap::new();
         for _ in 0..MAX_ROUNDS {
             let listing = Listing::fetch(&self.api, &self.lists, subject).await?;
-            if listing.is_unknown_user {
+            let has_no_sessions = results.is_empty() && listing.sessions.is_empty();
+            if listing.is_unknown_user || (has_no_sessions && !user_exists(&self.api, &self.lists, subject).await?) {
                 return Ok(SignedOut::Unknown);
             }
             let (mut has_new_sessions, mut last_error) = (false, None);
@@ -308,6 +309,7 @@ impl SignOut {
                 url: template.url(&[(placeholder, id)], self.api.http.inner.settings.url_policy)?,
                 id,
                 body: body.as_ref(),
+                trusts_any_404: false,
             };
             if self.api.send(&call).await?.is_some() {
                 result = SignedOut::Ended;

@@ -139,6 +139,22 @@ async fn clerk_ends_the_sessions_of_all_pages() {
     assert_eq!(sessions.ids(), [""; 0]);
 }
 
+/// Source: `Sessions.list`, which has no 404, and `Users.get` in clerk/clerk-sdk-python.
+#[tokio::test]
+async fn clerk_tells_an_unknown_user_from_one_without_sessions() {
+    let provider = Provider::start(|request| match request.path.strip_prefix("/v1/users/") {
+        Some("ann") => json(r#"{"object":"user","id":"ann"}"#),
+        Some("unlucky") => code(500),
+        Some(_) => json_error(404, r#"{"errors":[{"code":"resource_not_found"}]}"#),
+        None => clerk_page(request, &[]),
+    })
+    .await;
+    let sign_out = at_clerk(&provider);
+    assert_eq!(sign_out.end_subject("ann").await.unwrap(), SignedOut::Ended);
+    assert_eq!(sign_out.end_subject("stranger").await.unwrap(), SignedOut::Unknown);
+    sign_out.end_subject("unlucky").await.unwrap_err();
+}
+
 /// Source: src/user-management/fixtures/list-sessions.json in workos/workos-node.
 #[tokio::test]
 async fn workos_ends_the_live_sessions_of_all_pages() {
